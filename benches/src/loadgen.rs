@@ -11,6 +11,7 @@
 //!  1. A slot stands for one client. It carries one call at a time, and starts the next one when
 //!     the answer has been checked.
 //!  2. Only calls that end inside the measured time are counted; CPU time is read at its two ends.
+//!     The pairs and bytes of a range stream are counted as they arrive.
 //!  3. Every result that is not a correct answer is an error. Errors are counted by their text.
 //!
 //! Worked example: `loadgen --op put --conns 16 --inflight 16 --pid 4711`.
@@ -19,6 +20,7 @@ mod answers;
 mod conn;
 mod frame;
 mod hpack;
+mod listing;
 pub mod null;
 mod pb;
 mod process;
@@ -47,7 +49,8 @@ pub use tls::Tls;
 use values::Pattern;
 use worker::Shared;
 
-/// How long the preparation may take: creating watches, and reading the keys' revisions.
+/// How long the preparation may go without progress. It creates the watches, and reads the keys'
+/// revisions page by page.
 const PREPARATION: Duration = Duration::from_secs(60);
 
 /// What the clients do.
@@ -59,6 +62,8 @@ pub enum Op {
     Range,
     /// Read a key, or `span` keys, from the member's own state (serializable).
     RangeSerializable,
+    /// Read the whole prefix as one stream, as a Kubernetes API server does when it starts.
+    RangeStream,
     /// Compare a key's revision and put it, as Kubernetes does.
     Cas,
     /// Reads and puts, `read-percent` of them reads.
@@ -109,7 +114,8 @@ pub struct Config {
     /// End after this many calls, without a warm-up, instead of after `duration`.
     #[arg(long)]
     pub calls: Option<u64>,
-    /// Calls a second in an open loop; 0 is a closed loop.
+    /// Calls a second in an open loop; 0 is a closed loop. A call waits while conns × inflight
+    /// calls are under way, and that wait counts as latency.
     #[arg(long, default_value_t = 0.0)]
     pub rate: f64,
     /// Keys to choose from.
@@ -292,9 +298,12 @@ fn time_run(config: &Config, shared: &Shared, threads: usize) -> Result<Timed, S
 }
 
 fn wait_prepared(config: &Config, shared: &Shared, threads: usize) -> Result<(), String> {
-    let begun = Instant::now();
+    let (mut pages, mut progressed) = (0, Instant::now());
     while !config.is_prepared(shared, threads) {
-        if shared.broken.load(Relaxed) || begun.elapsed() > PREPARATION {
+        if shared.pages.load(Relaxed) > pages {
+            (pages, progressed) = (shared.pages.load(Relaxed), Instant::now());
+        }
+        if shared.broken.load(Relaxed) || progressed.elapsed() > PREPARATION {
             return Err(format!(
                 "not prepared: {} of {} watches, {} of {threads} threads know the keys",
                 shared.watching.load(Relaxed),

@@ -29,6 +29,8 @@ const BLOCK_MAX: usize = 1 << 20;
 pub(super) trait Answers {
     /// A message on the slot's stream.
     fn message(&mut self, conn: &mut Conn, slot: usize, message: &[u8]);
+    /// The next bytes of the answer to a RangeStream, whose messages are not joined.
+    fn bytes(&mut self, _conn: &mut Conn, _slot: usize, _bytes: &[u8]) {}
     /// The slot's stream is over; the slot may be used again at once.
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>);
 }
@@ -52,6 +54,8 @@ struct Slot {
     closed: bool,
     /// The beginning of a message whose rest has not come.
     partial: Vec<u8>,
+    /// Whether the answer goes to [`Answers::bytes`].
+    is_raw: bool,
     unconfirmed: u32,
     http: Option<u32>,
 }
@@ -158,6 +162,7 @@ impl Conn {
         let state = &mut self.slots[slot];
         state.out.clear();
         state.partial.clear();
+        state.is_raw = call == Call::RangeStream;
         (state.sent, state.unconfirmed, state.http) = (0, 0, None);
         (state.last, state.closed) = (says == Says::Once, false);
         frame::put_grpc(&mut state.out, fill);
@@ -400,7 +405,12 @@ impl Conn {
         if state.unconfirmed >= STREAM_WINDOW / 2 && !ends {
             confirm(&mut self.output, frame.stream, &mut state.unconfirmed);
         }
-        self.messages(slot, unpadded(frame.payload, frame.flags)?, answers)?;
+        let payload = unpadded(frame.payload, frame.flags)?;
+        if state.is_raw {
+            answers.bytes(self, slot, payload);
+        } else {
+            self.messages(slot, payload, answers)?;
+        }
         if ends {
             self.end(frame.stream, Err("the stream ended without trailers".to_owned()), answers);
         }

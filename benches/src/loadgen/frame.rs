@@ -34,6 +34,7 @@ pub(super) const WINDOW: i64 = 65_535;
 pub(super) enum Call {
     Put,
     Range,
+    RangeStream,
     Txn,
     DeleteRange,
     Compact,
@@ -46,9 +47,10 @@ pub(super) enum Call {
 }
 
 impl Call {
-    const ALL: [Call; 11] = [
+    const ALL: [Call; 12] = [
         Call::Put,
         Call::Range,
+        Call::RangeStream,
         Call::Txn,
         Call::DeleteRange,
         Call::Compact,
@@ -64,6 +66,7 @@ impl Call {
         match self {
             Call::Put => "/etcdserverpb.KV/Put",
             Call::Range => "/etcdserverpb.KV/Range",
+            Call::RangeStream => "/etcdserverpb.KV/RangeStream",
             Call::Txn => "/etcdserverpb.KV/Txn",
             Call::DeleteRange => "/etcdserverpb.KV/DeleteRange",
             Call::Compact => "/etcdserverpb.KV/Compact",

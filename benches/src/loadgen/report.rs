@@ -64,10 +64,25 @@ impl Report {
         Duration::from_nanos(self.calls.value_at_quantile(share))
     }
 
+    /// The time within which this share of the calls of one kind was answered. `None` if no such
+    /// call ended within the measured time.
+    pub fn quantile_of(&self, kind: Kind, share: f64) -> Option<Duration> {
+        Some(Duration::from_nanos(self.tally.latencies.get(&kind)?.value_at_quantile(share)))
+    }
+
+    /// Pairs a second that range streams delivered.
+    pub fn pairs_per_second(&self) -> f64 {
+        self.tally.pairs as f64 / self.seconds
+    }
+
+    /// Bytes a second that range streams or snapshots delivered.
+    pub fn bytes_per_second(&self) -> f64 {
+        self.tally.streamed as f64 / self.seconds
+    }
+
     /// The time within which this share of the events came, since the put that made them was sent.
     pub fn event_quantile(&self, share: f64) -> Duration {
-        let events = self.tally.latencies.get(&Kind::Watch);
-        Duration::from_nanos(events.map_or(0, |events| events.value_at_quantile(share)))
+        self.quantile_of(Kind::Watch, share).unwrap_or_default()
     }
 
     /// The numbers as one object of JSON.
@@ -84,6 +99,7 @@ impl Report {
         format!(
             "{{\"clients\":{},\"seconds\":{},\"counted\":{},\"per_second\":{},\"errors\":{},\"misses\":{},\
              \"p50\":{},\"p99\":{},\"p999\":{},\"events\":{},\"server_cpu_seconds\":{},\
+             \"pairs_per_second\":{},\"bytes_per_second\":{},\
              \"server_resident\":{},\"server_written\":{},\"own_cpu_seconds\":{},\"kinds\":{{{}}}}}",
             self.clients,
             self.seconds,
@@ -96,6 +112,8 @@ impl Report {
             us(self.quantile(0.999)),
             self.events,
             self.usage.cpu,
+            self.pairs_per_second(),
+            self.bytes_per_second(),
             self.usage.resident,
             self.usage.written,
             self.usage.own_cpu,
@@ -141,7 +159,11 @@ impl fmt::Display for Report {
             write!(f, "\n  {} events of {}", self.events, self.events_expected)?;
         }
         if self.tally.streamed > 0 {
-            write!(f, "\n  {} bytes streamed", self.tally.streamed)?;
+            let (bytes, rate) = (self.tally.streamed, self.bytes_per_second() / 1e6);
+            write!(f, "\n  {bytes} bytes streamed in {:.3} s, {rate:.0} MB/s", self.seconds)?;
+        }
+        if self.tally.pairs > 0 {
+            write!(f, "\n  {} pairs, {:.0}/s", self.tally.pairs, self.pairs_per_second())?;
         }
         for (what, count) in [("misses", self.tally.misses), ("lost swaps", self.tally.lost_swaps)]
         {

@@ -9,9 +9,12 @@ use super::pb;
 use super::tally::Kind;
 use super::values::{Pattern, name_key, prefix_end};
 
-/// Keys of a page of a list, and of a page while the revisions of all keys are read.
+/// Keys of a page of a list.
 pub(super) const PAGE: u64 = 500;
+/// The fewest keys of a page, and the most pages, while the revisions of all keys are read. The
+/// pages are few because etcd counts all remaining keys for each of them.
 const LEARN_PAGE: u64 = 10_000;
+const LEARN_PAGES: u64 = 100;
 
 /// One request. Keys are numbers here; [`Source`] names them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,7 @@ pub(super) enum Request {
     Page {
         key: u64,
     },
+    RangeStream,
     /// If the key has this revision, put it; otherwise read it.
     Swap {
         key: u64,
@@ -59,6 +63,7 @@ impl Request {
             Request::Put { .. } => Kind::Put,
             Request::Range { .. } => Kind::Range,
             Request::Page { .. } => Kind::List,
+            Request::RangeStream => Kind::RangeStream,
             Request::Swap { .. } => Kind::Swap,
             Request::Churn { revision: 0, .. } => Kind::Create,
             Request::Churn { .. } => Kind::Remove,
@@ -83,6 +88,7 @@ impl Request {
             Request::Swap { .. } | Request::Churn { .. } | Request::Load { .. } => {
                 (Call::Txn, Says::Once)
             }
+            Request::RangeStream => (Call::RangeStream, Says::Once),
             Request::Delete { .. } => (Call::DeleteRange, Says::Once),
             Request::Grant => (Call::LeaseGrant, Says::Once),
             Request::KeepAlive { .. } => (Call::LeaseKeepAlive, Says::More),
@@ -131,6 +137,10 @@ impl<'a> Source<'a> {
                 pb::put_bytes(out, 1, &self.key);
                 pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
                 pb::put_number(out, 3, PAGE);
+            }
+            Request::RangeStream => {
+                pb::put_bytes(out, 1, self.config.prefix.as_bytes());
+                pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
             }
             Request::Swap { key, revision } => {
                 self.name(key);
@@ -230,7 +240,7 @@ impl<'a> Source<'a> {
     fn learn(&mut self, out: &mut Vec<u8>) {
         pb::put_bytes(out, 1, &self.learn_from);
         pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
-        pb::put_number(out, 3, LEARN_PAGE);
+        pb::put_number(out, 3, LEARN_PAGE.max(self.config.keys / LEARN_PAGES));
         pb::put_number(out, 8, 1); // keys only
     }
 

@@ -24,6 +24,8 @@ pub enum Kind {
     Delete,
     /// One page of a list.
     List,
+    /// All keys of the prefix as a stream.
+    RangeStream,
     /// A grant of a lease.
     Grant,
     /// A keep-alive of a lease.
@@ -53,6 +55,7 @@ impl Kind {
             Kind::Remove => "remove",
             Kind::Delete => "delete",
             Kind::List => "list",
+            Kind::RangeStream => "range-stream",
             Kind::Grant => "lease-grant",
             Kind::KeepAlive => "keepalive",
             Kind::Load => "load",
@@ -91,11 +94,13 @@ pub struct Tally {
     pub misses: u64,
     /// Compare-and-swaps that found another revision.
     pub lost_swaps: u64,
-    /// Bytes that snapshots streamed.
+    /// Bytes that snapshots streamed, or that range streams delivered within the measured time.
     pub streamed: u64,
+    /// Pairs that range streams delivered within the measured time.
+    pub pairs: u64,
     /// The highest revision seen.
     pub revision: i64,
-    /// When the last counted call ended.
+    /// When the last counted call ended, or the last counted bytes of a range stream came.
     pub last: u64,
     /// A cell for each tenth of a second. Empty without `--timeline`.
     pub timeline: Vec<Cell>,
@@ -135,6 +140,7 @@ impl Tally {
         self.misses += other.misses;
         self.lost_swaps += other.lost_swaps;
         self.streamed += other.streamed;
+        self.pairs += other.pairs;
         self.revision = self.revision.max(other.revision);
         self.last = self.last.max(other.last);
         let cells = self.timeline.len().max(other.timeline.len());

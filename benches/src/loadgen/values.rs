@@ -68,7 +68,7 @@ pub(super) fn name_key(key: &mut Vec<u8>, config: &Config, number: u64) {
         key.extend_from_slice(b"ns-");
         put_decimal(key, number % NAMESPACES, 3);
         key.extend_from_slice(b"/pod-");
-        put_decimal(key, number, 7);
+        put_decimal(key, number, number.max(1_000_000).ilog10() as usize + 1); // at least 7 digits
     } else {
         let digits = config.key_size.saturating_sub(config.prefix.len());
         put_decimal(key, number, digits.clamp(8, 1000));
@@ -144,5 +144,16 @@ mod tests {
         assert_eq!(key, b"/a/00000000000001234");
         assert_eq!(number_at_end(&key), Some(1234));
         assert_eq!(prefix_end("/a/"), b"/a0");
+    }
+
+    #[test]
+    fn the_name_of_a_pod_keeps_all_digits() {
+        let config = Config::parse_from(["loadgen", "--pods", "--prefix", "/a/"]);
+        let mut key = Vec::new();
+        for (number, name) in [(0, "/a/ns-000/pod-0000000"), (19_999_999, "/a/ns-099/pod-19999999")]
+        {
+            name_key(&mut key, &config, number);
+            assert_eq!(key, name.as_bytes());
+        }
     }
 }

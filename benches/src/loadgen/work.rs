@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::answers::{self, Got};
 use super::conn::{Answers, Conn};
+use super::listing::Listing;
 use super::pb::{self, fields};
 use super::requests::{PAGE, Request, Source};
 use super::tally::{Kind, Tally};
@@ -36,6 +37,8 @@ struct Slot {
     lease: i64,
     /// The revision of the slot's own key in the Kubernetes mix; 0 while it is absent.
     own_key: i64,
+    /// The answer to the slot's RangeStream so far.
+    listing: Listing,
 }
 
 /// One thread's workload.
@@ -132,6 +135,15 @@ impl<'a> Work<'a> {
         total.is_some_and(|total| self.issued >= share(total as usize, self.thread) as u64)
     }
 
+    /// Gives up the range streams that are under way. Only the errors that they have shown so far
+    /// count.
+    pub fn abandon_streams(&mut self) {
+        for what in self.slots.iter().flatten().filter_map(|slot| slot.listing.error) {
+            self.tally.fail(what);
+        }
+        self.under_way = 0;
+    }
+
     fn watch(&mut self, conn: &mut Conn) {
         for slot in 0..conn.slots() {
             self.ask(conn, slot, Request::Watch, 0);
@@ -167,6 +179,7 @@ impl<'a> Work<'a> {
         match self.config.op {
             Op::Put => Request::Put { key },
             Op::Range | Op::RangeSerializable => Request::Range { key },
+            Op::RangeStream => Request::RangeStream,
             Op::Cas => self.swap(key),
             Op::Mixed if self.source.random.below(100) < self.config.read_percent => {
                 Request::Range { key }
@@ -358,7 +371,8 @@ impl<'a> Work<'a> {
                 2 => {
                     let key = pb::bytes_of(value.bytes(), 1);
                     self.learned.keys += 1;
-                    self.source.learn_from = [key, &[0]].concat();
+                    key.clone_into(&mut self.source.learn_from);
+                    self.source.learn_from.push(0);
                     let known = number_at_end(key).and_then(|number| self.known.get_mut(number));
                     if let Some(known) = known {
                         *known = pb::number_of(value.bytes(), 3) as i64;
@@ -373,6 +387,7 @@ impl<'a> Work<'a> {
     /// Handles the end of a page of keys.
     fn learned(&mut self, conn: &mut Conn, end: Result<(), String>) {
         let learned = std::mem::take(&mut self.learned);
+        self.shared.pages.fetch_add(1, Relaxed);
         match end {
             Ok(()) if learned.more && learned.keys > 0 => self.ask(conn, 0, Request::Learn, 0),
             Ok(()) => {
@@ -414,9 +429,19 @@ impl Answers for Work<'_> {
         }
     }
 
+    fn bytes(&mut self, conn: &mut Conn, slot: usize, bytes: &[u8]) {
+        let pairs = self.slots[conn.number()][slot].listing.take(bytes, self.pattern);
+        let now = now_ns();
+        if self.measured.contains(&now) {
+            self.tally.pairs += pairs;
+            self.tally.streamed += bytes.len() as u64;
+            self.tally.last = now;
+        }
+    }
+
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>) {
         let state = &mut self.slots[conn.number()][slot];
-        let Some(asked) = state.asked.take() else {
+        let Some(mut asked) = state.asked.take() else {
             state.lease = 0;
             return;
         };
@@ -428,6 +453,9 @@ impl Answers for Work<'_> {
             }
             Request::Learn => return self.learned(conn, end),
             Request::KeepAlive { .. } => state.lease = 0,
+            Request::RangeStream => {
+                asked.answer = Some(std::mem::take(&mut state.listing).finish(self.config.keys));
+            }
             _ => {}
         }
         let answer = asked.answer.clone().unwrap_or(Err("a call without an answer".to_owned()));

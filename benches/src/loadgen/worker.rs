@@ -15,13 +15,15 @@ use super::conn::Conn;
 use super::tally::Tally;
 use super::values::Pattern;
 use super::work::Work;
-use super::{Config, now_ns, seconds, share};
+use super::{Config, Op, now_ns, seconds, share};
 
 /// How long calls may take after the measured time before they count as lost.
 const GRACE: u64 = 15_000_000_000;
 /// How long the next event may take after the measured time before the missing events count as
 /// lost.
 const EVENTS_GRACE: u64 = 3_000_000_000;
+/// How long all range streams may be silent before they count as lost.
+const SILENCE: u64 = 120_000_000_000;
 /// The pause between two attempts to connect again.
 const RETRY: u64 = 100_000_000;
 /// The longest sleep, before the measured time and after its start.
@@ -37,6 +39,8 @@ const EVENTS: usize = 256;
 pub(super) struct Shared {
     pub watching: AtomicUsize,
     pub learned: AtomicUsize,
+    /// Pages of keys that the preparation has read.
+    pub pages: AtomicUsize,
     pub events: AtomicU64,
     pub changes: AtomicU64,
     /// The start of the measured time. 0 while it is not known.
@@ -182,13 +186,20 @@ impl Worker<'_> {
                 self.work.rest(conn);
             }
         }
+        if self.interval > 0 {
+            // An open loop uses only the last few idle slots. This order spreads those over all
+            // connections, and so over all servers.
+            self.work.idle.sort_unstable_by_key(|(conn, slot)| (*slot, *conn));
+        }
     }
 
     fn stop_clock(&mut self, now: u64) {
         let work = &mut self.work;
         let done = work.is_exhausted() && work.under_way == 0;
         let running = !work.measured.is_empty() && !work.over;
-        if running && (now >= work.measured.end || done) {
+        let silence = now.saturating_sub(work.tally.last.max(work.measured.start));
+        let hangs = self.config.op == Op::RangeStream && silence > SILENCE;
+        if running && (now >= work.measured.end || done || hangs) {
             work.over = true;
             self.stopped = now;
             self.seen = (0, now);
@@ -230,6 +241,10 @@ impl Worker<'_> {
     fn is_finished(&mut self, now: u64) -> bool {
         if !self.work.over {
             return false;
+        }
+        if self.config.op == Op::RangeStream && now >= self.work.measured.end {
+            self.work.abandon_streams(); // they may need minutes more
+            return true;
         }
         let events = self.shared.events.load(Relaxed);
         if events != self.seen.0 {
