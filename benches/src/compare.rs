@@ -23,6 +23,7 @@ pub mod failover;
 pub mod json;
 mod machine;
 pub mod measure;
+pub mod million;
 pub mod outcome;
 pub mod page;
 pub mod plots;
@@ -55,13 +56,16 @@ pub enum What {
     Plot,
     /// How long writes stop when the leader of three members ends.
     Failover,
+    /// Tables of costs with a million Kubernetes pods, and with a tenth of them.
+    Million,
 }
 
 /// A comparison.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "compare", about = "Real etcd beside Holdfast, on this machine")]
 pub struct Options {
-    /// A table of costs, charts of how they grow, or the pauses when a leader ends.
+    /// A table of costs, charts of how they grow, the pauses when a leader ends, or the costs of
+    /// a million pods.
     #[arg(value_enum, default_value = "table")]
     pub what: What,
     /// Smaller, one round, within three minutes.
@@ -73,15 +77,19 @@ pub struct Options {
     /// Only clusters of this size.
     #[arg(long, value_parser = ["1", "3"])]
     pub members: Option<String>,
-    /// Rounds of each row; three, or one with --quick.
+    /// Rounds of each row; three, or one with --quick and for million.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: Option<u32>,
-    /// Times that a row runs on each side in a round, in turn; two, or one with --quick.
+    /// Times that a row runs on each side in a round, in turn; two, or one with --quick and for
+    /// million.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub turns: Option<u32>,
     /// Seconds that a row is measured, after a warm-up of a third of this time.
     #[arg(long)]
     pub seconds: Option<f64>,
+    /// Pods that million stores; 1,000,000, or 100,000 with --quick.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
+    pub objects: Option<u64>,
     /// Folder for the results.
     #[arg(long, default_value = "target/compare")]
     pub out: PathBuf,
@@ -141,6 +149,7 @@ impl Options {
             What::Table => ROWS.iter().map(|row| row.id).chain(Fact::ALL.map(Fact::id)).collect(),
             What::Plot => plots::ids().collect(),
             What::Failover => failover::ids().collect(),
+            What::Million => million::ids().collect(),
         };
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
@@ -248,6 +257,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Table => compare(options, &setting)?,
         What::Plot => plots::draw(options, &setting)?,
         What::Failover => failover::run(options, &setting)?,
+        What::Million => million::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

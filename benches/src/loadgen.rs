@@ -227,6 +227,15 @@ impl Config {
 /// # Errors
 /// A server that cannot be reached or prepared, or a system that has no epoll or /proc.
 pub fn run(config: &Config) -> Result<Report, String> {
+    run_and_announce(config, || {})
+}
+
+/// Like [`run`], and calls `announce` when the measured time begins. So another load can begin at
+/// that moment, however long the preparation takes.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Report, String> {
     if config.endpoints.is_empty() || config.prefix.is_empty() {
         return Err("endpoints and prefix may not be empty".to_owned());
     }
@@ -239,7 +248,7 @@ pub fn run(config: &Config) -> Result<Report, String> {
             scope.spawn(move || worker::run(config, shared, pattern, (thread, threads)))
         };
         let handles: Vec<_> = (0..threads).map(start).collect();
-        let before = time_run(config, &shared, threads);
+        let before = time_run(config, &shared, threads, announce);
         let mut tally = Tally::default();
         let mut failed = None;
         for handle in handles {
@@ -275,12 +284,18 @@ struct Timed {
 
 /// Starts the measured time when everything is prepared, and reads the counters at its start and
 /// end.
-fn time_run(config: &Config, shared: &Shared, threads: usize) -> Result<Timed, String> {
+fn time_run(
+    config: &Config,
+    shared: &Shared,
+    threads: usize,
+    announce: impl FnOnce(),
+) -> Result<Timed, String> {
     let timed = wait_prepared(config, shared, threads).and_then(|()| {
         let warmup = if config.total().is_some() { 0.0 } else { config.warmup };
         let begin = now_ns() + seconds(warmup).as_nanos() as u64;
         shared.begin.store(begin.max(1), Relaxed);
         std::thread::sleep(seconds(warmup));
+        announce();
         let usage = Usage::of(&config.pids)?;
         let after = match config.total() {
             Some(_) => None,

@@ -87,6 +87,20 @@ impl Cluster {
         Cluster::start_with(side, binary, (data, count), (Vec::new(), None))
     }
 
+    /// Like [`Cluster::start`], with a quota of 64 GiB instead of 8 GiB.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn start_large(
+        side: Side,
+        binary: &Path,
+        data: &Path,
+        count: usize,
+    ) -> Result<Cluster, String> {
+        let flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
+        Cluster::start_with(side, binary, (data, count), (flags, None))
+    }
+
     /// Like [`Cluster::start`], with further flags, and over TLS if there are certificates.
     ///
     /// # Errors

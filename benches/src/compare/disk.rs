@@ -1,4 +1,5 @@
-//! Describes the disk that is measured, and recognizes file systems in memory.
+//! Describes the disk that is measured, recognizes file systems in memory, and removes files from
+//! the page cache.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -56,6 +57,29 @@ pub fn bytes_below(folder: &Path) -> u64 {
         Err(_) => 0,
     });
     sizes.sum()
+}
+
+/// Removes the files below a folder from the page cache. Pages that a process has mapped stay.
+///
+/// # Errors
+/// A file cannot be opened or flushed.
+pub fn evict_below(folder: &Path) -> Result<(), String> {
+    evict(folder).map_err(|error| format!("to evict {}: {error}", folder.display()))
+}
+
+fn evict(folder: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            evict(&entry.path())?;
+        } else if kind.is_file() {
+            let file = fs::File::open(entry.path())?;
+            file.sync_all()?; // the kernel keeps dirty pages
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

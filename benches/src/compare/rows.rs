@@ -241,7 +241,8 @@ fn in_sequence(config: &mut Config, _: &Scale) {
     config.sequential = true;
 }
 
-fn as_pods(config: &mut Config) {
+/// Makes the keys and values those of pods.
+pub(super) fn as_pods(config: &mut Config) {
     config.pods = true;
     config.keys = PODS;
     config.prefix = "/registry/pods/".to_owned();

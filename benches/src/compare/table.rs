@@ -129,7 +129,7 @@ pub fn number_text(number: f64) -> String {
 }
 
 /// A Markdown table with aligned columns. The first row is the head.
-fn align(rows: &[Vec<String>]) -> String {
+pub(super) fn align(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |nth: usize| {
         let lengths = rows.iter().filter_map(|row| Some(row.get(nth)?.chars().count()));

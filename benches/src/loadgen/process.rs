@@ -14,6 +14,8 @@ pub struct Usage {
     pub cpu: f64,
     /// Resident bytes of the servers now.
     pub resident: u64,
+    /// The sum of the most resident bytes that each server has had since its start.
+    pub resident_peak: u64,
     /// Bytes that the servers have sent to disk.
     pub written: u64,
     /// CPU seconds of this process.
@@ -36,7 +38,9 @@ impl Usage {
         for server in servers {
             let process = server.to_string();
             usage.cpu += cpu_seconds(&read(&process, "stat")?)?;
-            usage.resident += counter(&read(&process, "status")?, "VmRSS:")? << 10;
+            let status = read(&process, "status")?;
+            usage.resident += counter(&status, "VmRSS:")? << 10;
+            usage.resident_peak += counter(&status, "VmHWM:")? << 10;
             usage.written += counter(&read(&process, "io")?, "write_bytes:")?;
         }
         Ok(usage)
@@ -47,6 +51,7 @@ impl Usage {
         Usage {
             cpu: (self.cpu - earlier.cpu).max(0.0),
             resident: self.resident,
+            resident_peak: self.resident_peak,
             written: self.written.saturating_sub(earlier.written),
             own_cpu: (self.own_cpu - earlier.own_cpu).max(0.0),
             machine_cpu: (self.machine_cpu - earlier.machine_cpu).max(0.0),
