@@ -9,7 +9,7 @@ use std::path::Path;
 use super::chart::{Chart, Series};
 use super::cluster::{Cluster, Side};
 use super::json::Json;
-use super::rows::is_named;
+use super::rows::{Scale, is_named};
 use super::svg;
 use super::{Options, Setting, write};
 use crate::loadgen::{self, Config, Op, Report, Usage};
@@ -45,6 +45,11 @@ const P50: Quantity = ("p50", "put p50, us");
 const P99: Quantity = ("p99", "put p99, us");
 const CPU: Quantity = ("cpu", "server CPU a put, us");
 
+/// The rate and the seconds of the puts whose written bytes are measured. Holdfast makes a
+/// checkpoint every 10,000 log entries, so these seconds include about four.
+const WRITTEN_RATE: f64 = 1000.0;
+const WRITTEN_SECONDS: f64 = 40.0;
+
 const SWEEPS: [Sweep; 6] = [
     Sweep {
         id: "clients",
@@ -66,15 +71,16 @@ const SWEEPS: [Sweep; 6] = [
     },
     Sweep {
         id: "keys",
-        title: "64 clients against the number of keys",
+        title: "Costs against the number of keys",
         x_label: "keys",
-        points: &[10_000, 100_000, 1_000_000, 5_000_000],
+        points: &[10_000, 100_000, 1_000_000, 10_000_000],
         points_quick: &[10_000, 100_000],
         quantities: &[
-            P50,
-            ("get-p50", "linearizable read p50, us"),
+            ("p50", "put p50, 64 clients, us"),
+            ("get-p50", "linearizable read p50, 64 clients, us"),
             ("count-p50", "count of all keys p50, one client, us"),
             ("memory", "resident bytes a key"),
+            ("written", "bytes written a put, 1,000 random puts a second"),
         ],
         measure: keys,
     },
@@ -246,7 +252,7 @@ fn value_size(point: &Point<'_>) -> Result<Vec<f64>, String> {
 }
 
 fn keys(point: &Point<'_>) -> Result<Vec<f64>, String> {
-    let mut cluster = point.cluster(1)?;
+    let mut cluster = Cluster::start_large(point.side, point.binary, &point.setting.data, 1)?;
     let before = Usage::of(&cluster.pids())?;
     let keys = point.x;
     let load = Config { keys, conns: 2, inflight: 4, ..Config::new(Op::Load, &[]) };
@@ -263,11 +269,34 @@ fn keys(point: &Point<'_>) -> Result<Vec<f64>, String> {
         inflight: 1,
         ..point.config(Op::Range)
     };
-    let count = point.drive(&mut cluster, count)?;
+    let count = match point.drive(&mut cluster, count.clone())? {
+        // One count can take longer than the whole run.
+        report if report.tally.counted == 0 => {
+            point.drive(&mut cluster, Config { calls: Some(3), ..count })?
+        }
+        report => report,
+    };
     if get.tally.misses + count.tally.misses > 0 {
         return Err("reads did not find what is there".to_owned());
     }
-    Ok(vec![us(&put, 0.5), us(&get, 0.5), us(&count, 0.5), memory])
+    let written = written(point, &mut cluster)?;
+    Ok(vec![us(&put, 0.5), us(&get, 0.5), us(&count, 0.5), memory, written])
+}
+
+/// Bytes written for each put of an open loop. The run is longer or shorter in the same proportion
+/// as all other runs. Its warm-up lets a checkpoint write the changes of earlier runs.
+fn written(point: &Point<'_>, cluster: &mut Cluster) -> Result<f64, String> {
+    let duration = WRITTEN_SECONDS * point.setting.scale.seconds / Scale::FULL.seconds;
+    let config = Config {
+        keys: point.x,
+        rate: WRITTEN_RATE,
+        duration,
+        warmup: duration / 3.0,
+        seed: 2, // other keys than the earlier puts had
+        ..point.config(Op::Put)
+    };
+    let report = point.drive(cluster, config)?;
+    Ok(report.usage.written as f64 / report.tally.counted.max(1) as f64)
 }
 
 /// The rate of puts makes about twenty thousand events a second. It stays between 2 and 1,000 puts
