@@ -55,6 +55,8 @@ pub enum Input {
     CheckpointFailed,
     /// The engine could not begin the checkpoint of `Effect::Checkpoint`. It can begin one now.
     CheckpointPostponed,
+    /// A peer needs a snapshot, and cannot read the formats of the durable checkpoint.
+    CheckpointUnusable,
     /// The entries of `Effect::Fetch` were read from the log.
     Fetched {
         /// The number of that effect.

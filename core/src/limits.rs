@@ -44,12 +44,12 @@ pub struct Limits {
     pub request_bytes_max: usize,
     /// Operations in one transaction (`--max-txn-ops`).
     pub txn_ops_max: usize,
-    /// Entries applied between two checkpoints (`--snapshot-count`). More if writing the index
-    /// costs more than the log of so many entries.
+    /// Entries applied between two checkpoints (`--snapshot-count`). More if each checkpoint
+    /// writes the whole index, and that costs more than the log of so many entries.
     pub checkpoint_entries: u64,
     /// Bytes of applied entries after which a checkpoint is made, even if the entries are few. A
-    /// restart replays them, and they are kept in memory until then. If the index is larger, its
-    /// size counts instead, so that checkpoints at most double the bytes written.
+    /// restart replays them, and they are kept in memory until then. If each checkpoint writes the
+    /// whole index, and that is larger, its size counts instead.
     pub checkpoint_bytes: u64,
     /// Most bytes of unreadable records that stay on disk, or a third of the stored bytes if that
     /// is more. A checkpoint frees them when they exceed this.
@@ -69,7 +69,8 @@ pub struct Limits {
     /// Most events of one entry that watchers get with the new state. If there are more, watchers
     /// read them from the store.
     pub publication_events_max: usize,
-    /// Records examined in one slice of a physical compaction (`--compaction-batch-limit`).
+    /// Deleted keys, and pages of the index without one, that one slice of a physical compaction
+    /// examines (`--compaction-batch-limit`).
     pub compaction_batch: usize,
     /// Most expired leases whose revocation is proposed and not yet applied. They are proposed
     /// together, many in an entry. The next ones follow when half of them are revoked.

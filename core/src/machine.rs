@@ -314,20 +314,19 @@ impl Machine {
         self.compaction.pending()
     }
 
-    /// Does one slice of the physical compaction: examines up to `compaction_batch` records, or
-    /// about 1 MiB of them, and removes the tombstones that no read can need any more. Returns the
-    /// compacted revision after the last slice. The batch contains the progress, so a restarted
-    /// member continues there.
+    /// Does one slice of the physical compaction: takes `compaction_batch` steps through the index,
+    /// and removes the tombstones that no read can need any more. Returns the compacted revision
+    /// after the last slice.
     ///
     /// Call this only when everything applied so far has been published (law 1 of
     /// [`crate::mvcc::resolve`]), and never between two commands of an entry.
-    pub fn compact_slice(&mut self, store: &mut impl Store) -> Result<Option<Revision>, Fault> {
+    pub fn compact_slice(&mut self, store: &mut impl Store) -> Option<Revision> {
         if !self.compaction.pending() {
-            return Ok(None);
+            return None;
         }
-        let mut slice = self.compaction.slice(&*store, self.compaction_batch)?;
+        let mut slice = self.compaction.slice(&*store, self.compaction_batch);
         store.absorb(&mut slice);
-        Ok((!self.compaction.pending()).then(|| store.mark().compacted))
+        (!self.compaction.pending()).then(|| store.mark().compacted)
     }
 }
 

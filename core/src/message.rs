@@ -165,6 +165,8 @@ pub struct PeerHello {
     pub birth: u64,
     /// Whether the member, as a leader, takes a proposal only in the term that the proposal names.
     pub checks_terms: bool,
+    /// Whether the member reads snapshots with change files and compressed values.
+    pub reads_changes: bool,
 }
 
 /// A message between members.

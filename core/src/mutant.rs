@@ -116,6 +116,9 @@ pub enum Bug {
     ArchiveKeepsTooLittle = 163,
     ProposalTermIgnored = 170,
     ProposedAgainAfterSnapshot = 171,
+    ChangeNotSaved = 180,
+    FileRemovedUnderReader = 181,
+    BlockOfOtherFile = 182,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

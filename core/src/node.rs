@@ -241,6 +241,7 @@ impl Node {
             }
             Input::CheckpointFailed => self.checkpoints.failed(),
             Input::CheckpointPostponed => self.checkpoints.postponed(),
+            Input::CheckpointUnusable => self.checkpoints.want(),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
             Input::Unreadable { number, upto } => {
                 self.raft.log_mut().unreadable(number, upto);

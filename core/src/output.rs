@@ -100,6 +100,8 @@ pub enum Reclaim {
     /// Not at all.
     #[default]
     Nothing,
+    /// Merge small files, and keep all their records.
+    SmallFiles,
     /// Delete files without a readable record. Read no old file, and rewrite nothing.
     DeadFiles,
     /// Also rewrite the readable records of the files with the fewest of them, and delete these

@@ -22,7 +22,7 @@ use std::ops::{ControlFlow, Deref};
 use bytes::Bytes;
 
 use crate::id::{LeaseId, Position, RevSub, Revision};
-use crate::key_range::KeyRange;
+use crate::key_range::{KeyRange, RangeEnd};
 
 /// The newest version of a key, as the index holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +126,9 @@ impl Mark {
 /// Called for each visited row of a table, with its key and its value.
 pub type VisitTable<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
+/// Called for each visited key, with its row.
+pub type VisitRow<'v> = dyn FnMut(&[u8], &Row) + 'v;
+
 /// Called for each visited pair.
 pub type VisitPair<'v> = dyn FnMut(Pair<'_>) -> ControlFlow<()> + 'v;
 
@@ -187,6 +190,24 @@ pub trait View {
     /// The number of rows of `keys` that are not tombstones, in O(log n).
     fn count(&self, keys: &KeyRange) -> u64;
 
+    /// Visits the tombstones among the rows from the key `from` on, in key order. A step visits one
+    /// of them, or passes some other rows. Returns the key to continue with if the steps run out.
+    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
+        let keys = KeyRange { start: Bytes::copy_from_slice(from), end: RangeEnd::Open };
+        let (mut steps, mut next) = (0..steps.max(1), None);
+        self.scan(&keys, &mut |key, row| {
+            if steps.next().is_none() {
+                next = Some(Bytes::copy_from_slice(key));
+                return ControlFlow::Break(());
+            }
+            if row.is_tombstone() {
+                visit(key, row);
+            }
+            ControlFlow::Continue(())
+        });
+        next
+    }
+
     /// One change. It must exist: `at` comes from a row, a record or an event of this view, and
     /// compaction has not reached it.
     fn record(&self, at: RevSub) -> Result<Record, Fault>;
@@ -223,6 +244,23 @@ pub trait View {
         self.pairs(&at[..sealed.unwrap_or(at.len())], visit)
     }
 
+    /// Whether a change can be read without the disk.
+    fn is_in_memory(&self, at: RevSub) -> bool {
+        let mut is_found = false;
+        let looked = self.pairs_in_memory(&[at], &mut |_| {
+            is_found = true;
+            ControlFlow::Break(())
+        });
+        // A fault needs no waiting either. The read reports it.
+        is_found || looked.is_err()
+    }
+
+    /// Lets the disk begin to read those of some changes that are not in memory, all at the same
+    /// time. Returns whether there are any. Does not wait for them.
+    fn prefetch(&self, _at: &[RevSub]) -> bool {
+        false
+    }
+
     /// One row of a table.
     fn table(&self, table: Table, key: &[u8]) -> Option<Bytes>;
 
@@ -236,7 +274,8 @@ pub trait Store: View {
     /// them.
     fn absorb(&mut self, batch: &mut Batch);
 
-    /// Bytes of the index. Every checkpoint writes all of them, however little has changed.
+    /// Bytes of the index that every checkpoint writes, however little has changed. 0 if checkpoints
+    /// write only its changes.
     fn index_bytes(&self) -> u64;
 
     /// Logical bytes of all stored records, including those that nobody can read any more. A

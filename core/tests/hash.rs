@@ -76,7 +76,7 @@ impl World {
     /// Carries out the physical compaction.
     fn carry_out(&mut self) {
         while self.machine.compaction_pending() {
-            self.machine.compact_slice(&mut self.store).expect("memory works");
+            self.machine.compact_slice(&mut self.store);
         }
         self.store.reclaim();
     }

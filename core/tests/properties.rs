@@ -304,7 +304,6 @@ fn compact(turn: &Turn, member: &mut Member) {
     for _ in 0..turn.slices {
         let owed = member.machine.compaction_pending();
         let finished = member.machine.compact_slice(&mut member.store);
-        let finished = finished.expect("memory does not fail");
         assert_eq!(finished.is_some(), owed && !member.machine.compaction_pending());
     }
     if turn.reclaim {

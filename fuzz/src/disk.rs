@@ -7,7 +7,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::View;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 use holdfast_storage::wal::fuzz_recover;
 
 use crate::patch::patched;
@@ -38,7 +38,8 @@ pub fn checkpoint(data: &[u8]) {
     patched(&mut files, patches);
     let image: Image = names.into_iter().zip(files).collect();
     let disk = Arc::new(MemoryDisk::from_image(image));
-    let options = EngineOptions { cache_bytes: 64 << 10, ..EngineOptions::default() };
+    let options =
+        EngineOptions { cache: Arc::new(ValueCache::new(64 << 10)), ..EngineOptions::default() };
     let Ok(engine) = Engine::open(disk.clone(), seeds::IDENTITY, options.clone()) else { return };
     read_all(&engine);
     let mark = engine.mark();

@@ -140,6 +140,7 @@ impl Rig {
                     last: Position::new(choices.near(self.last().index.0), choices.near(1)),
                     birth: u64::from(choices.byte()),
                     checks_terms: true,
+                    reads_changes: true,
                 };
                 self.give(Input::Connected { peer: peer(choices), hello });
             }

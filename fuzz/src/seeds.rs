@@ -32,7 +32,7 @@ use holdfast_core::store::View;
 use holdfast_net::peer::encode_frame;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_storage::disk::{Disk, DiskOp, Image, MemoryDisk, Token};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Formats, Sizes};
 use holdfast_storage::tree::Tree;
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use prost::Message as _;
@@ -259,16 +259,25 @@ pub(crate) fn members() -> [Member; 2] {
 /// An engine without any keys.
 pub(crate) fn engine(disk: Arc<MemoryDisk>, member: MemberId) -> Engine {
     let identity = EngineIdentity { member, ..IDENTITY };
-    let options = EngineOptions { seed: 5, ..EngineOptions::default() };
+    let sizes = Sizes { changes_percent: 100, ..Sizes::default() };
+    let options = EngineOptions { seed: 5, sizes, ..EngineOptions::default() };
     Engine::create(disk, identity, options, genesis(&members()), meta(Position::default()))
         .expect("an empty disk takes an engine")
 }
+
+/// The puts from this one on are saved in a change file and a compressed value file.
+const CHANGES_FROM: u64 = 550;
 
 fn make_checkpoint(keys: u64) -> Image {
     let disk = Arc::new(MemoryDisk::new());
     let mut engine = engine(disk.clone(), MemberId(1));
     let mut machine = Machine::load(&Limits::default(), &engine);
     for n in 1..=keys {
+        if n == CHANGES_FROM {
+            drop(engine.publish());
+            save(&mut engine, &disk);
+            engine.set_formats(Formats::Newest);
+        }
         let op = Op::Put(put(format!("/seed/{:03}", n * 7 % 400).into(), vec![n as u8; 40].into()));
         let command = Command { id: RequestId::default(), identity: Identity::default(), op };
         let mut applied = Applied::default();

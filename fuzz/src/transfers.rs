@@ -9,7 +9,7 @@ use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::Transfer;
 use holdfast_core::store::View;
 use holdfast_storage::disk::{Disk, DiskOp, MemoryDisk, Token};
-use holdfast_storage::engine::{Engine, EngineEvent, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineEvent, EngineIdentity, EngineOptions, ValueCache};
 
 use crate::disk::read_all;
 use crate::seeds;
@@ -108,7 +108,7 @@ impl End {
         let identity = EngineIdentity { member, ..seeds::IDENTITY };
         let seed = member.0;
         let options = EngineOptions {
-            cache_bytes: 64 << 10,
+            cache: Arc::new(ValueCache::new(64 << 10)),
             chunk_bytes: 8192,
             seed,
             ..EngineOptions::default()

@@ -39,7 +39,7 @@ use holdfast_sim::history::OpId;
 use holdfast_sim::model::{Change, Model, Verdict};
 use holdfast_sim::wire::request;
 use holdfast_storage::disk::MemoryDisk;
-use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 
 use crate::choices::Choices;
 use crate::seeds;
@@ -99,7 +99,7 @@ impl Pair {
             26..=28 => self.publish(),
             29 | 30 => {
                 self.publish();
-                self.machine.compact_slice(&mut self.engine).expect("memory does not fail");
+                self.machine.compact_slice(&mut self.engine);
             }
             _ => {
                 self.publish();
@@ -183,7 +183,10 @@ impl Pair {
 
     /// Simulates a restart from the checkpoint that was just made.
     fn restart(&mut self) {
-        let options = EngineOptions { cache_bytes: 16 << 10, ..EngineOptions::default() };
+        let options = EngineOptions {
+            cache: Arc::new(ValueCache::new(16 << 10)),
+            ..EngineOptions::default()
+        };
         let opened = Engine::open(self.disk.clone(), seeds::IDENTITY, options);
         self.engine = opened.expect("a whole checkpoint opens");
         self.machine = Machine::load(&self.limits, &self.engine);

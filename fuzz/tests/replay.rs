@@ -38,7 +38,7 @@ fn the_committed_seeds_are_what_our_code_writes() {
 fn good_bytes_are_accepted() {
     assert!(seeds::log(1).len() >= 2, "several segments");
     assert!(seeds::pages(1).len() >= 5, "a tree of several levels");
-    assert!(seeds::checkpoint(1).len() >= 3, "superblock, values, pages, manifest");
+    assert!(seeds::checkpoint(1).keys().any(|file| file.0.ends_with(".changes")));
 }
 
 #[test]

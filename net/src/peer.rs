@@ -40,7 +40,7 @@ pub use roster::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names.
-pub const PROTOCOLS: (u16, u16) = (1, 3);
+pub const PROTOCOLS: (u16, u16) = (1, 4);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -64,7 +64,7 @@ pub fn fuzz_peer_frame(data: &[u8]) {
         }
     }
     let (incarnation, last) = (Incarnation(7), Position::new(3, 2));
-    let hello = PeerHello { incarnation, last, birth: 9, checks_terms: true };
+    let hello = PeerHello { incarnation, last, birth: 9, checks_terms: true, reads_changes: true };
     let urls = vec!["http://a:1".to_string()];
     let local = LocalPeer { cluster: ClusterId(1), member: MemberId(1), hello, urls };
     for role in [Role::Dialer, Role::Acceptor] {

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::{Incarnation, Index, MemberId};
+use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::input::Input;
 use holdfast_core::membership::PeerRefusal;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
@@ -28,8 +28,12 @@ use holdfast_storage::wal::Wal;
 
 use crate::boot::Booted;
 
+mod fetches;
+mod formats;
 mod interface;
 
+use fetches::Fetches;
+use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 
 /// The period in which snapshot transfers repeat lost pieces, and a full disk is tried again.
@@ -50,9 +54,8 @@ pub struct Driver {
     transfers: Vec<(MemberId, Transfer)>,
     /// Inputs for the beginning of the next turn: results of effects that ended at once.
     known: VecDeque<Input>,
-    /// Entries that the core wants to read back from the log. The next turn begins with reading
-    /// them, when the caller has already started the disk operations of this turn.
-    wanted: Vec<LogRead>,
+    fetches: Fetches,
+    formats: PeerFormats,
     /// The snapshot that is being installed, and the number of the log batch that must be durable
     /// first.
     installing: Option<(SnapshotMeta, u64)>,
@@ -61,14 +64,6 @@ pub struct Driver {
     restored: bool,
     full: bool,
     next_retry: Instant,
-}
-
-/// Entries to read from the log, as in [`Effect::Fetch`].
-struct LogRead {
-    number: u64,
-    from: Index,
-    below: Index,
-    bytes_max: u64,
 }
 
 impl Driver {
@@ -87,7 +82,8 @@ impl Driver {
             ops: Vec::new(),
             transfers: Vec::new(),
             known: VecDeque::new(),
-            wanted: Vec::new(),
+            fetches: Fetches::default(),
+            formats: PeerFormats::new(member),
             installing: None,
             postponed: false,
             restored: false,
@@ -107,7 +103,6 @@ impl Driver {
         while let Some(input) = self.known.pop_front() {
             self.step(now, input);
         }
-        self.read_log(now);
         for input in inbox.drain(..) {
             self.take(now, input)?;
         }
@@ -150,7 +145,7 @@ impl Driver {
 
     /// The latest time for the next turn, even if no event arrives.
     pub fn deadline(&self) -> Instant {
-        match self.known.is_empty() && self.wanted.is_empty() {
+        match self.known.is_empty() {
             true => self.node.deadline().min(self.next_retry),
             false => Instant(0),
         }
@@ -163,6 +158,7 @@ impl Driver {
             last: self.node.durable_last(),
             birth: self.engine.birth(),
             checks_terms: true,
+            reads_changes: true,
         }
     }
 
@@ -197,6 +193,8 @@ impl Driver {
                 self.step(now, Input::Message { from, message })
             }
             DriverInput::Connected { peer, hello } => {
+                self.formats.greeted(peer, &hello);
+                self.choose_formats();
                 self.step(now, Input::Connected { peer, hello })
             }
             DriverInput::Disconnected { peer } => self.step(now, Input::Disconnected { peer }),
@@ -221,7 +219,8 @@ impl Driver {
                 }
                 self.install();
             }
-            Owner::Engine => {
+            Owner::Fetch => self.fetched(now, token),
+            Owner::Engine | Owner::Cache => {
                 let events = self.engine.completed(token.number, result, &mut self.ops);
                 self.engine.outgoing(&mut self.transfers);
                 self.learn(now, events)?;
@@ -305,20 +304,30 @@ impl Driver {
         }
     }
 
-    /// Reads the entries that the last turn has asked for.
-    fn read_log(&mut self, now: Instant) {
-        for LogRead { number, from, below, bytes_max } in std::mem::take(&mut self.wanted) {
-            let input = match self.wal.entries(&*self.disk, from, below, bytes_max) {
-                Ok(entries) => Input::Fetched { number, entries },
-                Err(fault) => {
-                    // The state includes these entries, so a snapshot can replace them.
-                    let warning = format!("a follower gets a snapshot instead of entries: {fault}");
-                    self.output.warnings.push(warning);
-                    Input::Unreadable { number, upto: Index(below.0 - 1) }
-                }
-            };
-            self.step(now, input);
+    /// Passes the result of a read of the log to the core.
+    fn fetched(&mut self, now: Instant, token: Token) {
+        let Some((input, fault)) = self.fetches.completed(token, &self.wal) else { return };
+        // The state includes these entries, so a snapshot can replace them.
+        let warning = |fault| format!("a follower gets a snapshot instead of entries: {fault}");
+        self.output.warnings.extend(fault.map(warning));
+        self.step(now, input);
+    }
+
+    /// Lets the engine write only formats that all members can read.
+    fn choose_formats(&mut self) {
+        if let Some(formats) = self.formats.common() {
+            self.engine.set_formats(formats);
         }
+    }
+
+    /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
+    fn ship(&mut self, to: MemberId, meta: &SnapshotMeta, term: Term) {
+        if !self.formats.reads(to, self.engine.checkpoint_formats()) {
+            self.known.push_back(Input::CheckpointUnusable);
+        } else if self.engine.ship(to, meta, term, &mut self.transfers) {
+            return;
+        }
+        self.known.push_back(Input::Shipped { to, complete: false });
     }
 
     /// Handles the effects of the core in their order.
@@ -356,19 +365,18 @@ impl Driver {
             }
             Effect::Purge { upto } => self.wal.purge(upto, &mut self.ops),
             Effect::Fetch { number, from, below, bytes_max } => {
-                self.wanted.push(LogRead { number, from, below, bytes_max });
+                let read = self.wal.locate(from, below, bytes_max);
+                self.ops.push(self.fetches.begin(number, from..below, read, self.disk.clone()));
             }
-            Effect::Ship { to, meta, term } => {
-                if !self.engine.ship(to, &meta, term, &mut self.transfers) {
-                    self.known.push_back(Input::Shipped { to, complete: false });
-                }
-            }
+            Effect::Ship { to, meta, term } => self.ship(to, &meta, term),
             Effect::Install { meta, hard_state } => {
                 let number = self.wal.restart_at(meta.at, hard_state, &mut self.ops);
                 self.installing = Some((meta, number));
             }
             Effect::Discard { at } => self.engine.discard(at, &mut self.ops),
             Effect::Membership(membership) => {
+                self.formats.set_members(&membership);
+                self.choose_formats();
                 self.output.orders.push(DriverOrder::Membership(membership));
             }
             Effect::Halt(fault) => return Err(fault),

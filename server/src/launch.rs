@@ -20,7 +20,7 @@ use holdfast_core::status::Status;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{FileDisk, FileOptions};
-use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 use holdfast_storage::wal::WalOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
@@ -206,6 +206,7 @@ fn member_config(
         list_cache_bytes: config.limits.list_cache_bytes.min(answer_bytes_max / 4),
         ..config.limits.clone()
     };
+    let cache = Arc::new(ValueCache::new(cache_bytes));
     Ok(MemberConfig {
         answers: AnswerMemory::new(limits.answer_bytes_max),
         boot: BootConfig {
@@ -219,7 +220,7 @@ fn member_config(
             force_new: config.force_new_cluster,
             archives: config.archive.is_some(),
             wal: WalOptions::default(),
-            engine: EngineOptions { seed, cache_bytes, ..EngineOptions::default() },
+            engine: EngineOptions { seed, cache, ..EngineOptions::default() },
         },
         name: config.name.clone(),
         data_dir: config.data_dir.display().to_string(),

@@ -36,7 +36,7 @@ use holdfast_core::response::Member;
 use holdfast_core::store::{Batch, Fault, Mark, Store, View};
 use holdfast_etcdfile::{Database, State, Sum, check_sum};
 use holdfast_storage::disk::{Disk, FileOptions};
-use holdfast_storage::engine::{self, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{self, EngineIdentity, EngineOptions, ValueCache};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
 use crate::config::Config;
@@ -350,7 +350,11 @@ pub(crate) fn begin(
     };
     Wal::create_behind(&*disk, wal, WalOptions::default(), at, hard_state).map_err(told)?;
     let seed = identity::random().map_err(entropy)?;
-    let options = EngineOptions { cache_bytes: CACHE_BYTES, seed, ..EngineOptions::default() };
+    let options = EngineOptions {
+        cache: Arc::new(ValueCache::new(CACHE_BYTES)),
+        seed,
+        ..EngineOptions::default()
+    };
     engine::Import::new(disk, identity, options).map_err(told)
 }
 

@@ -380,6 +380,8 @@ fn draw_storage(limits: &mut Rng, rng: &mut Rng) -> StorageMix {
             value_block_bytes: *pick(rng, &[16 << 10, 4 << 10, 1 << 10, 100]),
             step_items: *pick(rng, &[20_000, 50, 3, 1]),
             step_bytes: *pick(rng, &[4 << 20, 2_000, 1]),
+            changes_percent: *pick(rng, &[12, 300, 1_000, 1_000]),
+            warming_misses: *pick(rng, &[500, 10, 1]),
         },
     };
     mix.sizes.validate().expect("the sizes above are valid");

@@ -190,7 +190,10 @@ impl Client {
         let mut value = format!("c{}-{}", self.number, self.values).into_bytes();
         let len = self.rng.below(bytes_max + 1) as usize;
         while value.len() < len {
-            value.extend_from_slice(&self.rng.next().to_le_bytes());
+            // The values of every other client can be compressed.
+            let word = self.rng.next();
+            let word = if self.number.is_multiple_of(2) { word } else { word % 2 };
+            value.extend_from_slice(&word.to_le_bytes());
         }
         value.into()
     }

@@ -3,7 +3,8 @@
 //! A checkpoint takes a published state, so nothing has to pause. If it reclaims space, it first
 //! finds the records that nobody can read any more ([`crate::reclaim`]). Then it writes these
 //! files, with one disk operation at a time: the value segment, if memory has records for one; the
-//! readable rest of older segments; the pages of the key tree; the manifest. Last, the engine
+//! readable rest of older segments, or small ones as one; the changes of the key tree
+//! ([`crate::changes`]) or all its pages; the manifest. Last, the engine
 //! writes the superblock, which makes this state the durable one. Until then nothing refers to the
 //! new files. So abandoning a checkpoint only means removing them.
 //!
@@ -11,26 +12,28 @@
 //! published state.
 //!
 //! Worked example: only table rows have changed since the last checkpoint. The new one writes no
-//! value segment, a page file, and a manifest that lists the same segments as before.
+//! value segment, a change file, and a manifest that lists the same segments as before.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_core::id::ClusterId;
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
-use crate::data_files::{DataFile, Kind};
+use crate::changes::Changes;
+use crate::data_files::{DataFile, Formats, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, FileName, Job};
-use crate::manifest::{FileRef, Manifest, ManifestRef};
+use crate::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::reclaim::rewrite::Rewriting;
-use crate::reclaim::{Readable, ReclaimSearch};
-use crate::segment::active::{Run, SealedRun};
-use crate::segment::cache::BlockCache;
+use crate::reclaim::{Readable, ReclaimSearch, merge};
+use crate::segment::Values;
+use crate::segment::active::SealedRun;
 use crate::segment::sealed::Sealed;
+use crate::segment::writer::SegmentWriter;
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
-use crate::tree::PageRef;
 
 mod pages;
 mod values;
@@ -45,22 +48,10 @@ pub(crate) struct Written {
     pub(crate) manifest_ref: ManifestRef,
     /// The segments in the manifest.
     pub(crate) segments: Arc<Vec<Arc<Sealed>>>,
-    /// The segments that this checkpoint has written.
-    pub(crate) made: Vec<Arc<Sealed>>,
+    /// The files that only this checkpoint refers to.
+    pub(crate) made: Vec<DataFile>,
     /// The end of the records that were only in memory.
     pub(crate) run: SealedRun,
-}
-
-impl Written {
-    /// The files that only this checkpoint refers to.
-    pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
-        let ManifestRef { id, len, .. } = self.manifest_ref;
-        let manifest = DataFile::new(Kind::Manifest, id, len);
-        let FileRef { id, len, .. } = self.manifest.pages;
-        let pages = DataFile::new(Kind::Pages, id, len);
-        let made = self.made.iter().map(|segment| DataFile::clone(&segment.file));
-        [manifest, pages].into_iter().chain(made)
-    }
 }
 
 /// The input of a checkpoint.
@@ -68,21 +59,45 @@ pub(crate) struct CheckpointInput {
     pub(crate) meta: SnapshotMeta,
     pub(crate) cluster: ClusterId,
     pub(crate) state: Snapshot,
-    /// The ids of the value segment, the page file and the manifest.
-    pub(crate) ids: [u64; 3],
-    /// Set if the checkpoint reclaims space.
-    pub(crate) reclaim: Option<RewriteOptions>,
+    /// The ids of the value segment, the rewritten segment, the file of the index and the manifest.
+    pub(crate) ids: [u64; 4],
+    /// The files of an earlier key tree, and the changes since. `None` if all pages are written.
+    pub(crate) earlier: Option<(IndexFiles, Changes)>,
+    pub(crate) reclaim: Reclaim,
+    /// The most bytes of old records that may be rewritten.
+    pub(crate) rewrite_bytes: u64,
+    pub(crate) formats: Formats,
     /// Sizes of the pieces that are written.
     pub(crate) sizes: Sizes,
 }
 
-/// How old segments are rewritten.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RewriteOptions {
-    /// The id of the rewritten segment.
-    pub(crate) id: u64,
-    /// The most bytes that may be rewritten.
-    pub(crate) bytes_max: u64,
+impl CheckpointInput {
+    /// The input for the first state of a member. The member does not know its peers yet.
+    pub(crate) fn first(
+        meta: SnapshotMeta,
+        cluster: ClusterId,
+        state: Snapshot,
+        ids: [u64; 4],
+        sizes: Sizes,
+    ) -> CheckpointInput {
+        let (earlier, reclaim, formats) = (None, Reclaim::Nothing, Formats::First);
+        let rewrite_bytes = 0;
+        CheckpointInput {
+            meta,
+            cluster,
+            state,
+            ids,
+            earlier,
+            reclaim,
+            rewrite_bytes,
+            formats,
+            sizes,
+        }
+    }
+
+    fn writer(&self, id: u64) -> SegmentWriter {
+        SegmentWriter::new(id, self.sizes.value_block_bytes, self.formats)
+    }
 }
 
 /// A checkpoint that is being written.
@@ -104,7 +119,7 @@ struct State {
     spare: Vec<Buffer>,
     created: Vec<FileName>,
     segments: Vec<Arc<Sealed>>,
-    made: Vec<Arc<Sealed>>,
+    made: Vec<DataFile>,
     /// The rewrite of older segments, which follows the value segment.
     rewriting: Option<Box<Rewriting>>,
 }
@@ -114,6 +129,7 @@ enum Phase {
     Weigh(Box<ReclaimSearch>),
     Rewrite(Box<Rewriting>),
     Pages(Box<PageFile>),
+    Changes(Box<(IndexFiles, Changes)>),
     Manifest(Box<Manifest>, ManifestRef),
     Over,
 }
@@ -129,7 +145,7 @@ pub(crate) enum Next {
 impl Writing {
     /// Takes the state. Returns no operation yet.
     pub(crate) fn new(input: CheckpointInput) -> Writing {
-        let id = input.ids[2];
+        let id = input.ids[3];
         let segments = input.state.values().sealed.to_vec();
         let mut state = State {
             input,
@@ -147,7 +163,7 @@ impl Writing {
     }
 
     /// The next step. Do not call this again after [`Next::Written`].
-    pub(crate) fn next(&self, cache: &Arc<BlockCache>) -> Next {
+    pub(crate) fn next(&self) -> Next {
         let mut state = lock(&self.state);
         loop {
             let state = &mut *state;
@@ -156,10 +172,8 @@ impl Writing {
                 return Next::Operation(output.create());
             }
             if !state.finished {
-                let (state, cache) = (self.state.clone(), cache.clone());
-                return Next::Operation(DiskOp::Compute(Job::new(move || {
-                    lock(&state).step(&cache)
-                })));
+                let state = self.state.clone();
+                return Next::Operation(DiskOp::Compute(Job::new(move || lock(&state).step())));
             }
             if let Some(written) = state.end_phase() {
                 return Next::Written(written);
@@ -198,14 +212,14 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 impl State {
     /// Computes the next pieces, or does a step of the search for readable records.
-    fn step(&mut self, cache: &BlockCache) -> DiskOp {
+    fn step(&mut self) -> DiskOp {
         if let Phase::Weigh(weighing) = &mut self.phase {
             let weighed = weighing.step().map(|finished| self.finished = finished);
             return DiskOp::Finished(weighed.map_err(io::Error::other));
         }
         let mut parts = Vec::new();
         while parts.len() < self.sizes().order_pieces && !self.finished {
-            match self.piece(cache) {
+            match self.piece() {
                 Ok(buffer) if buffer.is_empty() => {
                     self.spare.push(buffer);
                     break;
@@ -223,16 +237,17 @@ impl State {
     }
 
     /// Computes a piece. It is empty if many records were read and few of them are readable.
-    fn piece(&mut self, cache: &BlockCache) -> Result<Buffer, Fault> {
+    fn piece(&mut self) -> Result<Buffer, Fault> {
         // The last block of values may extend beyond the piece.
         let Sizes { piece_bytes, value_block_bytes, .. } = self.sizes();
         let fresh = || Buffer::with_capacity(piece_bytes + value_block_bytes + BLOCK);
         let mut buffer = self.spare.pop().unwrap_or_else(fresh);
         buffer.clear();
         self.finished = match &mut self.phase {
-            Phase::Values(values) => values.next(cache, &mut buffer)?,
+            Phase::Values(values) => values.next(&self.input.state.values().source, &mut buffer)?,
             Phase::Rewrite(rewriting) => rewriting.next(&mut buffer)?,
             Phase::Pages(pages) => pages.next(&mut buffer),
+            Phase::Changes(changes) => changes.1.next(piece_bytes, &mut buffer),
             Phase::Manifest(manifest, _) => {
                 buffer.extend(&manifest.encode().0);
                 true
@@ -248,41 +263,59 @@ impl State {
 
     /// Begins the first phase.
     fn begin(&mut self) {
-        let Some(RewriteOptions { bytes_max, .. }) = self.input.reclaim else {
-            return self.write_values(Readable::all());
+        let bytes_max = match self.input.reclaim {
+            Reclaim::Nothing => return self.write_values(Readable::all()),
+            Reclaim::SmallFiles => {
+                self.plan_merge();
+                return self.write_values(Readable::all());
+            }
+            Reclaim::DeadFiles => 0,
+            Reclaim::SparseFiles => self.input.rewrite_bytes,
         };
         self.phase =
             Phase::Weigh(Box::new(ReclaimSearch::new(&self.input.state, bytes_max, self.sizes())));
     }
 
+    /// Takes the segments that become one out of the list, if there are any.
+    fn plan_merge(&mut self) {
+        let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, .. } = &self.input;
+        let Some(group) = merge::choose(&self.segments, *rewrite_bytes, *formats) else { return };
+        let (position, writer) = (group.start, self.input.writer(ids[1]));
+        let old =
+            Values::sealed(state.values().source.clone(), self.segments.drain(group).collect());
+        let rewriting = Rewriting::new(writer, position, old, Readable::all(), *sizes);
+        self.rewriting = Some(Box::new(rewriting));
+    }
+
     /// Ends the phase and begins the next one. Returns the checkpoint after the last phase.
     fn end_phase(&mut self) -> Option<Box<Written>> {
-        let [_, pages_id, manifest_id] = self.input.ids;
-        let output = self.output.take();
-        let file = || output.as_ref().expect("the phase has written a file").file.clone();
+        let [_, rewritten_id, index_id, _] = self.input.ids;
+        let written =
+            self.output.take().map(|output| DataFile { name: output.file, len: output.offset });
+        self.made.extend(written.clone());
+        let file = || written.expect("the phase has written a file");
         match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Weigh(weighing) => {
-                let id = self.input.reclaim.expect("it was weighed for that").id;
-                let weighed = weighing.finish(id);
+                let weighed = weighing.finish(self.input.writer(rewritten_id));
                 (self.segments, self.rewriting) = (weighed.stay, weighed.rewriting);
                 self.write_values(weighed.run);
             }
             Phase::Values(values) => {
-                let segment = values.finish(file());
-                self.insert(self.segments.len(), segment);
+                self.segments.push(Arc::new(values.finish(file().name)));
                 self.rewrite();
             }
             Phase::Rewrite(rewriting) => {
-                self.insert(rewriting.position, rewriting.finish(file()));
-                self.write_pages();
+                self.segments.insert(rewriting.position, Arc::new(rewriting.finish(file().name)));
+                self.write_index();
             }
             Phase::Pages(pages) => {
-                let len = output.as_ref().map_or(0, |output| output.offset);
-                let (root, pages) = pages.finish(pages_id, len);
-                let manifest = self.manifest(root, pages);
-                let (_, reference) = manifest.encode();
-                let phase = Phase::Manifest(Box::new(manifest), reference);
-                self.enter(phase, Kind::Manifest, manifest_id);
+                let (root, pages) = pages.finish(index_id, file().len);
+                self.write_manifest(IndexFiles { root, pages, changes: Vec::new() });
+            }
+            Phase::Changes(changes) => {
+                let (mut index, changes) = *changes;
+                index.changes.push(FileRef { id: index_id, len: file().len, crc: changes.crc() });
+                self.write_manifest(index);
             }
             Phase::Manifest(manifest, manifest_ref) => {
                 return Some(Box::new(Written {
@@ -308,7 +341,8 @@ impl State {
         let (id, run) = (self.input.ids[0], &self.input.state.values().active);
         match run.last().is_some_and(|last| readable.may_have(last)) {
             true => {
-                let values = ValueFile::new(id, run.clone(), readable, self.sizes());
+                let values =
+                    ValueFile::new(self.input.writer(id), run.clone(), readable, self.sizes());
                 self.enter(Phase::Values(Box::new(values)), Kind::Values, id);
             }
             false => self.rewrite(),
@@ -316,51 +350,53 @@ impl State {
     }
 
     fn rewrite(&mut self) {
-        match (self.rewriting.take(), self.input.reclaim) {
-            (Some(rewriting), Some(RewriteOptions { id, .. })) => {
-                self.enter(Phase::Rewrite(rewriting), Kind::Values, id);
+        match self.rewriting.take() {
+            Some(rewriting) => {
+                self.enter(Phase::Rewrite(rewriting), Kind::Values, self.input.ids[1])
             }
-            _ => self.write_pages(),
+            None => self.write_index(),
         }
     }
 
-    fn write_pages(&mut self) {
-        let pages = PageFile::new(self.input.state.root(), self.sizes().piece_bytes);
-        self.enter(Phase::Pages(Box::new(pages)), Kind::Pages, self.input.ids[1]);
+    fn write_index(&mut self) {
+        let id = self.input.ids[2];
+        match self.input.earlier.take() {
+            Some((index, changes)) if changes.file_bytes() == 0 => self.write_manifest(index),
+            Some(earlier) => self.enter(Phase::Changes(Box::new(earlier)), Kind::Changes, id),
+            None => {
+                let pages = PageFile::new(self.input.state.root(), self.sizes().piece_bytes);
+                self.enter(Phase::Pages(Box::new(pages)), Kind::Pages, id);
+            }
+        }
     }
 
-    fn insert(&mut self, position: usize, segment: Sealed) {
-        let segment = Arc::new(segment);
-        self.made.push(segment.clone());
-        self.segments.insert(position, segment);
-    }
-
-    fn manifest(&self, root: PageRef, pages: FileRef) -> Manifest {
-        Manifest {
-            id: self.input.ids[2],
+    fn write_manifest(&mut self, index: IndexFiles) {
+        let manifest = Manifest {
+            id: self.input.ids[3],
             cluster: self.input.cluster,
             mark: self.input.state.mark(),
-            root,
-            pages,
+            index,
             segments: self.segments.iter().map(|segment| FileRef::of(segment)).collect(),
-        }
+        };
+        let (_, reference) = manifest.encode();
+        self.enter(Phase::Manifest(Box::new(manifest), reference), Kind::Manifest, reference.id);
     }
 }
 
-/// Writes all records of a run as value segment `id`, with one disk operation at a time.
+/// Writes all records in memory as value segment `id`, with one disk operation at a time.
 pub(crate) fn write_values(
     id: u64,
-    run: Run,
+    from: &Values,
     sizes: Sizes,
-    cache: &BlockCache,
     order: &mut dyn FnMut(DiskOp) -> Result<(), Fault>,
 ) -> Result<Sealed, Fault> {
     let mut output = Output::new(Kind::Values.file(id));
     order(output.create())?;
-    let mut values = ValueFile::new(id, run, Readable::all(), sizes);
+    let writer = SegmentWriter::new(id, sizes.value_block_bytes, Formats::First);
+    let mut values = ValueFile::new(writer, from.active.clone(), Readable::all(), sizes);
     loop {
         let mut buffer = Buffer::with_capacity(sizes.piece_bytes + sizes.value_block_bytes + BLOCK);
-        let last = values.next(cache, &mut buffer)?;
+        let last = values.next(&from.source, &mut buffer)?;
         order(output.write(vec![buffer], last))?;
         if last {
             return Ok(values.finish(output.file));

@@ -22,6 +22,15 @@ use crate::disk::{DiskOp, FileName};
 /// The folder of the superblock and of every sealed file.
 pub(crate) const FOLDER: &str = "data";
 
+/// The formats of the sealed files of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Formats {
+    /// Manifest 1 and value segment 1, which every release reads.
+    First,
+    /// Also manifest 2 with change files, and compressed value segments.
+    Newest,
+}
+
 /// The content of a sealed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -29,17 +38,20 @@ pub(crate) enum Kind {
     Values,
     /// The pages of the key tree.
     Pages,
+    /// Changes of the key tree since its pages were written.
+    Changes,
     /// A manifest.
     Manifest,
 }
 
 impl Kind {
-    const ALL: [Kind; 3] = [Kind::Values, Kind::Pages, Kind::Manifest];
+    const ALL: [Kind; 4] = [Kind::Values, Kind::Pages, Kind::Changes, Kind::Manifest];
 
     fn suffix(self) -> &'static str {
         match self {
             Kind::Values => "values",
             Kind::Pages => "pages",
+            Kind::Changes => "changes",
             Kind::Manifest => "manifest",
         }
     }

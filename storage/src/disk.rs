@@ -189,6 +189,10 @@ pub enum Owner {
     Wal,
     /// The storage engine: checkpoints, removal of files, received snapshots.
     Engine,
+    /// The driver, when it reads old log entries for another member.
+    Fetch,
+    /// The storage engine, when it fills its cache.
+    Cache,
 }
 
 /// The result of an operation.

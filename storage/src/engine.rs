@@ -3,14 +3,11 @@
 //! ```text
 //!  absorb ──► tree (private root) ──publish──► Snapshot { root, sealed files, active run }
 //!        └──► active segment          │
-//!                                     └─ checkpoint ─► values, pages, manifest ─► superblock
+//!                                     └─ checkpoint ─► values, index, manifest ─► superblock
 //! ```
 //!
 //! The engine submits disk operations, and is told when they have completed
-//! ([`Engine::completed`]). It blocks only when it is opened, when it reads a value from a file,
-//! and while it loads the key tree of a received snapshot.
-//!
-//! Left out: checkpoints that write only changed pages.
+//! ([`Engine::completed`]). It blocks only when it is opened, and when it reads a value from a file.
 //!
 //! Laws:
 //!  1. The engine's own state is the result of all batches that it has absorbed. A published state
@@ -24,6 +21,7 @@
 //!
 //! [`superblock`]: crate::superblock
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
@@ -32,20 +30,25 @@ use bytes::Bytes;
 use holdfast_core::id::{MemberId, Position, RevSub};
 use holdfast_core::key_range::KeyRange;
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::store::{Batch, Fault, Mark, Record, Row, Store, Table, View, VisitTable};
+use holdfast_core::store::{
+    Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
+};
 
 use crate::checkpoint::{Writing, Written};
+pub use crate::data_files::Formats;
 use crate::data_files::{DataFile, Files, Kind};
-use crate::disk::{Disk, DiskOp, Done, Token};
+use crate::disk::{Disk, DiskOp, Done, Owner, Token};
 pub use crate::event::EngineEvent;
-use crate::manifest::Manifest;
+use crate::manifest::{IndexFiles, Manifest};
 use crate::operation_queue::{OperationQueue, Purpose};
+pub use crate::segment::cache::{CacheCounts, ValueCache};
 use crate::segment::sealed::Sealed;
 pub use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 pub use crate::superblock::EngineIdentity;
 use crate::superblock::{Pair, Superblock};
 use crate::transfer::{Receiver, Sender, Staged};
+use crate::warm::Warming;
 
 mod commit;
 mod confirm;
@@ -62,13 +65,13 @@ use state::State;
 /// Settings of the engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// The size of the cache for values from files, in bytes.
-    pub cache_bytes: usize,
+    /// The cache for values from files.
+    pub cache: Arc<ValueCache>,
     /// The largest piece of a snapshot that is sent to another member, in bytes; rounded down to
     /// whole disk blocks.
     pub chunk_bytes: usize,
     /// The most bytes of old values that one checkpoint rewrites, to free the space of unreadable
-    /// records beside them.
+    /// records beside them, or to merge small files.
     pub rewrite_bytes: u64,
     /// Sizes of the steps of background work.
     pub sizes: Sizes,
@@ -79,7 +82,7 @@ pub struct EngineOptions {
 impl Default for EngineOptions {
     fn default() -> EngineOptions {
         EngineOptions {
-            cache_bytes: 256 << 20,
+            cache: Arc::new(ValueCache::new(256 << 20)),
             chunk_bytes: 1 << 20,
             rewrite_bytes: 256 << 20,
             sizes: Sizes::default(),
@@ -97,6 +100,8 @@ pub struct Engine {
     durable: Durable,
     sequence: u64,
     rewrite_bytes: u64,
+    /// The formats that checkpoints may write.
+    formats: Formats,
     sizes: Sizes,
     writing: Option<Writing>,
     committing: Option<(Superblock, Box<Written>)>,
@@ -112,6 +117,7 @@ pub struct Engine {
     operations: OperationQueue,
     sender: Sender,
     receiver: Receiver,
+    warming: Warming,
     outbox: Vec<(MemberId, Transfer)>,
     events: Vec<EngineEvent>,
     fault: OnceLock<Fault>,
@@ -122,22 +128,31 @@ struct Durable {
     superblock: Superblock,
     pair: Pair,
     manifest: Arc<DataFile>,
-    pages: Arc<DataFile>,
+    index: IndexFiles,
+    /// The files of `index`, in its order.
+    index_files: Vec<Arc<DataFile>>,
     segments: Arc<Vec<Arc<Sealed>>>,
 }
 
 impl Durable {
-    /// The state of `superblock`, which was written to `pair`.
+    /// The state of `superblock`, which was written to `pair`. It shares the files in `known` with
+    /// their other users, so that they stay for all of them.
     fn new(
         superblock: Superblock,
         pair: Pair,
         manifest: &Manifest,
         segments: Arc<Vec<Arc<Sealed>>>,
+        known: &[Arc<DataFile>],
     ) -> Durable {
-        let (own, pages) = (superblock.manifest, manifest.pages);
+        let known: BTreeMap<_, _> = known.iter().map(|file| (&file.name, file)).collect();
+        let share = |file: DataFile| {
+            known.get(&file.name).map_or_else(|| Arc::new(file), |known| Arc::clone(known))
+        };
+        let own = superblock.manifest;
         Durable {
             manifest: Arc::new(DataFile::new(Kind::Manifest, own.id, own.len)),
-            pages: Arc::new(DataFile::new(Kind::Pages, pages.id, pages.len)),
+            index_files: manifest.index.files().map(share).collect(),
+            index: manifest.index.clone(),
             superblock,
             pair,
             segments,
@@ -145,8 +160,17 @@ impl Durable {
     }
 
     fn files(&self) -> Vec<Arc<DataFile>> {
-        let segments = self.segments.iter().map(|segment| segment.file.clone());
-        std::iter::once(self.manifest.clone()).chain(segments).chain([self.pages.clone()]).collect()
+        let segments = self.segments.iter().map(|segment| &segment.file);
+        [&self.manifest].into_iter().chain(segments).chain(&self.index_files).cloned().collect()
+    }
+
+    fn formats(&self) -> Formats {
+        let is_compressed = self.segments.iter().any(|segment| segment.footer.is_compressed);
+        if is_compressed || !self.index.changes.is_empty() {
+            Formats::Newest
+        } else {
+            Formats::First
+        }
     }
 }
 
@@ -154,6 +178,7 @@ impl Engine {
     /// Publishes the current state. The cost does not depend on the number of keys.
     pub fn publish(&mut self) -> Snapshot {
         self.published = self.state.publish();
+        self.state.journal.publish(self.changes_bytes_max());
         self.published.clone()
     }
 
@@ -165,6 +190,18 @@ impl Engine {
     /// The last durable checkpoint.
     pub fn checkpoint(&self) -> (SnapshotMeta, Mark) {
         (self.durable.superblock.meta.clone(), self.durable.superblock.mark)
+    }
+
+    /// The formats that a reader of the last durable checkpoint must know.
+    pub fn checkpoint_formats(&self) -> Formats {
+        self.durable.formats()
+    }
+
+    /// Sets the formats that later checkpoints may write. An engine begins with those of the state
+    /// that it has opened. With [`Formats::First`], each checkpoint that merges small files
+    /// rewrites some compressed ones instead, until none is left.
+    pub fn set_formats(&mut self, formats: Formats) {
+        self.formats = formats;
     }
 
     /// The position at which a snapshot has replaced the log. Entries up to it do not belong to
@@ -192,6 +229,9 @@ impl Engine {
         result: io::Result<Done>,
         ops: &mut Vec<(Token, DiskOp)>,
     ) -> Vec<EngineEvent> {
+        if let Some(next) = self.warming.completed(number, &self.published) {
+            self.warm(next, ops);
+        }
         let step = self.operations.completed(number);
         if let Some(result) = self.unless_refused(step, result) {
             self.ended(number, step, result);
@@ -210,6 +250,12 @@ impl Engine {
             Some(Purpose::Remove) => {}
             None => self.sender.read(number, result, &mut self.outbox, &mut self.events),
         }
+    }
+
+    /// Submits the step that fills the cache with values from `from` on.
+    fn warm(&mut self, from: RevSub, ops: &mut Vec<(Token, DiskOp)>) {
+        let token = Token { owner: Owner::Cache, ..self.operations.token() };
+        ops.push((token, self.warming.step(token.number, self.published.clone(), from)));
     }
 
     /// Submits the removal of unused files, and starts the next operation.
@@ -250,6 +296,10 @@ impl View for Engine {
         self.state.count(keys)
     }
 
+    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
+        self.state.tombstones(from, steps, visit)
+    }
+
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         self.noted(self.state.record(at))
     }
@@ -277,7 +327,10 @@ impl Store for Engine {
     }
 
     fn index_bytes(&self) -> u64 {
-        self.state.index_bytes()
+        match self.formats {
+            Formats::First => self.state.index_bytes(),
+            Formats::Newest => 0,
+        }
     }
 
     fn kept_bytes(&self) -> u64 {

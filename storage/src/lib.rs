@@ -16,8 +16,10 @@ mod checkpoint;
 mod reclaim;
 mod sizes;
 mod transfer;
+mod warm;
 
 // The files that describe a state, and the state itself.
+mod changes;
 mod load;
 mod manifest;
 pub mod snapshot;

@@ -13,12 +13,13 @@ use std::sync::Arc;
 
 use holdfast_core::store::Fault;
 
+use crate::changes;
 use crate::data_files::{DataFile, Kind};
-use crate::disk::{BLOCK, Disk, FileName};
-use crate::manifest::{FileRef, MANIFEST_BYTES_MAX, Manifest};
+use crate::disk::{BLOCK, Disk};
+use crate::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
 use crate::row;
 use crate::segment::sealed::Sealed;
-use crate::tree::Tree;
+use crate::tree::{Tree, TreeLoader};
 
 /// The first part of the message when a member cannot use its data.
 pub(crate) const OPENING: &str = "cannot open the data of this member; restore it from a snapshot, \
@@ -35,71 +36,126 @@ pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifes
     Manifest::decode(&bytes).map_err(damaged)
 }
 
-/// Loads the key tree of a manifest, reading `piece_bytes` at a time. Verifies the checksum of the
-/// whole file, and that this program can decode every row.
+/// Loads a key tree at once.
 pub(crate) fn load_tree(
     disk: &dyn Disk,
-    manifest: &Manifest,
+    files: &IndexFiles,
     piece_bytes: usize,
 ) -> Result<Tree, Fault> {
-    let file = Kind::Pages.file(manifest.pages.id);
-    let damaged = |cause: String| Fault::new(OPENING, file.to_string(), cause);
-    let mut pages = PageReader::new(disk, &file, manifest.pages.len, piece_bytes);
-    let tree = Tree::load(&mut |page| pages.next(page), manifest.root, &file.0)?;
-    let mut rest = [0; BLOCK];
-    while pages.next(&mut rest)? {}
-    if pages.crc.finalize() != manifest.pages.crc {
-        return Err(damaged("the checksum of the pages does not match".into()));
-    }
-    let mut bad = false;
-    tree.scan(&[], None, &mut |key, value| {
-        bad = !row::is_valid(key, value);
-        if bad { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    match bad {
-        true => Err(damaged("a row is of a format that this program does not know".into())),
-        false => Ok(tree),
-    }
-}
-
-/// Reads a page file from front to back.
-struct PageReader<'a> {
-    disk: &'a dyn Disk,
-    file: &'a FileName,
-    len: u64,
-    piece_bytes: usize,
-    read: u64,
-    piece: Vec<u8>,
-    used: usize,
-    crc: crc32fast::Hasher,
-}
-
-impl<'a> PageReader<'a> {
-    fn new(disk: &'a dyn Disk, file: &'a FileName, len: u64, piece_bytes: usize) -> PageReader<'a> {
-        let (piece, crc) = (Vec::new(), crc32fast::Hasher::new());
-        PageReader { disk, file, len, piece_bytes, read: 0, piece, used: 0, crc }
-    }
-
-    /// Fills `page` with the next page. Returns false if there is none.
-    fn next(&mut self, page: &mut [u8; BLOCK]) -> Result<bool, Fault> {
-        if self.used == self.piece.len() && !self.refill()? {
-            return Ok(false);
+    let mut loader = IndexLoader::new(files, piece_bytes)?;
+    loop {
+        if let Some(tree) = loader.step(disk)? {
+            return Ok(tree);
         }
-        page.copy_from_slice(&self.piece[self.used..self.used + BLOCK]);
-        self.used += BLOCK;
-        Ok(true)
+    }
+}
+
+/// Loads a key tree in steps. Verifies the checksum of each file, and that this program can decode
+/// every row.
+pub(crate) struct IndexLoader {
+    files: IndexFiles,
+    piece_bytes: usize,
+    /// The memory for the bytes that a step reads.
+    bytes: Vec<u8>,
+    /// `None` after the last step.
+    stage: Option<Stage>,
+}
+
+enum Stage {
+    /// Reading the page file from this offset on, with the checksum of the bytes before.
+    Pages(TreeLoader, u64, crc32fast::Hasher),
+    /// Checking the rows from this key on.
+    Rows(Tree, Vec<u8>),
+    /// Applying the change file with this number.
+    Changes(Tree, usize),
+}
+
+impl IndexLoader {
+    /// A step will read `piece_bytes` of pages, or one change file.
+    pub(crate) fn new(files: &IndexFiles, piece_bytes: usize) -> Result<IndexLoader, Fault> {
+        let pages = TreeLoader::new(files.root, &Kind::Pages.file(files.pages.id).0)?;
+        let stage = Some(Stage::Pages(pages, 0, crc32fast::Hasher::new()));
+        Ok(IndexLoader { files: files.clone(), piece_bytes, bytes: Vec::new(), stage })
     }
 
-    fn refill(&mut self) -> Result<bool, Fault> {
-        let len = (self.len - self.read).min(self.piece_bytes as u64) / BLOCK as u64 * BLOCK as u64;
-        self.piece.resize(len as usize, 0);
-        self.used = 0;
-        self.disk
-            .read(self.file, self.read, &mut self.piece)
-            .map_err(|error| Fault::new(OPENING, self.file.to_string(), error))?;
-        self.crc.update(&self.piece);
-        self.read += len;
-        Ok(len > 0)
+    /// Does the next step. Returns the tree after the last one. Do not call it again then, or after
+    /// a fault.
+    pub(crate) fn step(&mut self, disk: &dyn Disk) -> Result<Option<Tree>, Fault> {
+        self.stage = Some(match self.stage.take().expect("the last step was not the end") {
+            Stage::Pages(pages, offset, crc) => self.read_pages(disk, pages, offset, crc)?,
+            Stage::Rows(tree, from) => match self.check_rows(&tree, &from)? {
+                Some(next) => Stage::Rows(tree, next),
+                None => Stage::Changes(tree, 0),
+            },
+            Stage::Changes(mut tree, number) => {
+                let Some(file) = self.files.changes.get(number) else { return Ok(Some(tree)) };
+                self.apply(disk, *file, &mut tree)?;
+                Stage::Changes(tree, number + 1)
+            }
+        });
+        Ok(None)
+    }
+
+    fn read_pages(
+        &mut self,
+        disk: &dyn Disk,
+        mut pages: TreeLoader,
+        offset: u64,
+        mut crc: crc32fast::Hasher,
+    ) -> Result<Stage, Fault> {
+        let len = (self.files.pages.len - offset).min(self.piece_bytes as u64) as usize;
+        if len < BLOCK {
+            let tree = pages.into_tree()?;
+            return match crc.finalize() == self.files.pages.crc {
+                true => Ok(Stage::Rows(tree, Vec::new())),
+                false => Err(self.damaged_pages("the checksum of the pages does not match")),
+            };
+        }
+        self.bytes.resize(len / BLOCK * BLOCK, 0);
+        let read = disk.read(&Kind::Pages.file(self.files.pages.id), offset, &mut self.bytes);
+        read.map_err(|error| self.damaged_pages(error))?;
+        crc.update(&self.bytes);
+        for page in self.bytes.as_chunks_mut().0 {
+            if !pages.is_complete() {
+                pages.push(page)?;
+            }
+        }
+        Ok(Stage::Pages(pages, offset + self.bytes.len() as u64, crc))
+    }
+
+    /// Checks some rows. Returns the key of the next one, if there is one.
+    fn check_rows(&self, tree: &Tree, from: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let (mut bytes, mut next, mut is_valid) = (0, None, true);
+        tree.scan(from, None, &mut |key, value| {
+            if bytes >= self.piece_bytes {
+                next = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            (bytes, is_valid) = (bytes + key.len() + value.len(), row::is_valid(key, value));
+            if is_valid { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        match is_valid {
+            true => Ok(next),
+            false => Err(self.damaged_pages(row::UNKNOWN)),
+        }
+    }
+
+    fn apply(&mut self, disk: &dyn Disk, file: FileRef, tree: &mut Tree) -> Result<(), Fault> {
+        let name = Kind::Changes.file(file.id);
+        let damaged = |cause: &dyn std::fmt::Display| Fault::new(OPENING, name.to_string(), cause);
+        if file.len > changes::FILE_BYTES_MAX {
+            return Err(damaged(&format!("a change file of {} bytes is not ours", file.len)));
+        }
+        self.bytes.resize(file.len as usize, 0);
+        disk.read(&name, 0, &mut self.bytes).map_err(|error| damaged(&error))?;
+        if crc32fast::hash(&self.bytes) != file.crc {
+            return Err(damaged(&"the checksum of the changes does not match"));
+        }
+        changes::apply(&self.bytes, tree).map_err(|cause| damaged(&cause))
+    }
+
+    fn damaged_pages(&self, cause: impl std::fmt::Display) -> Fault {
+        Fault::new(OPENING, Kind::Pages.file(self.files.pages.id).to_string(), cause)
     }
 }
 

@@ -1,15 +1,17 @@
 //! The manifest: the file that lists the files of a state.
 //!
 //! ```text
-//! manifest   magic "HFMANIFS" | format u32 = 1 | segments u32 | id u64 | cluster u64
+//! manifest   magic "HFMANIFS" | format u32 | segments u32 | id u64 | cluster u64
 //!            | mark: index u64, term u64, revision i64, compacted i64
 //!            | root: page u64, crc32 u32 | pages: id u64, length u64, crc32 u32
 //!            | per segment: id u64, length u64, footer crc32 u32
+//!            | only in format 2: change files u32, per file: id u64, length u64, crc32 u32
 //!            | zeros | crc32 u32        the length is a multiple of 4096
 //! ```
 //!
-//! The manifest's crc covers everything before it. The crc of the pages covers their whole file,
-//! and that of a segment covers its footer. So the manifest's crc identifies the whole state.
+//! The manifest's crc covers everything before it. The crc of the pages and of changes covers their
+//! whole file, and that of a segment covers its footer. So the manifest's crc identifies the whole
+//! state. A manifest without change files has format 1.
 //!
 //! Left out: the superblock, which says whose manifest counts.
 //!
@@ -29,7 +31,8 @@ use crate::tree::PageRef;
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
 const MAGIC: &[u8; 8] = b"HFMANIFS";
-const FORMAT: u32 = 1;
+const FORMAT_PAGES: u32 = 1;
+const FORMAT_CHANGES: u32 = 2;
 
 /// The files of a state, with their checksums.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,9 +40,24 @@ pub(crate) struct Manifest {
     pub(crate) id: u64,
     pub(crate) cluster: ClusterId,
     pub(crate) mark: Mark,
+    pub(crate) index: IndexFiles,
+    pub(crate) segments: Vec<FileRef>,
+}
+
+/// The files of a key tree: all pages of an earlier version, and the changes since, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct IndexFiles {
     pub(crate) root: PageRef,
     pub(crate) pages: FileRef,
-    pub(crate) segments: Vec<FileRef>,
+    pub(crate) changes: Vec<FileRef>,
+}
+
+impl IndexFiles {
+    /// The files, the page file last.
+    pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
+        let changes = self.changes.iter().map(|file| file.file(Kind::Changes));
+        changes.chain([self.pages.file(Kind::Pages)])
+    }
 }
 
 /// Identifies a manifest and its content.
@@ -64,6 +82,11 @@ impl FileRef {
         FileRef { id: segment.footer.segment, len: segment.file.len, crc: segment.crc }
     }
 
+    /// The file that it refers to.
+    pub(crate) fn file(self, kind: Kind) -> DataFile {
+        DataFile::new(kind, self.id, self.len)
+    }
+
     fn put(self, out: &mut Vec<u8>) {
         put_u64(out, self.id);
         put_u64(out, self.len);
@@ -80,14 +103,19 @@ impl Manifest {
     pub(crate) fn encode(&self) -> (Vec<u8>, ManifestRef) {
         let mut out = Vec::with_capacity(BLOCK);
         out.extend_from_slice(MAGIC);
-        put_u32(&mut out, FORMAT);
+        let changes = &self.index.changes;
+        put_u32(&mut out, if changes.is_empty() { FORMAT_PAGES } else { FORMAT_CHANGES });
         put_u32(&mut out, self.segments.len() as u32);
         put_u64(&mut out, self.id);
         put_u64(&mut out, self.cluster.0);
         put_mark(&mut out, &self.mark);
-        put_page(&mut out, self.root);
-        self.pages.put(&mut out);
+        put_page(&mut out, self.index.root);
+        self.index.pages.put(&mut out);
         self.segments.iter().for_each(|segment| segment.put(&mut out));
+        if !changes.is_empty() {
+            put_u32(&mut out, changes.len() as u32);
+            changes.iter().for_each(|file| file.put(&mut out));
+        }
         out.resize((out.len() + 4).next_multiple_of(BLOCK) - 4, 0);
         let crc = crc32fast::hash(&out);
         put_u32(&mut out, crc);
@@ -107,28 +135,28 @@ impl Manifest {
             return Err("its checksum does not match".into());
         }
         let format = reader.u32().ok_or("it is too short")?;
-        if format != FORMAT {
-            return Err(format!("its format is {format}; this program reads format {FORMAT}"));
+        if !(FORMAT_PAGES..=FORMAT_CHANGES).contains(&format) {
+            return Err(format!("its format is {format}; this program reads formats 1 and 2"));
         }
-        let manifest = Manifest::fields(&mut reader).ok_or("it is too short")?;
+        let manifest = Manifest::fields(&mut reader, format).ok_or("it is too short")?;
         Ok((manifest, crc))
     }
 
-    fn fields(reader: &mut Reader<'_>) -> Option<Manifest> {
+    fn fields(reader: &mut Reader<'_>, format: u32) -> Option<Manifest> {
         let segments = reader.u32()?;
         let (id, cluster) = (reader.u64()?, ClusterId(reader.u64()?));
         let mark = take_mark(reader)?;
         let root = take_page(reader)?;
         let pages = FileRef::take(reader)?;
         let segments = (0..segments).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
-        Some(Manifest { id, cluster, mark, root, pages, segments })
+        let changes = if format == FORMAT_CHANGES { reader.u32()? } else { 0 };
+        let changes = (0..changes).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
+        Some(Manifest { id, cluster, mark, index: IndexFiles { root, pages, changes }, segments })
     }
 
     /// All files of the state except the manifest itself, in the order in which they are sent.
     pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
-        let segments = self.segments.iter().map(|file| (Kind::Values, *file));
-        let all = segments.chain([(Kind::Pages, self.pages)]);
-        all.map(|(kind, file)| DataFile::new(kind, file.id, file.len))
+        self.segments.iter().map(|file| file.file(Kind::Values)).chain(self.index.files())
     }
 }
 

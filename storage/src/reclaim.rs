@@ -34,11 +34,13 @@ use holdfast_core::store::{Fault, View};
 
 use crate::row::{self, KEYS, TreeKey};
 use crate::segment::sealed::Sealed;
+use crate::segment::writer::SegmentWriter;
 use crate::segment::{PAIR_OVERHEAD, Values};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::tree::Root;
 
+pub(crate) mod merge;
 pub(crate) mod rewrite;
 
 use rewrite::Rewriting;
@@ -196,9 +198,9 @@ impl ReclaimSearch {
         Ok(matches!(self.stage, Stage::Over))
     }
 
-    /// The result. `id` is the id of the rewritten segment. This runs on the driver's thread, and
+    /// The result. `writer` writes the rewritten segment. This runs on the driver's thread, and
     /// takes little time.
-    pub(crate) fn finish(self, id: u64) -> ReclaimPlan {
+    pub(crate) fn finish(self, writer: SegmentWriter) -> ReclaimPlan {
         let ReclaimSearch { values, sizes, group, usages, kept, active, bound, .. } = self;
         let run = Readable::new(bound, active);
         let (mut stay, mut old, mut position) = (Vec::new(), Vec::new(), 0);
@@ -216,7 +218,7 @@ impl ReclaimSearch {
             return ReclaimPlan { stay, rewriting: None, run };
         }
         let old = Values::sealed(values.source.clone(), old);
-        let rewriting = Rewriting::new(id, position, old, Readable::new(bound, kept), sizes);
+        let rewriting = Rewriting::new(writer, position, old, Readable::new(bound, kept), sizes);
         ReclaimPlan { stay, rewriting: Some(Box::new(rewriting)), run }
     }
 

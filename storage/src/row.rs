@@ -24,6 +24,9 @@ pub(crate) const KEYS: u8 = 1;
 
 const ROW_FORMAT: u8 = 1;
 
+/// Why a file is refused that has an entry for which [`is_valid`] is false.
+pub(crate) const UNKNOWN: &str = "a row is of a format that this program does not know";
+
 /// A key of the tree: a table byte and the table's own key. Short keys are on the stack.
 pub(crate) enum TreeKey {
     Short([u8; SHORT], usize),
@@ -114,6 +117,11 @@ pub(crate) fn is_valid(key: &[u8], value: &[u8]) -> bool {
         Some(table) => Table::ALL.iter().any(|known| *known as u8 == *table),
         None => false,
     }
+}
+
+/// Whether the tree counts a valid entry as live.
+pub(crate) fn is_live(key: &[u8], value: &[u8]) -> bool {
+    key[0] != KEYS || !decode(value).is_tombstone()
 }
 
 fn try_decode(bytes: &[u8]) -> Option<Row> {

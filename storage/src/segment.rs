@@ -19,13 +19,14 @@ use holdfast_core::store::{Fault, Pair, Record, VisitPair};
 pub(crate) mod active;
 pub(crate) mod block;
 pub(crate) mod cache;
+mod compress;
 pub(crate) mod footer;
 pub(crate) mod sealed;
 pub(crate) mod writer;
 
 use active::{Chunk, Run, SealedRun, TOGETHER, touch};
-use block::{BLOCK_BYTES_MAX, Block};
-use cache::BlockId;
+use block::Block;
+use cache::Item;
 use sealed::{Sealed, Source};
 
 /// All records of one state. Clones are cheap.
@@ -36,18 +37,15 @@ pub(crate) struct Values {
     pub(crate) active: Run,
 }
 
-/// The number of pairs whose blocks the disk reads together, if they are not cached, and the most
-/// bytes of these blocks.
-const AHEAD: usize = 128;
-const AHEAD_BYTES: usize = AHEAD * BLOCK_BYTES_MAX;
+/// The most bytes of blocks that one call of [`Values::prefetch`] asks the disk for.
+const PREFETCH_BYTES: usize = 16 << 20;
 
-/// The blocks of pairs that are read together. `None` for pairs that are in no file.
-type BlockIds = [Option<BlockId>; TOGETHER];
-type Blocks = [Option<Block>; TOGETHER];
-
-/// The most bytes of uncached blocks that are read before the first of their pairs is visited. At
-/// least one block is read.
-pub(crate) const LOADED_BYTES: usize = 128 << 10;
+/// Where a reader takes pairs from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Memory,
+    Disk,
+}
 
 impl Values {
     /// The values of a state whose records are all in files.
@@ -61,17 +59,23 @@ impl Values {
         if self.active.first().is_some_and(|first| first <= at) {
             return self.active.find(at).cloned().ok_or_else(|| missing(at, "the active segment"));
         }
-        let segment = self.segment(at)?;
-        let found = segment.find(&self.source, at)?;
-        found.ok_or_else(|| missing(at, &segment.file.name.to_string()))
+        match self.load(at, &mut None)? {
+            Item::Record(record) => Ok(record),
+            Item::Block(block) => {
+                let segment = self.segment(at)?;
+                let number = segment.footer.block_of(at).unwrap_or_default();
+                let found = block.find(at).map_err(|cause| segment.damaged_block(number, &cause));
+                found?.ok_or_else(|| missing(at, &segment.file.name.to_string()))
+            }
+        }
     }
 
-    /// Visits the pairs at some revisions, in the given order, until `visit` breaks. A missing pair
-    /// is damage. If `loaded_max` is 0, stops before the first pair that is not in memory.
+    /// Visits the pairs at some revisions, in the given order, until `visit` breaks or a pair is
+    /// out of reach. A missing pair is damage.
     pub(crate) fn pairs(
         &self,
         at: &[RevSub],
-        loaded_max: usize,
+        reach: Reach,
         visit: &mut VisitPair<'_>,
     ) -> Result<(), Fault> {
         self.source.cache.note_reader();
@@ -79,28 +83,21 @@ impl Values {
         if at.iter().all(|at| *at >= first) {
             return self.active.each(at, visit).map_err(|at| missing(at, "the active segment"));
         }
-        let mut rest = at;
-        // The disk already knows the blocks of the pairs before the last `unexpected` ones.
-        let mut unexpected = at.len();
-        while !rest.is_empty() {
-            let group = &rest[..rest.len().min(TOGETHER)];
-            let (ids, cached) = self.cached(group, first)?;
-            let is_missing =
-                ids.iter().zip(&cached).any(|(id, block)| id.is_some() && block.is_none());
-            if is_missing && loaded_max > 0 && rest.len() <= unexpected && rest.len() > 1 {
-                unexpected = rest.len().saturating_sub(AHEAD);
-                self.expect(&rest[..rest.len() - unexpected], first);
-            }
-            let (blocks, count) = self.load(group, &ids, cached, loaded_max)?;
-            if count == 0 {
-                break;
-            }
-            let (group, after) = rest.split_at(count);
-            rest = after;
-            let records = self.active.find_each(group);
-            for ((at, block), record) in group.iter().zip(&blocks).zip(records) {
-                let pair = match block {
-                    Some(block) => block.pair(*at).map(|pair| Pair::within(block.bytes(), pair)),
+        let mut loaded = None;
+        for group in at.chunks(TOGETHER) {
+            let (items, records) = (self.cached_each(group, reach), self.active.find_each(group));
+            for ((at, mut item), record) in group.iter().zip(items).zip(records) {
+                if item.is_none() && *at < first {
+                    if reach == Reach::Memory {
+                        return Ok(());
+                    }
+                    item = Some(self.load(*at, &mut loaded)?);
+                }
+                let pair = match &item {
+                    Some(Item::Block(block)) => {
+                        block.pair(*at).map(|pair| Pair::within(block.bytes(), pair))
+                    }
+                    Some(Item::Record(record)) => Some(Pair::whole(&record.kv)),
                     None => record.map(|record| Pair::whole(&record.kv)),
                 };
                 if visit(pair.ok_or_else(|| missing(*at, "the value segments"))?).is_break() {
@@ -111,76 +108,66 @@ impl Values {
         Ok(())
     }
 
-    /// Tells the disk which blocks are needed for some revisions, unless they are cached. Damage is
-    /// reported when these pairs are visited.
-    fn expect(&self, at: &[RevSub], first: RevSub) {
-        let (mut last, mut bytes) = (None, 0);
-        for at in at.iter().filter(|at| **at < first) {
+    /// Tells the disk which blocks are needed for some revisions, unless they are cached. Returns
+    /// whether there are any. Damage is reported when these pairs are visited.
+    pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
+        let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
+        for at in at.iter().filter(|at| **at < first && self.cached(**at, &mut near).is_none()) {
             let Ok(segment) = self.segment(*at) else { continue };
             let Some(id) = segment.block_of(*at).filter(|id| Some(*id) != last) else { continue };
-            if self.source.cache.get(id).is_none() {
-                bytes += segment.expect(&self.source, id);
-            }
-            if bytes >= AHEAD_BYTES {
+            (last, bytes) = (Some(id), bytes + segment.expect(&self.source, id));
+            if bytes >= PREFETCH_BYTES {
                 break;
             }
-            last = Some(id);
         }
+        last.is_some()
     }
 
-    /// The blocks of the revisions before `first`, the first revision in memory, and the cached
-    /// ones among them. The time goes to loads from memory, so this and the next step load for all
-    /// revisions what the step after them needs.
-    fn cached(&self, group: &[RevSub], first: RevSub) -> Result<(BlockIds, Blocks), Fault> {
-        let mut ids = [None; TOGETHER];
-        let mut near: Option<(&Sealed, _)> = None;
-        for (at, id) in group.iter().zip(&mut ids).filter(|(at, _)| **at < first) {
-            if !near.is_some_and(|(segment, id)| segment.has_in(id, *at)) {
-                let segment = self.segment(*at)?;
-                near = segment.block_of(*at).map(|id| (segment, id));
+    /// The cached items of those revisions of a group that are in files. The time goes to loads
+    /// from memory, so these begin for all pairs before the first one is used.
+    fn cached_each(&self, group: &[RevSub], reach: Reach) -> [Option<Item>; TOGETHER] {
+        let (first, mut near) = (self.resident(), None);
+        let mut items = [const { None }; TOGETHER];
+        for (at, item) in group.iter().zip(&mut items).filter(|(at, _)| **at < first) {
+            *item = self.cached(*at, &mut near);
+            if item.is_none() && reach == Reach::Memory {
+                break;
             }
-            *id = near.map(|(_, id)| id);
         }
-        let cached = self.source.cache.get_each(&ids);
-        Ok((ids, cached))
+        let mut pairs: [&[u8]; TOGETHER] = [&[]; TOGETHER];
+        for ((at, item), pair) in group.iter().zip(&items).zip(&mut pairs) {
+            *pair = match item {
+                Some(Item::Block(block)) => &block.bytes()[block.extent_near(*at)],
+                Some(Item::Record(record)) => &record.kv,
+                None => &[],
+            };
+        }
+        pairs.into_iter().for_each(touch);
+        items
     }
 
-    /// Reads the blocks that are not cached. Also returns how many revisions of the group can be
-    /// visited. Reading from the disk stops after `loaded_max` bytes, so that a caller who wants few
-    /// pairs does not wait for many blocks.
-    fn load(
-        &self,
-        mut group: &[RevSub],
-        ids: &BlockIds,
-        mut blocks: Blocks,
-        loaded_max: usize,
-    ) -> Result<(Blocks, usize), Fault> {
-        let mut loaded = 0;
-        for (nth, at) in group.iter().enumerate() {
-            if let (Some(id), None) = (ids[nth], &blocks[nth]) {
-                let before = nth.checked_sub(1).filter(|before| ids[*before] == Some(id));
-                if before.is_none() && loaded >= loaded_max {
-                    group = &group[..nth];
-                    break;
-                }
-                blocks[nth] = match before {
-                    Some(before) => blocks[before].clone(),
-                    None => {
-                        let block = self.segment(*at)?.load(&self.source, id)?;
-                        loaded += block.bytes().len();
-                        Some(block)
-                    }
-                };
+    /// The cached item that has a revision. `near` is the block that was found last: revisions that
+    /// are read together are often in one block.
+    fn cached(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
+        if !near.as_ref().is_some_and(|block| block.may_have(at)) {
+            let Source { cache, history, .. } = &self.source;
+            if let Some(record) = cache.record(*history, at) {
+                return Some(record);
             }
+            let id = self.sealed.get(self.segment_at(at))?.block_of(at)?;
+            *near = Some(cache.block(*history, id)?);
         }
-        let mut extents = [const { 0..0 }; TOGETHER];
-        for ((at, block), extent) in group.iter().zip(&blocks).zip(&mut extents) {
-            *extent = block.as_ref().map_or(0..0, |block| block.extent_near(*at));
+        near.clone().map(Item::Block)
+    }
+
+    /// Reads the block that has a revision, unless it is the block `near`, or was cached meanwhile.
+    fn load(&self, at: RevSub, near: &mut Option<Block>) -> Result<Item, Fault> {
+        if let Some(item) = self.cached(at, near) {
+            return Ok(item);
         }
-        for (block, extent) in blocks.iter().zip(extents) {
-            block.iter().for_each(|block| touch(&block.bytes()[extent.clone()]));
-        }
-        Ok((blocks, group.len()))
+        let segment = self.segment(at)?;
+        let id = segment.block_of(at).ok_or_else(|| missing(at, &segment.file.name.to_string()))?;
+        Ok(Item::Block(near.insert(segment.load(&self.source, id, at)?).clone()))
     }
 
     /// The sealed segment that has a revision, if any segment has it.

@@ -25,6 +25,12 @@ pub struct Sizes {
     pub step_items: usize,
     /// The bytes of records that such a step reads.
     pub step_bytes: usize,
+    /// The size that the change files of a key index may reach, in percent of its pages. Beyond it a
+    /// checkpoint writes all pages. With 12, a change is written about nine times over the long
+    /// run, and a start takes about a third longer at most.
+    pub changes_percent: u64,
+    /// The fewest reads that must miss the cache before the engine fills it in the background.
+    pub warming_misses: u64,
 }
 
 impl Default for Sizes {
@@ -35,6 +41,8 @@ impl Default for Sizes {
             value_block_bytes: BLOCK_BYTES_MAX,
             step_items: 20_000,
             step_bytes: 4 << 20,
+            changes_percent: 12,
+            warming_misses: 500,
         }
     }
 }
@@ -45,7 +53,8 @@ impl Sizes {
     /// # Errors
     /// A sentence that names the invalid size and its valid values.
     pub fn validate(&self) -> Result<(), String> {
-        let Sizes { piece_bytes, order_pieces, value_block_bytes, step_items, step_bytes } = *self;
+        let Sizes { piece_bytes, order_pieces, value_block_bytes, step_items, step_bytes, .. } =
+            *self;
         if piece_bytes == 0 || !piece_bytes.is_multiple_of(BLOCK) {
             return Err(format!("piece_bytes must be whole blocks of {BLOCK}, not {piece_bytes}"));
         }

@@ -16,7 +16,7 @@ use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, VisitTable};
 
 use crate::row::{self, KEYS, TreeKey};
-use crate::segment::{LOADED_BYTES, Values};
+use crate::segment::{Reach, Values};
 use crate::tree::Root;
 
 /// An immutable state of the store. Clones share it. The pages and files that it reads stay as long
@@ -39,6 +39,16 @@ impl fmt::Debug for Snapshot {
 impl Snapshot {
     pub(crate) fn new(mark: Mark, root: Root, values: Values) -> Snapshot {
         Snapshot(Arc::new(Inner { mark, root, values }))
+    }
+
+    /// The bytes of memory of the key index.
+    pub fn index_bytes(&self) -> u64 {
+        self.0.root.stats().bytes
+    }
+
+    /// About the bytes of memory of the records that are in no value file yet.
+    pub fn unsaved_bytes(&self) -> u64 {
+        self.0.values.active.kept_bytes()
     }
 
     pub(crate) fn root(&self) -> &Root {
@@ -86,11 +96,15 @@ impl View for Snapshot {
     }
 
     fn pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
-        self.0.values.pairs(at, LOADED_BYTES, visit)
+        self.0.values.pairs(at, Reach::Disk, visit)
     }
 
     fn pairs_in_memory(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
-        self.0.values.pairs(at, 0, visit)
+        self.0.values.pairs(at, Reach::Memory, visit)
+    }
+
+    fn prefetch(&self, at: &[RevSub]) -> bool {
+        self.0.values.prefetch(at)
     }
 
     fn records(

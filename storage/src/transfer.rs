@@ -14,7 +14,7 @@
 //! its last chunk, and repeats its last message if no answer comes. Lost, repeated and reordered
 //! messages cost only time.
 //!
-//! Files keep their names, because their ids are unique across members. So a segment that the
+//! Files keep their names, because their ids are unique across members. So a file that the
 //! receiver already has is not sent, and a new offer continues with the files of an interrupted
 //! transfer. The files go directly to their final place. Until a superblock refers to them, a
 //! restart removes them.
@@ -23,7 +23,7 @@
 //!  1. Whatever another member sends, the receiver writes only files that it created for this
 //!     transfer, never beyond the offered length, and in pieces of limited size.
 //!  2. `Staged` is reported only when all files were read back and verified.
-//!  3. If a segment is not sent because the receiver has it, the receiver holds the file from then
+//!  3. If a file is not sent because the receiver has it, the receiver holds the file from then
 //!     on. Otherwise a checkpoint of its own could remove the file before the snapshot is complete.
 
 use std::sync::Arc;
@@ -53,12 +53,14 @@ pub(crate) const FILES_MAX: usize = 1 << 16;
 
 /// The parts of the engine that the receiver uses.
 pub(crate) struct Context<'a> {
-    pub(crate) disk: &'a dyn Disk,
+    pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) cluster: ClusterId,
     pub(crate) applied: Position,
     /// The number of bytes to read at a time.
     pub(crate) piece_bytes: usize,
     pub(crate) segments: &'a [Arc<Sealed>],
+    /// The page file and the change files of the durable state.
+    pub(crate) index_files: &'a [Arc<DataFile>],
     /// Files that only readers still use.
     pub(crate) unused_files: &'a [Arc<DataFile>],
     pub(crate) operations: &'a mut OperationQueue,
@@ -77,11 +79,11 @@ impl Context<'_> {
         self.segments.iter().find(|segment| *segment.file == *file).cloned()
     }
 
-    /// The file of a value segment that is on this disk, whether or not the durable state uses it.
-    /// It stays on the disk as long as the caller holds the result.
-    pub(crate) fn value_file(&self, file: &DataFile) -> Option<Arc<DataFile>> {
-        let is_values = matches!(Kind::parse(file.name.name()), Some((Kind::Values, _)));
-        let needed = self.segments.iter().map(|segment| &segment.file);
-        needed.chain(self.unused_files).find(|known| is_values && ***known == *file).cloned()
+    /// A file of values or of the index that is on this disk, whether or not the durable state uses
+    /// it. It stays on the disk as long as the caller holds the result.
+    pub(crate) fn known_file(&self, file: &DataFile) -> Option<Arc<DataFile>> {
+        let is_manifest = matches!(Kind::parse(file.name.name()), Some((Kind::Manifest, _)));
+        let needed = self.segments.iter().map(|segment| &segment.file).chain(self.index_files);
+        needed.chain(self.unused_files).find(|known| !is_manifest && ***known == *file).cloned()
     }
 }

@@ -29,6 +29,7 @@ use holdfast_core::store::Fault;
 
 mod chain;
 mod check;
+mod dead;
 mod edit;
 mod frame;
 mod load;
@@ -38,6 +39,7 @@ mod reshape;
 mod search;
 mod write;
 
+pub(crate) use load::TreeLoader;
 pub use write::{PageRef, PageWriter};
 
 use frame::{Frame, Frames, Pinned, View};
@@ -174,6 +176,17 @@ impl Tree {
     /// The number of live entries with keys in `from .. below`, in O(log n).
     pub fn count_live(&self, from: &[u8], below: Option<&[u8]>) -> u64 {
         search::count_live(self.view(), self.top, from, below)
+    }
+
+    /// Visits the entries from `from` on that are not live, in order. Each of them takes a step,
+    /// and so does each leaf without one. Returns the key to continue with if the steps run out.
+    pub fn scan_dead(
+        &self,
+        from: &[u8],
+        steps: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Option<Vec<u8>> {
+        dead::scan(self.view(), self.top, from, steps, visit)
     }
 
     /// Publishes the current version. The cost does not depend on the size, because nothing is

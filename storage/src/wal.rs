@@ -62,6 +62,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
+pub use read::LogRead;
 pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
 
 use batch::{HEADER, Header};

@@ -9,32 +9,28 @@
 //! Table::Meta  "compaction"  → main (8 bytes big-endian) sub (4 bytes big-endian)
 //! ```
 //!
-//! This row is the cursor: the member has examined every record below it. It is the only row of any
-//! table that may differ between members at the same applied position.
+//! This row is the cursor: the index has no tombstone below it. It is the only row of any table
+//! that may differ between members at the same applied position.
 //!
 //! Laws:
-//!  1. A row is removed only if it is still the tombstone of the examined record, at or below the
-//!     compacted revision.
+//!  1. A row is removed only if it is a tombstone at or below the compacted revision.
 //!  2. A tombstone *at* the compacted revision is removed from the index like the others, since no
 //!     read at that revision sees its key. Its record stays, since a watch may start at that
 //!     revision and must see the deletion, as in etcd.
-//!  3. The cursor is written in the same batch as the removals.
+//!  3. The cursor is written in the same batch as the last removals of a pass over the index.
 //!
-//! Price: every record since the last compaction is examined once more. In return the index needs
-//! no list of its tombstones.
+//! Price: each compaction passes over the whole index, and begins again after a restart. In return
+//! it reads nothing from the disk, and the index needs no list of its tombstones.
 //!
-//! Worked example: put a r2, del a r3, put b r4, compact r3. The slice examines r2.0 (a put) and
-//! r3.0 (a tombstone that the row of "a" still names, so the row is removed). It ends below r4.0.
-
-use std::ops::ControlFlow;
+//! Worked example: put a r2, del a r3, put b r4, compact r3. The pass finds the tombstone of "a",
+//! removes its row, and sets the cursor to r4.0.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::id::{RevSub, Revision};
 use crate::machine::draft::Draft;
-use crate::mvcc::decode;
 use crate::rejection::Rejection;
-use crate::store::{Batch, Change, Fault, Record, Table, View};
+use crate::store::{Batch, Change, Table, View};
 
 /// The row of `Table::Meta` that holds the cursor.
 pub(crate) const PROGRESS_KEY: &[u8] = b"compaction";
@@ -51,21 +47,20 @@ pub(super) fn compact(draft: &mut Draft<'_>, revision: Revision) -> Result<(), R
     Ok(())
 }
 
-/// Bytes of records after which a slice ends.
-const SLICE_BYTES: usize = 1 << 20;
-
 /// The progress of the physical work. There is work while `cursor < target`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Compaction {
-    /// Records below this one were examined.
+    /// No tombstone is below this revision.
     cursor: RevSub,
-    /// Records below this one must be examined.
+    /// Tombstones below this revision must be removed.
     target: RevSub,
+    /// The pass that is under way: the target when it began, and the key that it continues with.
+    pass: Option<(RevSub, Bytes)>,
 }
 
-/// The end of the records that this member's physical compaction has examined. An engine may remove
-/// unreadable records below it, and no others: without its record the tombstone of a key would stay
-/// in the index for ever.
+/// The revision below which this member's physical compaction has removed all tombstones. An engine
+/// may remove unreadable records below it, and no others: members of the first release find
+/// tombstones by their records, and may get this state as a snapshot.
 pub fn compaction_cursor(view: &dyn View) -> RevSub {
     let row = view.table(Table::Meta, PROGRESS_KEY);
     row.as_deref().and_then(cursor_of).unwrap_or_default()
@@ -74,7 +69,7 @@ pub fn compaction_cursor(view: &dyn View) -> RevSub {
 impl Compaction {
     pub(super) fn load(view: &dyn View) -> Compaction {
         let target = target_of(view.mark().compacted);
-        Compaction { cursor: compaction_cursor(view), target }
+        Compaction { cursor: compaction_cursor(view), target, pass: None }
     }
 
     /// Takes over a new compacted revision.
@@ -87,43 +82,27 @@ impl Compaction {
     }
 
     /// The changes of one slice.
-    pub(super) fn slice(&mut self, view: &dyn View, records_max: usize) -> Result<Batch, Fault> {
-        let (mut looked, mut bytes) = (0, 0);
-        let mut tombstones = Vec::new();
-        let mut cursor = self.target;
-        view.records(self.cursor, &mut |record| {
-            if record.at >= self.target || looked == records_max || bytes >= SLICE_BYTES {
-                cursor = cursor.min(record.at);
-                return ControlFlow::Break(());
-            }
-            (looked, bytes) = (looked + 1, bytes + record.kv.len());
-            if record.tombstone {
-                tombstones.push(record.clone());
-            }
-            ControlFlow::Continue(())
-        })?;
+    pub(super) fn slice(&mut self, view: &dyn View, steps: usize) -> Batch {
+        let (below, from) = self.pass.take().unwrap_or((self.target, Bytes::new()));
         let mut batch = Batch::new(view.mark());
-        for record in tombstones {
-            batch_forget(view, &record, &mut batch)?;
+        let next = view.tombstones(&from, steps, &mut |key, row| {
+            if row.modified < self.target {
+                batch.push(Change::Forget { key: Bytes::copy_from_slice(key) });
+            }
+        });
+        self.pass = next.map(|next| (below, next));
+        if self.pass.is_none() {
+            self.cursor = below;
+            let (table, key) = (Table::Meta, Bytes::from_static(PROGRESS_KEY));
+            batch.push(Change::Set { table, key, value: cursor_row(below) });
         }
-        self.cursor = cursor;
-        let (table, key) = (Table::Meta, Bytes::from_static(PROGRESS_KEY));
-        batch.push(Change::Set { table, key, value: cursor_row(cursor) });
-        Ok(batch)
+        batch
     }
 }
 
-/// The bound of the records that a compaction to `compacted` must examine.
+/// The bound of the tombstones that a compaction to `compacted` must remove.
 pub(super) fn target_of(compacted: Revision) -> RevSub {
     if compacted.0 < 0 { RevSub::default() } else { compacted.after() }
-}
-
-fn batch_forget(view: &dyn View, record: &Record, batch: &mut Batch) -> Result<(), Fault> {
-    let key = decode(record)?.key;
-    if view.row(key).is_some_and(|row| row.modified == record.at) {
-        batch.push(Change::Forget { key: record.kv.slice_ref(key) });
-    }
-    Ok(())
 }
 
 pub(super) fn cursor_row(cursor: RevSub) -> Bytes {

@@ -6,13 +6,12 @@
 //! Laws:
 //!  1. One checkpoint is made at a time.
 //!  2. A checkpoint is due when the log has grown by the configured entries or bytes, or by about
-//!     the size of the index if that is more. So checkpoints at most double the bytes that are
-//!     written.
+//!     the bytes of the index that every checkpoint writes, if these are more.
 //!  3. A checkpoint to reclaim unreadable records is made once for each compaction, and again as
-//!     long as the last one has freed more than an eighth of them.
+//!     long as the last one has freed more than an eighth of them, or of `garbage_bytes`.
 //!  4. If a checkpoint that reclaims sparse files fails, the next one only removes dead files. If
-//!     that fails too, the next one reclaims nothing. So neither a full disk nor a damaged file
-//!     keeps the log from being shortened.
+//!     that fails too, the next one reclaims nothing. The same follows if merging small files
+//!     fails. So neither a full disk nor a damaged file keeps the log from being shortened.
 //!
 //! Worked example, a checkpoint every 1,000 entries and `catchup_entries` of 100: when the
 //! checkpoint at 2,000 is durable, the log drops all entries up to 1,900. A member that is alone
@@ -119,7 +118,7 @@ impl Checkpoints {
     fn reclaims(&self, fresh: Option<Garbage>) -> (Reclaim, Garbage) {
         match (self.next_reclaim, fresh) {
             (None, Some(fresh)) => (Reclaim::SparseFiles, fresh),
-            (next, _) => (next.unwrap_or_default(), self.garbage),
+            (next, _) => (next.unwrap_or(Reclaim::SmallFiles), self.garbage),
         }
     }
 
@@ -129,7 +128,7 @@ impl Checkpoints {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {
             Reclaim::SparseFiles => Some(Reclaim::DeadFiles),
-            Reclaim::DeadFiles => Some(Reclaim::Nothing),
+            Reclaim::DeadFiles | Reclaim::SmallFiles => Some(Reclaim::Nothing),
             Reclaim::Nothing => None,
         };
     }
@@ -179,7 +178,8 @@ impl Checkpoints {
             return None;
         }
         let garbage = Garbage { compacted: state.compacted, bytes: state.garbage_bytes };
-        let helped = garbage.bytes < self.garbage.bytes / 8 * 7;
+        let freed = self.garbage.bytes.saturating_sub(garbage.bytes);
+        let helped = freed > self.garbage.bytes.min(state.limits.garbage_bytes) / 8;
         (garbage.compacted > self.garbage.compacted || helped).then_some(garbage)
     }
 
@@ -192,7 +192,7 @@ impl Checkpoints {
         raft: &mut Raft,
         out: &mut Output,
     ) {
-        if std::mem::take(&mut self.reclaim) != Reclaim::Nothing {
+        if let Reclaim::DeadFiles | Reclaim::SparseFiles = std::mem::take(&mut self.reclaim) {
             let bytes = self.garbage.bytes.saturating_sub(state.garbage_bytes);
             out.facts.push(Fact::Reclaimed { bytes });
         }
@@ -240,7 +240,8 @@ mod tests {
         assert_eq!(order(Some(7), false), (Reclaim::Nothing, 5), "the new garbage waits");
         assert_eq!(order(Some(7), true), (Reclaim::SparseFiles, 7));
         assert_eq!(order(Some(8), false), (Reclaim::DeadFiles, 7));
+        assert_eq!(order(None, true), (Reclaim::SmallFiles, 7));
         assert_eq!(order(None, true), (Reclaim::Nothing, 7));
-        assert_eq!(order(None, false), (Reclaim::Nothing, 7));
+        assert_eq!(order(None, false), (Reclaim::SmallFiles, 7));
     }
 }

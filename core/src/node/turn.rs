@@ -97,7 +97,7 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leadership.replace_leader(&node, &mut self.raft);
         self.members.decide_version(store, &self.proposer, &mut self.raft);
-        self.compact(store, out)?;
+        self.compact(store, out);
         self.queue_own_commands(now, out);
         self.propose(now);
         self.propose_changes(now, store, out);
@@ -151,16 +151,15 @@ impl Node {
     /// the answers of a turn refer to records in the snapshot that the turn publishes, and
     /// compaction could remove these records. It must not come within an entry, because nothing may
     /// be published then.
-    fn compact(&mut self, store: &mut impl Store, out: &mut Output) -> Result<(), Fault> {
+    fn compact(&mut self, store: &mut impl Store, out: &mut Output) {
         self.last_turn.has_compacted = self.plan(None).compacts;
         if !self.last_turn.has_compacted {
-            return Ok(());
+            return;
         }
         self.publication.is_due = true;
-        if let Some(revision) = self.machine.compact_slice(store)? {
+        if let Some(revision) = self.machine.compact_slice(store) {
             out.facts.push(Fact::CompactionFinished { revision });
         }
-        Ok(())
     }
 
     /// Handles the `Ready`s of the crate `raft`, and applies a slice of the committed entries, now

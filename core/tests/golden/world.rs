@@ -203,7 +203,7 @@ impl World {
         let finished = self.machine.compact_slice(&mut self.store);
         let after = state_hash(&self.store).map_err(|fault| fault.to_string())?;
         assert_eq!(before, after, "a physical compaction cannot be seen");
-        Ok(vec![match finished.map_err(|fault| fault.to_string())? {
+        Ok(vec![match finished {
             Some(revision) => format!("compacted to {revision}"),
             None if pending => "more to do".to_owned(),
             None => "nothing to do".to_owned(),

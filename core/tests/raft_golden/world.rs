@@ -286,7 +286,8 @@ impl World {
         if let (Some(node), true) = (&slot.node, from != to && !self.is_cut(from, to)) {
             let incarnation = Incarnation(slot.run);
             let (last, birth) = (node.durable_last(), slot.birth);
-            let hello = PeerHello { incarnation, last, birth, checks_terms: true };
+            let hello =
+                PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
             self.give(to, Input::Connected { peer: from, hello });
         }
     }

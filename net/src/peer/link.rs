@@ -496,6 +496,7 @@ impl Greeting {
                 last: fields.position()?,
                 birth: fields.u64()?,
                 checks_terms: newest >= 3,
+                reads_changes: newest >= 4,
             },
             urls: take_texts(&mut fields)?,
         })

@@ -298,7 +298,7 @@ fn the_pairs_before_a_removal_are_read_in_pieces_from_the_replys_snapshot() {
     rig.apply(put(1));
     rig.apply(Op::Compact { revision: Revision(revision.0 + 1) });
     while rig.machine.compaction_pending() {
-        rig.machine.compact_slice(&mut rig.engine).expect("memory works");
+        rig.machine.compact_slice(&mut rig.engine);
     }
     rig.publish();
     let (turn, answer) = rig.turn_until_idle().remove(&1).expect("it is answered");

@@ -237,7 +237,7 @@ fn an_answer_is_read_from_the_state_of_its_own_turn() {
     rig.turn(asked, Vec::new());
     rig.turn(vec![(RequestId::default(), Op::Compact { revision: Revision(3) })], Vec::new());
     while rig.machine.compaction_pending() {
-        rig.machine.compact_slice(&mut rig.engine).expect("memory works");
+        rig.machine.compact_slice(&mut rig.engine);
         rig.turn(Vec::new(), Vec::new());
     }
     rig.look();

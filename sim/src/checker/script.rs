@@ -124,8 +124,7 @@ impl Script {
             ["does", ref op @ ..] => self.carry_out(place, &mut member, &operation(op)),
             ["compacts"] => {
                 while member.machine.compaction_pending() {
-                    let slice = member.machine.compact_slice(&mut member.state);
-                    slice.expect("a state in memory can be read");
+                    member.machine.compact_slice(&mut member.state);
                 }
                 self.see(&Seen::Published { member: place, view: &member.state, restored: false })
             }

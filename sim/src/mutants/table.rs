@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 106] = [
+pub const MUTANTS: [Mutant; 109] = [
     row(Bug::MessagesBeforeFlush, "R7", 645, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 12, "a vote is answered before its flush"),
@@ -113,6 +113,9 @@ pub const MUTANTS: [Mutant; 106] = [
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "an archive keeps a quarter of the time that it promises"),
     row(Bug::ProposalTermIgnored, "R9", 25, "a leader takes a proposal of an earlier term"),
     row(Bug::ProposedAgainAfterSnapshot, "R9", 1, "a command in a snapshot is proposed again"),
+    row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint of changes forgets the removed rows"),
+    row(Bug::FileRemovedUnderReader, "A2", 0, "a reclaimed file is removed while it has readers"),
+    row(Bug::BlockOfOtherFile, "A2", 0, "a cached block of another file is taken for the wanted one"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

@@ -32,7 +32,7 @@ use holdfast_server::driver::{Driver, DriverInput, DriverOrder};
 use holdfast_server::edge::{Edge, EdgeConfig, HashChecks, Helpers, InlineReaders};
 use holdfast_server::router::MailboxBounds;
 use holdfast_storage::disk::{DiskOp, Token};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import, ValueCache};
 use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
@@ -216,7 +216,7 @@ impl Slot {
                 reserve_bytes: storage.reserve_bytes,
             },
             engine: EngineOptions {
-                cache_bytes: storage.cache_bytes,
+                cache: Arc::new(ValueCache::new(storage.cache_bytes)),
                 chunk_bytes: storage.chunk_bytes,
                 rewrite_bytes: storage.rewrite_bytes,
                 sizes: storage.sizes,

@@ -41,7 +41,9 @@ impl World {
         let connection = self.network.set_connection(a, b, true).number;
         for (at, peer) in [(a, b), (b, a)] {
             let life = self.members[peer].life.as_ref().expect("it is up");
-            let hello = life.driver.hello();
+            let mut hello = life.driver.hello();
+            // Some runs of a process pose as an older release, so that the others change formats.
+            hello.reads_changes = hello.incarnation.0 % 16 != 1;
             let [arrival, _] = self.network.link(peer, at).send(self.now, 64);
             let when = arrival.unwrap_or(self.now.after(Duration::from_millis(3)));
             self.at(when, Happening::Greet { at, peer, connection, hello });

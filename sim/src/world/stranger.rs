@@ -33,7 +33,7 @@ impl World {
         }
         let last = life.driver.hello().last;
         let incarnation = Incarnation(self.chance.next() | 1);
-        let told = PeerHello { incarnation, last, birth, checks_terms: true };
+        let told = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
         let urls = Vec::new;
         let local =
             LocalPeer { cluster: CLUSTER, member: own, hello: life.driver.hello(), urls: urls() };

@@ -42,7 +42,7 @@ use holdfast_server::slow::SlowOptions;
 use holdfast_server::tls::MemberTls;
 use holdfast_sim::clock::{Clock, RATE_TRUE};
 use holdfast_sim::disk::{Latency, Loss, SimDisk};
-use holdfast_storage::engine::EngineOptions;
+use holdfast_storage::engine::{EngineOptions, ValueCache};
 use holdfast_storage::wal::WalOptions;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
@@ -267,7 +267,7 @@ impl Seat {
                 ..WalOptions::default()
             },
             engine: EngineOptions {
-                cache_bytes: 1 << 20,
+                cache: Arc::new(ValueCache::new(1 << 20)),
                 chunk_bytes: self.shape.chunk_bytes,
                 rewrite_bytes: 64 << 10,
                 seed: rng.next(),

@@ -1,6 +1,6 @@
 //! Encodes the readable records of a run as the bytes of a value segment, piece by piece.
 //!
-//! Each new block goes into the cache, because new values are often read next.
+//! Each new block is offered to the cache, because new values are often read next.
 //!
 //! Worked example: with pieces of 256 KiB, records of 200, 200 and 200 KiB give a piece with two
 //! records, and one with the third, the index and the trailer.
@@ -10,8 +10,7 @@ use holdfast_core::store::Fault;
 use crate::disk::{Buffer, FileName};
 use crate::reclaim::Readable;
 use crate::segment::active::Run;
-use crate::segment::cache::BlockCache;
-use crate::segment::sealed::Sealed;
+use crate::segment::sealed::{Sealed, Source};
 use crate::segment::writer::SegmentWriter;
 use crate::sizes::Sizes;
 
@@ -26,28 +25,26 @@ pub(super) struct ValueFile {
 }
 
 impl ValueFile {
-    /// Begins segment `id` with the records of `run`. At least one of them must be readable.
-    pub(super) fn new(id: u64, run: Run, readable: Readable, sizes: Sizes) -> ValueFile {
-        let (next, writer) = (run.start(), SegmentWriter::new(id, sizes.value_block_bytes));
-        ValueFile { run, next, readable, writer, piece_bytes: sizes.piece_bytes }
+    /// Begins a segment with the records of `run`. At least one of them must be readable.
+    pub(super) fn new(writer: SegmentWriter, run: Run, readable: Readable, sizes: Sizes) -> Self {
+        ValueFile { next: run.start(), run, readable, writer, piece_bytes: sizes.piece_bytes }
     }
 
     /// Appends the next bytes to `out`, which must be empty. Returns whether they are the last.
-    pub(super) fn next(&mut self, cache: &BlockCache, out: &mut Buffer) -> Result<bool, Fault> {
+    pub(super) fn next(&mut self, source: &Source, out: &mut Buffer) -> Result<bool, Fault> {
         self.writer.resume(out);
         while out.len() < self.piece_bytes {
             let Some(record) = self.run.get(self.next) else {
                 self.readable.end()?;
-                let (id, block) = self.writer.close(out);
-                cache.insert_made(id, block);
+                source.written(self.writer.close(out), true);
                 break;
             };
             self.next += 1;
             if !self.readable.has(record.at)? {
                 continue;
             }
-            if let Some((id, block)) = self.writer.push(record, out) {
-                cache.insert_made(id, block);
+            if let Some(block) = self.writer.push(record, out) {
+                source.written(block, true);
             }
         }
         Ok(self.writer.pause(out))

@@ -41,9 +41,9 @@ use super::folders::Folders;
 use super::pace::Pace;
 use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 
-/// The largest number of open files. At this limit all are closed; reopening one takes
-/// microseconds.
-const OPEN_MAX: usize = 256;
+/// The largest number of open files. At this limit one is closed for each that is opened; reopening
+/// it takes microseconds.
+const OPEN_MAX: usize = 400;
 
 /// Bytes of zeros that `Create` writes at a time, and the number of such writes between syncs if
 /// they go through the cache. Without these syncs, a file of 64 MiB would cause one long flush
@@ -158,7 +158,11 @@ impl FileDisk {
         let handle = Arc::new(Handle { buffered, direct: OnceLock::new() });
         let mut open = held(&self.open);
         if open.len() >= OPEN_MAX {
-            open.clear();
+            // Data files have random names, so the neighbour of one is a random choice.
+            let mut names = open.range(file.clone()..).chain(&*open).map(|(name, _)| name);
+            let other = names.find(|name| name.folder() == file.folder()).or(open.keys().next());
+            let other = other.expect("it is not empty").clone();
+            open.remove(&other);
         }
         open.insert(file.clone(), handle.clone());
         Ok(handle)

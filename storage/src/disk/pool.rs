@@ -1,7 +1,8 @@
-//! Performs disk operations on two threads, for machines without io_uring.
+//! Performs disk operations on three threads, for machines without io_uring.
 //!
 //! One thread performs only the log's writes, so that a commit never waits for a checkpoint or for
-//! the zeroing of a segment. The other thread performs everything else. The log's thread takes all
+//! the zeroing of a segment. One reads old log entries and fills the cache. The third
+//! performs everything else. The log's thread takes all
 //! waiting writes to the same file together, and syncs once for them. Each thread works in the
 //! order of submission. Left out: a limit on waiting operations; the log and the engine limit
 //! theirs.
@@ -12,7 +13,7 @@
 //!  3. An operation that shared a failed write or sync has failed, too. On a full disk, the writes
 //!     before the refused one are synced, and those after it are returned as [`NoRoom`], like the
 //!     refused one.
-//!  4. Dropping the pool performs all submitted operations, and joins both threads.
+//!  4. Dropping the pool performs all submitted operations, and joins the threads.
 //!
 //! Worked example: `submit(w1, Write)` and `submit(w2, Write)` to one file, while the thread is
 //! busy, become two unsynced writes and one sync. Both complete together.
@@ -34,9 +35,10 @@ pub(super) use station::{DiskThread, Wake};
 /// machine.
 const SPINS: usize = 2_000;
 
-/// Two threads in front of a [`Disk`].
+/// Three threads in front of a [`Disk`].
 pub struct Pool {
     log: DiskThread,
+    reads: DiskThread,
     rest: DiskThread,
 }
 
@@ -45,7 +47,8 @@ impl Pool {
     pub fn new(disk: Arc<dyn Disk>, wake: Box<dyn Fn() + Send + Sync>) -> Pool {
         let wake: Wake = wake.into();
         let log = DiskThread::run("disk-log", disk.clone(), wake.clone(), run_log);
-        Pool { log, rest: DiskThread::new("disk-rest", disk, wake) }
+        let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
+        Pool { log, reads, rest: DiskThread::new("disk-rest", disk, wake) }
     }
 }
 
@@ -53,12 +56,14 @@ impl DiskQueue for Pool {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.log.submit(token, op),
+            (Owner::Fetch | Owner::Cache, _) => self.reads.submit(token, op),
             _ => self.rest.submit(token, op),
         }
     }
 
     fn reap(&self, into: &mut Vec<Completion>) {
         self.log.reap(into);
+        self.reads.reap(into);
         self.rest.reap(into);
     }
 }

@@ -1,4 +1,4 @@
-//! Performs the log's writes through io_uring, and all other disk operations on one thread.
+//! Performs the log's writes through io_uring, and all other disk operations on two threads.
 //!
 //! The writes need no thread of their own, unlike in the [`Pool`](super::Pool). The owner's thread
 //! passes all writes of a turn to the kernel in one system call ([`DiskQueue::kick`]), and finds
@@ -16,7 +16,7 @@
 //! Laws:
 //!  1. Every operation gets exactly one completion, unless the queue is dropped first.
 //!  2. The eventfd is signalled after each completion of the ring. `wake` is called after each
-//!     completion of the thread, and after an operation that ended during its submission.
+//!     completion of a thread, and after an operation that ended during its submission.
 //!  3. Writes to one file that are in flight together become durable independently, in any order.
 //!  4. Dropping the queue performs all submitted operations, and waits for them.
 //!  5. A synced write makes only its own parts durable, not those of earlier writes. The log syncs
@@ -42,10 +42,12 @@ mod ring;
 use flight::Flight;
 use ring::Ring;
 
-/// A ring for the log's writes and a thread for the rest, in front of a [`FileDisk`].
+/// A ring for the log's writes and two threads for the rest, in front of a [`FileDisk`].
 pub struct Uring {
     disk: Arc<FileDisk>,
     state: RefCell<State>,
+    /// Reads old log entries and fills the cache, so that neither waits behind a checkpoint.
+    reads: DiskThread,
     rest: DiskThread,
     wake: Wake,
     event: OwnedFd,
@@ -66,9 +68,10 @@ impl Uring {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let ring = Ring::new(event.as_fd())?;
         let wake: Wake = wake.into();
+        let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
         let rest = DiskThread::new("disk-rest", disk.clone(), wake.clone());
         let state = RefCell::new(State { ring, ended: Vec::new() });
-        let uring = Uring { disk, state, rest, wake, event };
+        let uring = Uring { disk, state, reads, rest, wake, event };
         uring.prove()?;
         Ok(uring)
     }
@@ -144,6 +147,7 @@ impl DiskQueue for Uring {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.write(token, op),
+            (Owner::Fetch | Owner::Cache, _) => self.reads.submit(token, op),
             _ => self.rest.submit(token, op),
         }
     }
@@ -161,6 +165,7 @@ impl DiskQueue for Uring {
         let State { ring, ended } = &mut *self.state.borrow_mut();
         ring.collect(&self.disk, ended);
         into.append(ended);
+        self.reads.reap(into);
         self.rest.reap(into);
     }
 }

@@ -13,9 +13,11 @@ use holdfast_core::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
 use super::{Durable, Engine, EngineEvent};
-use crate::checkpoint::{CheckpointInput, Next, RewriteOptions, Writing, Written};
-use crate::data_files::DataFile;
+use crate::changes::{self, Changes};
+use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
+use crate::data_files::{DataFile, Formats};
 use crate::disk::{DiskOp, Done, FileName, Token, is_full};
+use crate::manifest::IndexFiles;
 use crate::operation_queue::Purpose;
 use crate::snapshot::Snapshot;
 use crate::superblock::{MEMBERS_MAX, Superblock};
@@ -42,18 +44,16 @@ impl Engine {
         }
         let applied = self.published.mark().applied;
         assert_eq!(meta.at, applied, "a checkpoint is of the published state");
-        let bytes_max = match reclaim {
-            Reclaim::Nothing => None,
-            Reclaim::DeadFiles => Some(0),
-            Reclaim::SparseFiles => Some(self.rewrite_bytes),
-        };
+        let ids = [(); 4].map(|()| self.files.fresh_id());
         self.writing = Some(Writing::new(CheckpointInput {
             meta,
             cluster: self.identity.cluster,
             state: self.published.clone(),
-            ids: [(); 3].map(|()| self.files.fresh_id()),
-            reclaim: bytes_max
-                .map(|bytes_max| RewriteOptions { id: self.files.fresh_id(), bytes_max }),
+            ids,
+            earlier: self.earlier_index(ids[3]),
+            reclaim,
+            rewrite_bytes: self.rewrite_bytes,
+            formats: self.formats,
             sizes: self.sizes,
         }));
         self.advance_checkpoint();
@@ -61,9 +61,25 @@ impl Engine {
         true
     }
 
+    /// The durable key tree and the changes since, if checkpoint `id` need not write all pages.
+    fn earlier_index(&mut self, id: u64) -> Option<(IndexFiles, Changes)> {
+        let changes = self.state.journal.take(self.durable.superblock.manifest.id, id)?;
+        let index = &self.durable.index;
+        let bytes = index.changes.iter().map(|file| file.len).sum::<u64>() + changes.file_bytes();
+        let fits = bytes <= self.changes_bytes_max() && index.changes.len() < changes::FILES_MAX;
+        // A tree that has become much smaller gives its disk space back.
+        let has_shrunk = index.pages.len > 2 * self.state.index_bytes();
+        (fits && !has_shrunk && self.formats == Formats::Newest).then(|| (index.clone(), changes))
+    }
+
+    /// The most bytes that the change files of the present key tree may have together.
+    pub(super) fn changes_bytes_max(&self) -> u64 {
+        self.state.index_bytes().saturating_mul(self.sizes.changes_percent) / 100
+    }
+
     fn advance_checkpoint(&mut self) {
         let Some(writing) = &self.writing else { return };
-        match writing.next(&self.state.values.source.cache) {
+        match writing.next() {
             Next::Operation(op) => self.operations.push(Purpose::Checkpoint(writing.id()), op),
             Next::Written(written) => {
                 self.writing = None;
@@ -114,7 +130,7 @@ impl Engine {
             mark: written.manifest.mark,
             meta: written.meta.clone(),
             manifest: written.manifest_ref,
-            root: written.manifest.root,
+            root: written.manifest.index.root,
             log_restart: self.durable.superblock.log_restart,
             birth: self.durable.superblock.birth,
         };
@@ -141,7 +157,8 @@ impl Engine {
         self.published = Snapshot::new(mark, root, values);
         let at = written.meta.at;
         let (pair, segments) = (self.durable.pair.other(), self.state.values.sealed.clone());
-        let durable = Durable::new(superblock, pair, &written.manifest, segments);
+        let durable =
+            Durable::new(superblock, pair, &written.manifest, segments, &self.durable.index_files);
         let old = std::mem::replace(&mut self.durable, durable);
         self.retire(old.files());
         self.events.push(EngineEvent::Checkpointed { at });
@@ -167,13 +184,13 @@ impl Engine {
         if !is_full(&error) {
             return self.poison(cause);
         }
-        self.retained_files.extend(written.files().map(Arc::new));
+        self.retained_files.extend(written.made.into_iter().map(Arc::new));
         self.events.push(EngineEvent::CheckpointFailed { cause });
     }
 
     /// Removes the files of a checkpoint whose superblock was not written.
     fn forget_written(&mut self, written: Written) {
-        for file in written.files() {
+        for file in written.made {
             self.operations.push(Purpose::Remove, DiskOp::Remove { file: file.name });
         }
     }

@@ -20,7 +20,9 @@ use bytes::Bytes;
 use holdfast_core::id::RevSub;
 use holdfast_core::key_range::KeyRange;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Batch, Fault, Mark, Record, Row, Store, Table, View, VisitTable};
+use holdfast_core::store::{
+    Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
+};
 
 use super::open::{
     CREATING, check_sizes, first_superblock, name_rng, perform, remove_leftovers, source, write_now,
@@ -84,16 +86,10 @@ impl Import {
             "a checkpoint is of the state it stands for"
         );
         let log_restart = meta.at;
-        let input = CheckpointInput {
-            meta,
-            cluster: self.identity.cluster,
-            state: self.state.publish(),
-            ids: [(); 3].map(|()| self.files.fresh_id()),
-            reclaim: None,
-            sizes: self.options.sizes,
-        };
-        let written =
-            write_now(&*self.disk, &Writing::new(input), &self.state.values.source.cache)?;
+        let (state, ids) = (self.state.publish(), [(); 4].map(|()| self.files.fresh_id()));
+        let (cluster, sizes) = (self.identity.cluster, self.options.sizes);
+        let input = CheckpointInput::first(meta, cluster, state, ids, sizes);
+        let written = write_now(&*self.disk, &Writing::new(input))?;
         let birth = name_rng(&self.options, self.identity, 0).fork(2).next() | 1;
         first_superblock(&*self.disk, self.identity, written, birth, log_restart).map(drop)
     }
@@ -101,10 +97,9 @@ impl Import {
     /// Moves the records in memory to a file.
     fn write(&mut self) -> Result<(), Fault> {
         let values = &self.state.values;
-        let (run, cache) = (values.active.clone(), values.source.cache.clone());
-        let (id, sealed) = (self.files.fresh_id(), run.sealed());
+        let (id, sealed) = (self.files.fresh_id(), values.active.sealed());
         let mut order = |op| perform(&*self.disk, op, CREATING);
-        let segment = write_values(id, run, self.options.sizes, &cache, &mut order)?;
+        let segment = write_values(id, values, self.options.sizes, &mut order)?;
         let mut segments = self.state.values.sealed.to_vec();
         segments.push(Arc::new(segment));
         self.state.seal(Arc::new(segments), sealed);
@@ -116,6 +111,8 @@ impl Import {
 impl Store for Import {
     fn absorb(&mut self, batch: &mut Batch) {
         self.state.absorb(batch);
+        // The first checkpoint writes all pages, so it needs no changes.
+        self.state.journal.publish(0);
         if self.fault.is_none() && self.state.values.active.kept_bytes() >= self.file_bytes {
             self.fault = self.write().err();
         }
@@ -149,6 +146,10 @@ impl View for Import {
 
     fn count(&self, keys: &KeyRange) -> u64 {
         self.state.count(keys)
+    }
+
+    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
+        self.state.tombstones(from, steps, visit)
     }
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {

@@ -7,12 +7,13 @@
 
 use std::io;
 
-use holdfast_core::id::{MemberId, Position, Term};
+use holdfast_core::id::{MemberId, Position, RevSub, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Fault, View};
 
 use super::state::State;
 use super::{Durable, Engine, EngineEvent};
+use crate::changes::Journal;
 use crate::disk::{DiskOp, Done, Token};
 use crate::operation_queue::Purpose;
 use crate::segment::Values;
@@ -73,8 +74,8 @@ impl Engine {
 
     /// Call this every half second. It repeats messages that a receiver has not answered for a
     /// whole period, and gives up after too many repetitions. It also submits a waiting superblock
-    /// again, gives up snapshots that the log has overtaken, and frees memory and files that
-    /// readers have released.
+    /// again, gives up snapshots that the log has overtaken, frees memory and files that readers
+    /// have released, and begins to fill a cache that they miss.
     pub fn tend(
         &mut self,
         out: &mut Vec<(MemberId, Transfer)>,
@@ -82,6 +83,9 @@ impl Engine {
     ) -> Vec<EngineEvent> {
         self.state.free_stale(STALE_CHUNKS);
         self.try_again();
+        if self.warming.is_due(&self.published, self.sizes) {
+            self.warm(RevSub::default(), ops);
+        }
         self.sender.retry(&mut self.outbox, &mut self.events);
         self.receiver.tend(self.state.mark().applied, &mut self.operations);
         self.pump(ops);
@@ -133,11 +137,12 @@ impl Engine {
 
     fn receiving(&mut self) -> (&mut crate::transfer::Receiver, Context<'_>) {
         let context = Context {
-            disk: &*self.disk,
+            disk: &self.disk,
             cluster: self.identity.cluster,
             applied: self.state.mark().applied,
             piece_bytes: self.state.values.source.piece_bytes,
             segments: &self.durable.segments,
+            index_files: &self.durable.index_files,
             unused_files: self.files.released(),
             operations: &mut self.operations,
             outbox: &mut self.outbox,
@@ -163,7 +168,7 @@ impl Engine {
             mark: staged.manifest.mark,
             meta: staged.meta.clone(),
             manifest: staged.manifest_ref,
-            root: staged.manifest.root,
+            root: staged.manifest.index.root,
             log_restart: staged.meta.at,
             birth: self.durable.superblock.birth,
         }
@@ -180,12 +185,13 @@ impl Engine {
             return self.poison(Fault::new("cannot install a snapshot", place, error));
         }
         let superblock = self.install_superblock(&staged);
-        let Staged { meta, manifest, tree, segments, .. } = *staged;
-        let values = Values::sealed(self.state.values.source.clone(), segments);
+        let Staged { meta, manifest, tree, segments, held, .. } = *staged;
+        let values = Values::sealed(self.state.values.source.anew(), segments);
         let pair = self.durable.pair.other();
-        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone());
+        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &held);
         let old = std::mem::replace(&mut self.durable, durable);
         self.state = State::new(tree, values, manifest.mark);
+        self.state.journal = Journal::since(manifest.id);
         let _ = self.publish();
         for file in self.durable.files() {
             self.files.take(&file);

@@ -18,6 +18,7 @@ use holdfast_core::store::{Batch, Fault};
 use super::confirm::{confirm, files_of};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
+use crate::changes::Journal;
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, FOLDER, Files, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
@@ -25,11 +26,11 @@ use crate::load::{OPENING, load_manifest, load_tree, open_segment};
 use crate::manifest::Manifest;
 use crate::operation_queue::{OperationQueue, Purpose};
 use crate::segment::Values;
-use crate::segment::cache::BlockCache;
 use crate::segment::sealed::{Sealed, Source};
 use crate::snapshot::Snapshot;
 use crate::superblock::{MEMBERS_MAX, Pair, Superblock};
 use crate::transfer::{Receiver, Sender};
+use crate::warm::Warming;
 
 pub(super) const CREATING: &str = "cannot create the data of this member";
 
@@ -68,15 +69,9 @@ impl Engine {
         let mut state = State::empty(source(&disk, &options));
         state.absorb(&mut genesis.clone());
         let snapshot = state.publish();
-        let input = CheckpointInput {
-            meta,
-            cluster: identity.cluster,
-            state: snapshot,
-            ids: [(); 3].map(|()| files.fresh_id()),
-            reclaim: None,
-            sizes: options.sizes,
-        };
-        let written = write_now(&*disk, &Writing::new(input), &state.values.source.cache)?;
+        let ids = [(); 4].map(|()| files.fresh_id());
+        let input = CheckpointInput::first(meta, identity.cluster, snapshot, ids, options.sizes);
+        let written = write_now(&*disk, &Writing::new(input))?;
         let (segments, run) = (written.segments.clone(), written.run);
         let birth = name_rng(&options, identity, 0).fork(2).next() | 1;
         let durable = first_superblock(&*disk, identity, written, birth, Position::default())?;
@@ -95,11 +90,11 @@ impl Engine {
         check_identity(superblock.identity, identity)?;
         let manifest = read_manifest(&*disk, &superblock)?;
         let segments = open_segments(&*disk, &manifest)?;
-        let tree = load_tree(&*disk, &manifest, options.sizes.piece_bytes)?;
+        let tree = load_tree(&*disk, &manifest.index, options.sizes.piece_bytes)?;
         let refused = confirm(&*disk, &superblock, pair)?;
         let before = refused.as_ref().map_or_else(Vec::new, |_| files_of(&*disk, pair.other()));
         let values = Values::sealed(source(&disk, &options), segments);
-        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone());
+        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &[]);
         let keep = [durable.files(), before.clone()].concat();
         remove_leftovers(&*disk, &keep.iter().map(|file| file.name.clone()).collect())?;
         let rng = name_rng(&options, identity, durable.superblock.sequence);
@@ -122,6 +117,7 @@ impl Engine {
         durable: Durable,
     ) -> Engine {
         let published: Snapshot = state.publish();
+        state.journal = Journal::since(durable.superblock.manifest.id);
         let identity = durable.superblock.identity;
         let numbers = name_rng(&options, identity, durable.superblock.sequence).fork(1);
         Engine {
@@ -131,6 +127,7 @@ impl Engine {
             published,
             sequence: durable.superblock.sequence,
             rewrite_bytes: options.rewrite_bytes,
+            formats: durable.formats(),
             sizes: options.sizes,
             durable,
             writing: None,
@@ -143,6 +140,7 @@ impl Engine {
             operations: OperationQueue::default(),
             sender: Sender::new(options.chunk_bytes, numbers),
             receiver: Receiver::default(),
+            warming: Warming::default(),
             outbox: Vec::new(),
             events: Vec::new(),
             fault: OnceLock::new(),
@@ -177,7 +175,7 @@ fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, F
     if crc != reference.crc || manifest.id != reference.id {
         return Err(damaged("it is another manifest than the superblock names".into()));
     }
-    if manifest.mark != superblock.mark || manifest.root != superblock.root {
+    if manifest.mark != superblock.mark || manifest.index.root != superblock.root {
         return Err(damaged("it and the superblock disagree about the state".into()));
     }
     Ok(manifest)
@@ -194,13 +192,9 @@ fn open_segments(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Arc<Sealed>
     Ok(segments)
 }
 
-pub(super) fn write_now(
-    disk: &dyn Disk,
-    writing: &Writing,
-    cache: &Arc<BlockCache>,
-) -> Result<Box<Written>, Fault> {
+pub(super) fn write_now(disk: &dyn Disk, writing: &Writing) -> Result<Box<Written>, Fault> {
     loop {
-        match writing.next(cache) {
+        match writing.next() {
             Next::Operation(op) => perform(disk, op, CREATING)?,
             Next::Written(written) => return Ok(written),
         }
@@ -220,7 +214,7 @@ pub(super) fn first_superblock(
         mark: written.manifest.mark,
         meta: written.meta.clone(),
         manifest: written.manifest_ref,
-        root: written.manifest.root,
+        root: written.manifest.index.root,
         log_restart,
         birth,
     };
@@ -228,7 +222,7 @@ pub(super) fn first_superblock(
     perform(disk, DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES }, CREATING)?;
     perform(disk, superblock.write(file.clone(), pair), CREATING)?;
     perform(disk, DiskOp::Rename { from: file, to: Superblock::file() }, CREATING)?;
-    Ok(Durable::new(superblock, pair, &written.manifest, written.segments))
+    Ok(Durable::new(superblock, pair, &written.manifest, written.segments, &[]))
 }
 
 /// Removes all data files except the superblock and the files in `keep`.
@@ -253,8 +247,8 @@ pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<(), Fau
 }
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
-    let cache = Arc::new(BlockCache::new(options.cache_bytes));
-    Source { disk: disk.clone(), cache, piece_bytes: options.sizes.piece_bytes }
+    let (cache, history) = (options.cache.clone(), options.cache.new_history());
+    Source { disk: disk.clone(), cache, history, piece_bytes: options.sizes.piece_bytes }
 }
 
 /// The random generator for file names, transfer numbers and the birth. It depends on the seed, the

@@ -10,8 +10,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::id::RevSub;
 use holdfast_core::key_range::{KeyRange, RangeEnd};
-use holdfast_core::store::{Batch, Change, Fault, Mark, Record, Row, Table, View, VisitTable};
+use holdfast_core::store::{
+    Batch, Change, Fault, Mark, Record, Row, Table, View, VisitRow, VisitTable,
+};
 
+use crate::changes::Journal;
 use crate::row::{self, KEYS, TreeKey};
 use crate::segment::Values;
 use crate::segment::active::{Chunk, SealedRun};
@@ -22,6 +25,8 @@ use crate::tree::Tree;
 /// The key tree, the values, the mark, and the logical size of the values in files.
 pub(super) struct State {
     tree: Tree,
+    /// The changes of the tree since the last checkpoint.
+    pub(super) journal: Journal,
     pub(super) values: Values,
     mark: Mark,
     sealed_bytes: u64,
@@ -43,7 +48,8 @@ impl State {
     pub(super) fn new(tree: Tree, values: Values, mark: Mark) -> State {
         let (scratch, stale) = (Vec::new(), VecDeque::new());
         let sealed_bytes = values.sealed_bytes();
-        State { tree, values, mark, sealed_bytes, scratch, stale, arrived: 0 }
+        let journal = Journal::default();
+        State { tree, journal, values, mark, sealed_bytes, scratch, stale, arrived: 0 }
     }
 
     /// Publishes the current state for readers.
@@ -97,18 +103,21 @@ impl State {
         for change in batch.drain() {
             match change {
                 Change::Write { key, row, record } => self.write(&key, row, record),
-                Change::Forget { key } => {
-                    self.tree.remove(&TreeKey::new(KEYS, &key));
-                }
+                Change::Forget { key } => self.remove(&TreeKey::new(KEYS, &key)),
                 Change::Set { table, key, value } => {
-                    self.tree.insert(&TreeKey::new(table as u8, &key), &value, true);
+                    let key = TreeKey::new(table as u8, &key);
+                    self.tree.insert(&key, &value, true);
+                    self.journal.set(&key, &value);
                 }
-                Change::Clear { table, key } => {
-                    self.tree.remove(&TreeKey::new(table as u8, &key));
-                }
+                Change::Clear { table, key } => self.remove(&TreeKey::new(table as u8, &key)),
             }
         }
         self.mark = mark;
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        self.tree.remove(key);
+        self.journal.remove(key);
     }
 
     fn write(&mut self, key: &Bytes, row: Row, record: Record) {
@@ -120,7 +129,9 @@ impl State {
         }
         self.scratch.clear();
         row::encode(&row, &mut self.scratch);
-        self.tree.insert(&TreeKey::new(KEYS, key), &self.scratch, !row.is_tombstone());
+        let key = TreeKey::new(KEYS, key);
+        self.tree.insert(&key, &self.scratch, !row.is_tombstone());
+        self.journal.set(&key, &self.scratch);
         self.values.active.push(record);
         self.arrived += 1;
         if self.arrived == FREED_PER_CHUNK {
@@ -154,6 +165,13 @@ impl View for State {
         }
         let (from, below) = TreeKey::bounds(keys);
         self.tree.count_live(&from, Some(&below))
+    }
+
+    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
+        // The rows of the other tables are all live.
+        let mut visit = |key: &[u8], value: &[u8]| visit(&key[1..], &row::decode(value));
+        let next = self.tree.scan_dead(&TreeKey::new(KEYS, from), steps, &mut visit)?;
+        (next[0] == KEYS).then(|| Bytes::copy_from_slice(&next[1..]))
     }
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {

@@ -1,7 +1,5 @@
 //! Writes the readable records of some segments to one new segment.
 //!
-//! Left out: the cache. The new blocks are read from the disk when they are needed.
-//!
 //! Worked example: there are `r2.0`, `r3.0`, `r5.0` and `r6.0`. The bound is `r6.0`, and `r3.0` can
 //! be read, too. Then `r3.0` and `r6.0` are written.
 
@@ -29,16 +27,14 @@ pub(crate) struct Rewriting {
 }
 
 impl Rewriting {
-    /// Begins segment `id`, which will be at `position`. At least one record of `old` must be
-    /// readable.
-    pub(super) fn new(
-        id: u64,
+    /// Begins a segment that will be at `position`. At least one record of `old` must be readable.
+    pub(crate) fn new(
+        writer: SegmentWriter,
         position: usize,
         old: Values,
         readable: Readable,
         sizes: Sizes,
     ) -> Rewriting {
-        let writer = SegmentWriter::new(id, sizes.value_block_bytes);
         Rewriting { position, old, readable, next: RevSub::default(), sizes, writer }
     }
 
@@ -58,7 +54,11 @@ impl Rewriting {
             bytes += record.kv.len();
             found = readable.has(record.at);
             match found {
-                Ok(true) => drop(writer.push(record, out)),
+                Ok(true) => {
+                    if let Some(block) = writer.push(record, out) {
+                        old.source.written(block, false);
+                    }
+                }
                 Ok(false) => {}
                 Err(_) => return ControlFlow::Break(()),
             }
@@ -67,7 +67,7 @@ impl Rewriting {
         found?;
         if !paused {
             readable.end()?;
-            writer.close(out);
+            old.source.written(writer.close(out), false);
         }
         Ok(writer.pause(out))
     }

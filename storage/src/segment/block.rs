@@ -3,13 +3,14 @@
 //! ```text
 //! record   crc32 u32 | main | sub | flags u8 | [prev main | prev sub] | kv length | kv bytes
 //! block    crc32 u32 | length u32 | segment u64 | number u32 | count u32
-//!          | first main i64 | first sub u32 | zero u32 | records …
+//!          | first main i64 | first sub u32 | expanded u32 | records …
 //! ```
 //!
 //! The numbers of a record are varints. Bit 0 of `flags` means "tombstone", bit 1 means "`prev` is
 //! known". A record's crc covers the rest of the record. A block's crc covers the rest of the
 //! block, which includes its length, segment and number. So a partly written block, or a block from
-//! another place or file, is detected.
+//! another place or file, is detected. If `expanded` is not 0, the records are compressed, and have
+//! that many bytes. A [`Block`] in memory always has them expanded.
 //!
 //! Laws:
 //!  1. The records of a block ascend strictly by revision. The header has the revision of the
@@ -25,6 +26,7 @@ use bytes::Bytes;
 use holdfast_core::id::RevSub;
 use holdfast_core::store::Record;
 
+use super::compress;
 use crate::numbers::{Reader, put_i64, put_u32, put_u64, put_varint};
 
 /// The largest size of a block with several records, in bytes.
@@ -36,6 +38,9 @@ pub(crate) const BLOCK_HEADER: usize = 40;
 /// Values of at least this size are returned as a slice of their block. Shorter ones are copied, so
 /// that a few hundred bytes do not keep a whole block in memory.
 const SHARE_BYTES: usize = 4 << 10;
+
+/// From this average size on, the records of a block are cached one by one.
+const LARGE_RECORD_BYTES: usize = 768;
 
 const TOMBSTONE: u8 = 1;
 const HAS_PREV: u8 = 2;
@@ -142,11 +147,18 @@ impl Block {
             let number = header.u32()?;
             let _count = header.u32()?;
             let first = RevSub::new(header.i64()?, header.u32()?);
-            header.u32()?;
-            Some((len, BlockAddress { segment, number, first }))
+            Some((len, BlockAddress { segment, number, first }, header.u32()? as usize))
         };
         match read() {
-            Some((len, found)) if len == bytes.len() && found == address => {
+            Some((len, found, expanded)) if len == bytes.len() && found == address => {
+                let bytes = match expanded {
+                    0 => bytes,
+                    _ => {
+                        let mut whole = bytes[..BLOCK_HEADER].to_vec();
+                        compress::expand(&bytes[BLOCK_HEADER..], expanded, &mut whole)?;
+                        whole.into()
+                    }
+                };
                 let (starts, last) =
                     starts(&bytes).ok_or("a record of the block cannot be decoded")?;
                 let first = address.first;
@@ -157,9 +169,32 @@ impl Block {
         }
     }
 
-    /// The bytes of the block as in its file.
+    /// The header and the expanded records.
     pub(crate) fn bytes(&self) -> &Bytes {
         &self.0.bytes
+    }
+
+    /// The header of this block in a file that has its records as `compressed`.
+    pub(crate) fn header_of(&self, compressed: &[u8]) -> [u8; BLOCK_HEADER] {
+        let (header, records) = self.0.bytes.split_first_chunk().expect("a block has a header");
+        let mut header: [u8; BLOCK_HEADER] = *header;
+        header[4..8].copy_from_slice(&((BLOCK_HEADER + compressed.len()) as u32).to_le_bytes());
+        header[BLOCK_HEADER - 4..].copy_from_slice(&(records.len() as u32).to_le_bytes());
+        let mut crc = crc32fast::Hasher::new();
+        crc.update(&header[4..]);
+        crc.update(compressed);
+        header[..4].copy_from_slice(&crc.finalize().to_le_bytes());
+        header
+    }
+
+    /// Whether its records are so large that each deserves an entry in the cache.
+    pub(crate) fn has_large_records(&self) -> bool {
+        self.0.bytes.len() >= self.0.starts.len() * LARGE_RECORD_BYTES
+    }
+
+    /// Its records. Their own checksums are not verified.
+    pub(crate) fn raw_records(&self) -> impl Iterator<Item = RawRecord<'_>> {
+        self.0.starts.iter().filter_map(|start| self.raw(*start))
     }
 
     /// The size of the block in memory, in bytes.
@@ -234,10 +269,10 @@ impl Block {
     /// A copy of a record, after its checksum was verified.
     pub(crate) fn record(&self, raw: &RawRecord<'_>) -> Result<Record, &'static str> {
         raw.verify()?;
-        let kv = match raw.kv.len() >= SHARE_BYTES {
-            true => self.0.bytes.slice_ref(raw.kv),
-            false => Bytes::copy_from_slice(raw.kv),
-        };
+        if raw.kv.len() < SHARE_BYTES {
+            return Ok(raw.copy());
+        }
+        let kv = self.0.bytes.slice_ref(raw.kv);
         Ok(Record { at: raw.at, prev: raw.prev, tombstone: raw.tombstone, kv })
     }
 
@@ -276,6 +311,12 @@ pub(crate) struct RawRecord<'a> {
 }
 
 impl RawRecord<'_> {
+    /// The record in memory of its own.
+    pub(crate) fn copy(&self) -> Record {
+        let RawRecord { at, prev, tombstone, kv, .. } = *self;
+        Record { at, prev, tombstone, kv: Bytes::copy_from_slice(kv) }
+    }
+
     /// Compares the record with its own checksum.
     pub(crate) fn verify(&self) -> Result<(), &'static str> {
         match self.crc == crc32fast::hash(self.covered) {

@@ -1,32 +1,45 @@
-//! A cache of verified blocks, which all snapshots of an engine share.
+//! A cache of verified values, which all snapshots of an engine share.
 //!
-//! A block that a checkpoint has written enters a queue of young blocks. This queue has a quarter
-//! of the budget. When it is full, its first block moves to the old blocks if it was used, and is
-//! dropped otherwise. A block that was read from the disk is old at once, because a reader needs
-//! it. Among the old blocks, second chance decides: the first one is dropped, unless it was used
-//! since it was queued. Then it goes to the end of the queue. So blocks that are written and never
-//! read take at most a quarter of the budget. One mutex guards the cache. It is held for map
-//! operations, never during a read from the disk.
+//! Large records are cached one by one, under their revisions. So a replaced value does not stay in
+//! memory because its neighbour is read, and a record stays cached when it moves to another file.
+//! Small records are cached as whole blocks, because an entry for each would double their size.
 //!
-//! While nobody reads values, written blocks are not cached at all. Otherwise a server that only
-//! gets writes would fill new memory all the time, at the price of a page fault for each page.
+//! Items that probably nobody reads are *spare*: blocks that a checkpoint has written, and records
+//! whose key has changed since. They wait in a queue, and are dropped at its end unless they were
+//! used. Among the other items, second chance decides. The cache has shards with a lock each, which
+//! is never held during a read from the disk.
+//!
+//! While nobody reads values, written ones are not cached at all. Otherwise a server that only gets
+//! writes would fill new memory all the time, at the price of a page fault for each page.
 //!
 //! Laws:
-//!  1. The young blocks take at most a quarter of the budget, the old ones at most the rest.
-//!  2. A written block is cached if at most a quarter of the budget was written since somebody read
-//!     a value, in memory or from a file.
+//!  1. All items take at most the limit, and the spare ones at most an eighth of it.
+//!  2. A written item is cached if at most a quarter of the limit was written since somebody read a
+//!     value, in memory or from a file.
+//!  3. Each state that was opened or installed has a [`History`] of its own, and finds no item of
+//!     another one. A snapshot may repair this member, and then has other values at the same
+//!     revisions.
 //!
-//! Worked example: the budget is eight blocks. A checkpoint has written `a` and `b`, and `a` was
-//! used since. When `c` is written, `a` becomes old. When `d` is written, `b` is dropped. If nobody
-//! reads any more, `d` is the last block that is cached.
+//! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
+//! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
-use std::hint::black_box;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Mutex, MutexGuard};
 
-use super::block::Block;
+use holdfast_core::id::RevSub;
+use holdfast_core::store::Record;
+
+use super::block::{Block, RawRecord};
+
+mod shard;
+
+use shard::{Admission, Key, Shard};
+pub(crate) use shard::{ITEM_OVERHEAD, Item};
+
+/// The bytes for which a cache gets one more shard, and the most shards.
+const SHARD_BYTES: usize = 16 << 20;
+const SHARDS_MAX: usize = 256;
 
 /// Identifies a block of a value segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,250 +50,295 @@ pub(crate) struct BlockId {
     pub(crate) number: u32,
 }
 
-/// The cache.
-#[derive(Debug)]
-pub(crate) struct BlockCache {
-    budget: usize,
-    /// The bytes of written blocks that may still be cached before the next read of a value (law
-    /// 2).
+/// Identifies the states that follow each other by applied entries (law 3).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct History(u32);
+
+impl History {
+    fn block(self, id: BlockId) -> Key {
+        Key(id.segment, id.number, self.0 << 1)
+    }
+
+    fn record(self, at: RevSub) -> Key {
+        Key(at.main.0 as u64, at.sub, self.0 << 1 | 1)
+    }
+}
+
+/// The cache for values from files. Its limit can change while it is used.
+pub struct ValueCache {
+    limit: AtomicUsize,
+    /// The bytes of written items that may still be cached before the next read of a value (law 2).
     wanted: AtomicUsize,
-    state: Mutex<State>,
+    histories: AtomicU32,
+    /// Whether a single record was ever cached. A store of small values never looks for one.
+    has_records: AtomicBool,
+    disk_reads: AtomicU64,
+    shards: Box<[Mutex<Shard>]>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    blocks: BlockTable,
-    young: Queue,
-    old: Queue,
+/// The size of a [`ValueCache`], and how well it has served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheCounts {
+    /// The bytes in use.
+    pub bytes: usize,
+    /// The most bytes that it may use now.
+    pub limit: usize,
+    /// Look-ups that have found their value.
+    pub hits: u64,
+    /// Blocks that were read because a value was not cached.
+    pub disk_reads: u64,
+    /// An estimate of the reads among these that a cache of twice the size would have avoided.
+    pub avoidable_reads: u64,
 }
 
-/// Blocks in the order of their arrival, and their total size.
-#[derive(Debug, Default)]
-struct Queue {
-    order: VecDeque<BlockId>,
-    bytes: usize,
-}
-
-/// The blocks by segment and number. The list of a segment has at most as many entries as its
-/// index, of half the size.
-#[derive(Debug, Default)]
-struct BlockTable(BTreeMap<u64, Segment>);
-
-#[derive(Debug, Default)]
-struct Segment {
-    blocks: Vec<Option<Entry>>,
-    held: usize,
-}
-
-#[derive(Debug)]
-struct Entry {
-    block: Block,
-    used: Cell<bool>,
-}
-
-impl BlockCache {
-    /// A cache that holds at most `budget` bytes.
-    pub(crate) fn new(budget: usize) -> BlockCache {
-        BlockCache { budget, wanted: AtomicUsize::new(0), state: Mutex::default() }
+impl std::fmt::Debug for ValueCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ValueCache({} bytes)", self.limit.load(Relaxed))
     }
+}
 
-    /// The block at `id`, if it is cached.
-    pub(crate) fn get(&self, id: BlockId) -> Option<Block> {
-        self.lock().find(id).cloned()
-    }
-
-    /// The cached ones among some blocks. Cloning a block waits for all loads before it. So the
-    /// reference counts of all blocks are loaded before the first clone.
-    pub(crate) fn get_each<const N: usize>(
-        &self,
-        ids: &[Option<BlockId>; N],
-    ) -> [Option<Block>; N] {
-        let state = self.lock();
-        let mut near = (None, None);
-        let found = ids.map(|id| {
-            if id != near.0 {
-                near = (id, state.find(id?));
-            }
-            near.1
-        });
-        black_box(found.iter().flatten().fold(0, |sum, block| sum ^ block.len()));
-        found.map(|block| block.cloned())
-    }
-
-    /// Caches a block that was read from the disk, unless it is too large.
-    pub(crate) fn insert(&self, id: BlockId, block: Block) {
-        let (size, part) = (block.len(), self.budget - self.budget / 4);
-        let mut state = self.lock();
-        if size > part || state.blocks.get(id).is_some() {
-            return;
+impl ValueCache {
+    /// A cache that holds at most `limit` bytes.
+    pub fn new(limit: usize) -> ValueCache {
+        let shards = (limit / SHARD_BYTES).clamp(1, SHARDS_MAX);
+        ValueCache {
+            limit: AtomicUsize::new(limit),
+            wanted: AtomicUsize::new(0),
+            histories: AtomicU32::new(0),
+            has_records: AtomicBool::new(false),
+            disk_reads: AtomicU64::new(0),
+            shards: (0..shards).map(|_| Mutex::default()).collect(),
         }
-        state.make_room(size, part);
-        state.old.push(id, size);
-        state.blocks.insert(id, Entry { block, used: Cell::new(false) });
+    }
+
+    /// Changes the limit. The calling thread frees the items that exceed it.
+    pub fn set_limit(&self, limit: usize) {
+        if self.limit.swap(limit, Relaxed) > limit {
+            self.shards.iter().for_each(|shard| lock(shard).trim(self.shard_limit()));
+        }
+    }
+
+    /// The present counts.
+    pub fn counts(&self) -> CacheCounts {
+        let (limit, disk_reads) = (self.limit(), self.disk_reads());
+        let mut counts = CacheCounts { limit, disk_reads, ..CacheCounts::default() };
+        for shard in self.shards.iter().map(lock) {
+            counts.bytes += shard.bytes;
+            counts.hits += shard.hits;
+            counts.avoidable_reads += shard.avoidable_reads;
+        }
+        counts
+    }
+
+    /// The most bytes that it may use now.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
+    /// The blocks that were read because a value was not cached.
+    pub(crate) fn disk_reads(&self) -> u64 {
+        self.disk_reads.load(Relaxed)
+    }
+
+    /// A history without items.
+    pub(crate) fn new_history(&self) -> History {
+        History(self.histories.fetch_add(1, Relaxed))
     }
 
     /// Call this when a value is read (law 2).
     pub(crate) fn note_reader(&self) {
-        self.wanted.store(self.budget / 4, Ordering::Relaxed);
+        self.wanted.store(self.limit.load(Relaxed) / 4, Relaxed);
     }
 
-    /// Caches a block that was written, if it is not too large and values are being read.
-    pub(crate) fn insert_made(&self, id: BlockId, block: Block) {
-        let (size, part) = (block.len(), self.budget / 4);
-        let Some(wanted) = self.wanted.load(Ordering::Relaxed).checked_sub(size) else { return };
-        self.wanted.store(wanted, Ordering::Relaxed);
-        let mut state = self.lock();
-        if state.blocks.get(id).is_some() {
+    /// The record at a revision, if it is cached alone.
+    pub(crate) fn record(&self, history: History, at: RevSub) -> Option<Item> {
+        self.has_records.load(Relaxed).then(|| self.get(history.record(at)))?
+    }
+
+    /// A block, if it is cached as a whole.
+    pub(crate) fn block(&self, history: History, id: BlockId) -> Option<Block> {
+        match self.get(history.block(id))? {
+            Item::Block(block) => Some(block),
+            Item::Record(_) => None,
+        }
+    }
+
+    /// Caches a block that was read from the disk for the record at `wanted`. Large records beside
+    /// that one are cached only if there is room: then nobody has to read the block again.
+    pub(crate) fn insert_read(&self, history: History, id: BlockId, block: &Block, wanted: RevSub) {
+        self.disk_reads.fetch_add(1, Relaxed);
+        if !block.has_large_records() {
+            let make = || Item::Block(block.clone());
+            return self.insert(history.block(id), block.len(), Admission::Missed, make);
+        }
+        for raw in block.raw_records() {
+            let admission = if raw.at == wanted { Admission::Missed } else { Admission::IfRoom };
+            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+        }
+    }
+
+    /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
+    pub(crate) fn insert_ahead(
+        &self,
+        history: History,
+        id: BlockId,
+        block: &Block,
+        is_wanted: &dyn Fn(&RawRecord<'_>) -> bool,
+    ) {
+        let mut wanted = block.raw_records().filter(is_wanted);
+        if block.has_large_records() {
+            for raw in wanted {
+                self.insert_record(history.record(raw.at), raw.kv.len(), Admission::IfRoom, || {
+                    raw.copy()
+                });
+            }
+        } else if wanted.next().is_some() {
+            self.insert(history.block(id), block.len(), Admission::IfRoom, || {
+                Item::Block(block.clone())
+            });
+        }
+    }
+
+    /// Caches a block that was written, if values are being read. Large records are cached only if
+    /// they are new. Those that were moved from another file are cached already if they are read.
+    pub(crate) fn insert_written(
+        &self,
+        history: History,
+        id: BlockId,
+        block: &Block,
+        is_new: bool,
+    ) {
+        if block.has_large_records() && !is_new {
             return;
         }
-        while state.young.bytes + size > part {
-            state.grow_old(self.budget - part);
+        let Some(wanted) = self.wanted.load(Relaxed).checked_sub(block.len()) else { return };
+        self.wanted.store(wanted, Relaxed);
+        if !block.has_large_records() {
+            let make = || Item::Block(block.clone());
+            return self.insert(history.block(id), block.len(), Admission::Spare, make);
         }
-        state.young.push(id, size);
-        state.blocks.insert(id, Entry { block, used: Cell::new(false) });
+        for raw in block.raw_records() {
+            if let Some(prev) = raw.prev.map(|prev| history.record(prev)) {
+                self.shard(prev).make_spare(prev, self.shard_limit());
+            }
+            let admission = if raw.tombstone { Admission::Spare } else { Admission::Written };
+            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+        }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().expect("no code that holds the cache can panic")
+    fn get(&self, key: Key) -> Option<Item> {
+        self.shard(key).get(key).cloned()
+    }
+
+    fn insert_record(&self, key: Key, len: usize, how: Admission, make: impl FnOnce() -> Record) {
+        if !self.has_records.load(Relaxed) {
+            self.has_records.store(true, Relaxed);
+        }
+        self.insert(key, len, how, || Item::Record(make()));
+    }
+
+    /// Makes the item outside of the lock, because copying into new memory takes microseconds.
+    fn insert(&self, key: Key, len: usize, admission: Admission, make: impl FnOnce() -> Item) {
+        let limit = self.shard_limit();
+        if self.shard(key).admits(key, len, admission, limit) {
+            let item = make();
+            self.shard(key).insert(key, item, admission, limit);
+        }
+    }
+
+    fn shard(&self, key: Key) -> MutexGuard<'_, Shard> {
+        // The shard's table uses the highest and the lowest bits of the hash.
+        let part = (key.mixed() >> 32) as u16;
+        lock(&self.shards[(usize::from(part) * self.shards.len()) >> 16])
+    }
+
+    fn shard_limit(&self) -> usize {
+        self.limit.load(Relaxed) / self.shards.len()
     }
 }
 
-impl Queue {
-    fn push(&mut self, id: BlockId, size: usize) {
-        self.bytes += size;
-        self.order.push_back(id);
-    }
-}
-
-impl BlockTable {
-    fn get(&self, id: BlockId) -> Option<&Entry> {
-        self.0.get(&id.segment)?.blocks.get(id.number as usize)?.as_ref()
-    }
-
-    /// Adds a block that is not there yet.
-    fn insert(&mut self, id: BlockId, entry: Entry) {
-        let (segment, number) = (self.0.entry(id.segment).or_default(), id.number as usize);
-        let len = segment.blocks.len().max(number + 1);
-        segment.blocks.resize_with(len, || None);
-        segment.blocks[number] = Some(entry);
-        segment.held += 1;
-    }
-
-    /// Removes a block that is there.
-    fn remove(&mut self, id: BlockId) {
-        let segment = self.0.get_mut(&id.segment).expect("it holds a block");
-        segment.blocks[id.number as usize] = None;
-        segment.held -= 1;
-        if segment.held == 0 {
-            self.0.remove(&id.segment);
-        }
-    }
-}
-
-impl State {
-    fn find(&self, id: BlockId) -> Option<&Block> {
-        let entry = self.blocks.get(id)?;
-        entry.used.set(true);
-        Some(&entry.block)
-    }
-
-    /// Moves the first young block to the old ones if it was used, and drops it otherwise. The old
-    /// ones keep within `part` bytes.
-    fn grow_old(&mut self, part: usize) {
-        let id = self.young.order.pop_front().expect("a queue over its part holds a block");
-        let entry = self.blocks.get(id).expect("the queues list the blocks held");
-        let size = entry.block.len();
-        self.young.bytes -= size;
-        if !entry.used.take() {
-            self.blocks.remove(id);
-            return;
-        }
-        self.make_room(size, part);
-        self.old.push(id, size);
-    }
-
-    fn make_room(&mut self, size: usize, part: usize) {
-        while self.old.bytes + size > part {
-            self.evict();
-        }
-    }
-
-    fn evict(&mut self) {
-        let id = self.old.order.pop_front().expect("a queue over its part holds a block");
-        let entry = self.blocks.get(id).expect("the queues list the blocks held");
-        if entry.used.take() {
-            self.old.order.push_back(id);
-            return;
-        }
-        self.old.bytes -= entry.block.len();
-        self.blocks.remove(id);
-    }
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().expect("no code that holds the cache can panic")
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use holdfast_core::id::RevSub;
-    use holdfast_core::store::Record;
-
     use super::super::block::BlockBuilder;
     use super::*;
 
-    fn block(number: u32) -> Block {
-        let first = RevSub::new(5, 0);
-        let mut builder = BlockBuilder::new(1 << 10);
-        let kv = Bytes::from_static(&[7; 100]);
-        builder.push(&Record { at: first, prev: None, tombstone: false, kv });
-        builder.finish(1, number)
-    }
-
-    fn id(number: u32) -> BlockId {
-        BlockId { segment: 1, number }
-    }
-
-    fn held(cache: &BlockCache) -> usize {
-        cache.lock().blocks.0.values().map(|segment| segment.held).sum()
-    }
-
-    #[test]
-    fn what_is_made_and_not_used_holds_a_quarter() {
-        let size = block(0).len();
-        let cache = BlockCache::new(size * 8);
-        for number in 0..50 {
-            cache.note_reader();
-            cache.insert_made(id(number), block(number));
-            assert!(cache.get(id(0)).is_some(), "block 0 is used all the time");
-            let state = cache.lock();
-            assert!(state.young.bytes <= size * 2 && state.old.bytes <= size * 6);
+    /// A block with a record of `len` bytes for each revision and its previous one.
+    fn block(changes: &[(i64, Option<i64>)], len: usize) -> Block {
+        let mut builder = BlockBuilder::new(16 << 10);
+        for (main, prev) in changes {
+            let (at, prev) = (RevSub::new(*main, 0), prev.map(|prev| RevSub::new(prev, 0)));
+            assert!(builder.push(&Record { at, prev, tombstone: false, kv: vec![7; len].into() }));
         }
-        assert!(cache.get(id(20)).is_none());
-        assert_eq!(held(&cache), 3, "two young ones and the one that is used");
-        BlockCache::new(size - 1).insert(id(0), block(0));
+        builder.finish(1, 0)
+    }
+
+    fn id(number: i64) -> BlockId {
+        BlockId { segment: 1, number: number as u32 }
+    }
+
+    fn has(cache: &ValueCache, history: History, main: i64) -> bool {
+        cache.record(history, RevSub::new(main, 0)).is_some()
     }
 
     #[test]
-    fn what_is_made_is_held_while_somebody_reads() {
-        let cache = BlockCache::new(block(0).len() * 16);
-        let make = |numbers: std::ops::Range<u32>| {
-            numbers.for_each(|number| cache.insert_made(id(number), block(number)));
-            held(&cache)
-        };
-        assert_eq!(make(0..9), 0, "nobody has read anything");
+    fn written_values_are_cached_only_while_somebody_reads() {
+        let cache = ValueCache::new(1 << 20);
+        let history = cache.new_history();
+        let write =
+            |main| cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+        write(1);
+        assert_eq!(cache.counts().bytes, 0);
         cache.note_reader();
-        assert_eq!(make(9..30), 4, "a quarter of the budget, and no more");
-        assert!(cache.get(id(12)).is_some() && cache.get(id(13)).is_none());
+        (2..200).for_each(write);
+        assert!(has(&cache, history, 60) && !has(&cache, history, 70), "a quarter of the limit");
+        assert!(!has(&cache, cache.new_history(), 60), "law 3");
     }
 
     #[test]
-    fn what_was_read_has_the_rest_and_what_is_read_again_stays() {
-        let size = block(0).len();
-        let cache = BlockCache::new(size * 8);
-        for number in 0..20 {
-            cache.insert(id(number), block(number));
-            assert!(cache.get(id(3)).is_some() || number < 3, "block 3 again and again");
-            assert!(cache.lock().old.bytes <= size * 6);
+    fn replaced_values_take_an_eighth_and_present_ones_stay() {
+        let cache = ValueCache::new(1 << 20);
+        let history = cache.new_history();
+        for main in 0..5000 {
+            cache.note_reader();
+            let changed = block(&[(main, (main >= 100).then_some(main - 100))], 4000);
+            cache.insert_written(history, id(main), &changed, true);
         }
-        assert!((16..20).all(|number| cache.get(id(number)).is_some()), "the last ones");
-        assert_eq!(held(&cache), 6);
+        assert!(cache.counts().bytes < 100 * 4200 + (1 << 17));
+        assert!((4900..5000).all(|main| has(&cache, history, main)));
+    }
+
+    #[test]
+    fn neighbours_are_cached_if_there_is_room_and_small_records_as_a_block() {
+        let cache = ValueCache::new(10_000);
+        let history = cache.new_history();
+        let large = |main| block(&[(main, None), (main + 1, None)], 4000);
+        cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0));
+        assert!(has(&cache, history, 11));
+        cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0));
+        assert!(has(&cache, history, 21) && has(&cache, history, 11) && !has(&cache, history, 20));
+        cache.insert_read(history, id(2), &block(&[(30, None)], 100), RevSub::new(30, 0));
+        assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
+        assert_eq!(cache.counts().disk_reads, 3);
+        cache.set_limit(0);
+        assert_eq!(cache.counts().bytes, 0);
+    }
+
+    #[test]
+    fn reads_that_a_larger_cache_avoids_are_counted() {
+        let avoidable = |records: i64| {
+            let cache = ValueCache::new(1 << 20);
+            let history = cache.new_history();
+            for main in (0..20_000).map(|nth| nth % records) {
+                let block = block(&[(main, None)], 1000);
+                cache.insert_read(history, id(main), &block, RevSub::new(main, 0));
+            }
+            cache.counts().avoidable_reads
+        };
+        assert!(avoidable(1200) > 10_000, "a third more than fits");
+        assert!(avoidable(10_000) < 200, "ten times as many");
     }
 }

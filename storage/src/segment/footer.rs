@@ -6,13 +6,14 @@
 //! blocks …
 //! index     per block: offset u64 | length u32 | first main i64 | first sub u32
 //! zeros     so that the file's length is a multiple of 4096
-//! trailer   magic "HFVALUES" | format u32 = 1 | blocks u32 | segment u64 | index offset u64
+//! trailer   magic "HFVALUES" | format u32 | blocks u32 | segment u64 | index offset u64
 //!           | records u64 | tombstones u64 | kv bytes u64 | last main i64 | last sub u32
 //!           | crc32 u32
 //! ```
 //!
 //! The crc covers everything from the index on, except the crc itself. It includes the unique id of
-//! the segment. So manifests use it to identify the segment.
+//! the segment. So manifests use it to identify the segment. The format is 2 if a block is
+//! compressed, and 1 otherwise.
 //!
 //! Laws, checked when a footer is read:
 //!  1. Blocks lie one after the other from offset 0 to the index.
@@ -32,7 +33,8 @@ use crate::numbers::{Reader, put_i64, put_u32, put_u64};
 pub(crate) const TRAILER: usize = 72;
 
 const MAGIC: &[u8; 8] = b"HFVALUES";
-const FORMAT: u32 = 1;
+const FORMAT_PLAIN: u32 = 1;
+const FORMAT_COMPRESSED: u32 = 2;
 const INDEX_ENTRY: usize = 24;
 
 /// An entry of the index.
@@ -44,7 +46,7 @@ pub(crate) struct BlockRef {
 }
 
 /// The fields of a footer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub(crate) segment: u64,
     pub(crate) blocks: Vec<BlockRef>,
@@ -52,6 +54,8 @@ pub(crate) struct Footer {
     pub(crate) tombstones: u64,
     pub(crate) kv_bytes: u64,
     pub(crate) last: RevSub,
+    /// Whether any block is compressed.
+    pub(crate) is_compressed: bool,
 }
 
 /// The part of the trailer that is needed to find the index.
@@ -71,8 +75,8 @@ impl Trailer {
         }
         let short = "the footer is too short";
         let format = reader.u32().ok_or(short)?;
-        if format != FORMAT {
-            return Err(format!("its format is {format}; this program reads format {FORMAT}"));
+        if !(FORMAT_PLAIN..=FORMAT_COMPRESSED).contains(&format) {
+            return Err(format!("its format is {format}; this program reads formats 1 and 2"));
         }
         let blocks = reader.u32().ok_or(short)?;
         reader.u64().ok_or(short)?;
@@ -103,7 +107,7 @@ impl Footer {
         let end = (index_offset as usize + out.len() + TRAILER).next_multiple_of(BLOCK);
         out.resize(end - index_offset as usize - TRAILER, 0);
         out.extend_from_slice(MAGIC);
-        put_u32(&mut out, FORMAT);
+        put_u32(&mut out, if self.is_compressed { FORMAT_COMPRESSED } else { FORMAT_PLAIN });
         put_u32(&mut out, self.blocks.len() as u32);
         put_u64(&mut out, self.segment);
         put_u64(&mut out, index_offset);
@@ -140,12 +144,14 @@ impl Footer {
     }
 
     fn totals(tail: &mut Reader<'_>, blocks: Vec<BlockRef>) -> Option<Footer> {
-        tail.take(16)?;
+        tail.take(8)?;
+        let is_compressed = tail.u32()? == FORMAT_COMPRESSED;
+        tail.u32()?;
         let segment = tail.u64()?;
         tail.u64()?;
         let (records, tombstones, kv_bytes) = (tail.u64()?, tail.u64()?, tail.u64()?);
         let last = RevSub::new(tail.i64()?, tail.u32()?);
-        Some(Footer { segment, blocks, records, tombstones, kv_bytes, last })
+        Some(Footer { segment, blocks, records, tombstones, kv_bytes, last, is_compressed })
     }
 
     fn check(&self, index_offset: u64) -> Result<(), &'static str> {
@@ -211,8 +217,7 @@ mod tests {
                 first = RevSub::new(first.main.0 + main + i64::from(*sub <= first.sub), *sub);
                 BlockRef { offset: 0, len: 0, first }
             }).collect();
-            let footer =
-                Footer { segment: 1, records: 1, tombstones: 0, kv_bytes: 0, last: first, blocks };
+            let footer = Footer { last: first, blocks, ..Footer::default() };
             for (main, sub) in asked {
                 let at = RevSub::new(main, sub);
                 let expected = footer.blocks.iter().rposition(|block| block.first <= at);

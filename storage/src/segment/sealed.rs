@@ -14,7 +14,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::store::{Fault, Record};
 
 use super::block::{BLOCK_BYTES_MAX, Block, BlockAddress};
-use super::cache::{BlockCache, BlockId};
+use super::cache::{BlockId, History, ValueCache};
 use super::footer::{BlockRef, Footer, TRAILER, Trailer};
 use super::kept_bytes;
 use crate::data_files::DataFile;
@@ -24,9 +24,22 @@ use crate::disk::{Disk, FileName};
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) cache: Arc<BlockCache>,
+    pub(crate) cache: Arc<ValueCache>,
+    pub(crate) history: History,
     /// The most bytes that a scan reads at a time.
     pub(crate) piece_bytes: usize,
+}
+
+impl Source {
+    /// The source for a state that does not follow from this one by applied entries.
+    pub(crate) fn anew(&self) -> Source {
+        Source { history: self.cache.new_history(), ..self.clone() }
+    }
+
+    /// Offers a written block to the cache. `is_new` is false if its records come from other files.
+    pub(crate) fn written(&self, (id, block): (BlockId, Block), is_new: bool) {
+        self.cache.insert_written(self.history, id, &block, is_new);
+    }
 }
 
 /// A sealed segment.
@@ -70,28 +83,26 @@ impl Sealed {
         kept_bytes(self.footer.kv_bytes, self.footer.records)
     }
 
-    /// The record at a revision, if the segment has it.
-    pub(crate) fn find(&self, source: &Source, at: RevSub) -> Result<Option<Record>, Fault> {
-        let Some(number) = self.footer.block_of(at) else { return Ok(None) };
-        let block = self.block(source, number)?;
-        block.find(at).map_err(|cause| self.damaged_block(number, &cause))
-    }
-
     /// The block that has a revision, if any block has it.
     pub(crate) fn block_of(&self, at: RevSub) -> Option<BlockId> {
         Some(self.block_id(self.footer.block_of(at)?))
     }
 
-    /// Whether `block` is the one that has a revision, if any block has it.
-    pub(crate) fn has_in(&self, block: BlockId, at: RevSub) -> bool {
-        let begins = |number: usize| self.footer.blocks.get(number).is_some_and(|b| b.first <= at);
-        let number = block.number as usize;
-        begins(number) && !begins(number + 1) && at <= self.footer.last
-    }
-
-    /// A block of this segment, which is then in the cache.
-    pub(crate) fn load(&self, source: &Source, block: BlockId) -> Result<Block, Fault> {
-        self.block(source, block.number as usize)
+    /// Reads a block of this segment for the record at `wanted`, and offers it to the cache.
+    pub(crate) fn load(
+        &self,
+        source: &Source,
+        id: BlockId,
+        wanted: RevSub,
+    ) -> Result<Block, Fault> {
+        let number = id.number as usize;
+        let BlockRef { offset, len, .. } = self.footer.blocks[number];
+        let mut bytes = vec![0; len as usize];
+        let read = source.disk.read(&self.file.name, offset, &mut bytes);
+        read.map_err(|error| self.damaged_block(number, &error))?;
+        let block = self.verify(number, bytes.into())?;
+        source.cache.insert_read(source.history, id, &block, wanted);
+        Ok(block)
     }
 
     /// Tells the disk that a block of this segment will be read soon. Returns its length.
@@ -101,7 +112,8 @@ impl Sealed {
         len as usize
     }
 
-    fn block_id(&self, number: usize) -> BlockId {
+    /// The id of the block with this number.
+    pub(crate) fn block_id(&self, number: usize) -> BlockId {
         BlockId { segment: self.footer.segment, number: number as u32 }
     }
 
@@ -133,8 +145,13 @@ impl Sealed {
     /// The block `first`. If it has to be read, also the blocks behind it that end within `bytes`,
     /// up to a damaged one: that damage is only reported if the scan gets there. These blocks do
     /// not go into the cache, because a long scan would push out the blocks that are used often.
-    fn blocks(&self, source: &Source, first: usize, bytes: usize) -> Result<Vec<Block>, Fault> {
-        if let Some(block) = source.cache.get(self.block_id(first)) {
+    pub(crate) fn blocks(
+        &self,
+        source: &Source,
+        first: usize,
+        bytes: usize,
+    ) -> Result<Vec<Block>, Fault> {
+        if let Some(block) = source.cache.block(source.history, self.block_id(first)) {
             return Ok(vec![block]);
         }
         let (start, all) = (self.footer.blocks[first].offset, &self.footer.blocks[first..]);
@@ -167,22 +184,6 @@ impl Sealed {
     pub(crate) fn damaged_block(&self, number: usize, cause: &dyn std::fmt::Display) -> Fault {
         let offset = self.footer.blocks.get(number).map_or(0, |block| block.offset);
         Fault::new(READING, format!("{} at offset {offset}", self.file.name), cause)
-    }
-
-    fn block(&self, source: &Source, number: usize) -> Result<Block, Fault> {
-        let id = self.block_id(number);
-        if let Some(block) = source.cache.get(id) {
-            return Ok(block);
-        }
-        let BlockRef { offset, len, .. } = self.footer.blocks[number];
-        let mut bytes = vec![0; len as usize];
-        source
-            .disk
-            .read(&self.file.name, offset, &mut bytes)
-            .map_err(|error| self.damaged_block(number, &error))?;
-        let block = self.verify(number, bytes.into())?;
-        source.cache.insert(id, block.clone());
-        Ok(block)
     }
 }
 

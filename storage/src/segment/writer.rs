@@ -9,20 +9,22 @@
 
 use std::sync::Arc;
 
-use holdfast_core::id::RevSub;
 use holdfast_core::store::Record;
 
-use super::block::{Block, BlockBuilder};
+use super::block::{BLOCK_HEADER, Block, BlockBuilder};
 use super::cache::BlockId;
+use super::compress::Compressor;
 use super::footer::{BlockRef, Footer};
 use super::sealed::Sealed;
-use crate::data_files::DataFile;
+use crate::data_files::{DataFile, Formats};
 use crate::disk::{BLOCK, Buffer, FileName};
 
 /// A segment that is being written.
 #[derive(Debug)]
 pub(crate) struct SegmentWriter {
     builder: BlockBuilder,
+    /// `None` if no block may be compressed.
+    compressor: Option<Compressor>,
     footer: Footer,
     /// Bytes that did not fill a block of the disk. The next piece begins with them.
     rest: Vec<u8>,
@@ -32,17 +34,15 @@ pub(crate) struct SegmentWriter {
 
 impl SegmentWriter {
     /// Begins segment `id`. Its blocks are closed before they would exceed `block_bytes`.
-    pub(crate) fn new(id: u64, block_bytes: usize) -> SegmentWriter {
-        let footer = Footer {
-            segment: id,
-            blocks: Vec::new(),
-            records: 0,
-            tombstones: 0,
-            kv_bytes: 0,
-            last: RevSub::default(),
-        };
-        let builder = BlockBuilder::new(block_bytes);
-        SegmentWriter { builder, footer, rest: Vec::new(), written: 0, crc: None }
+    pub(crate) fn new(id: u64, block_bytes: usize, formats: Formats) -> SegmentWriter {
+        SegmentWriter {
+            builder: BlockBuilder::new(block_bytes),
+            compressor: (formats == Formats::Newest).then(Compressor::default),
+            footer: Footer { segment: id, ..Footer::default() },
+            rest: Vec::new(),
+            written: 0,
+            crc: None,
+        }
     }
 
     /// Begins a piece. `out` must be empty.
@@ -100,9 +100,17 @@ impl SegmentWriter {
         let number = self.footer.blocks.len() as u32;
         let segment = self.footer.segment;
         let block = self.builder.finish(segment, number);
-        let (offset, len) = (self.written + out.len() as u64, block.bytes().len() as u32);
+        let (start, records) = (out.len(), &block.bytes()[BLOCK_HEADER..]);
+        match self.compressor.as_mut().and_then(|compressor| compressor.compress(records)) {
+            Some(compressed) => {
+                out.extend(&block.header_of(compressed));
+                out.extend(compressed);
+                self.footer.is_compressed = true;
+            }
+            None => out.extend(block.bytes()),
+        }
+        let (offset, len) = (self.written + start as u64, (out.len() - start) as u32);
         self.footer.blocks.push(BlockRef { offset, len, first });
-        out.extend(block.bytes());
         (BlockId { segment, number }, block)
     }
 }

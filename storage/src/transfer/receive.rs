@@ -19,7 +19,7 @@ use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::Fault;
 
-use super::verify::{Staged, Verifier, Verify};
+use super::verify::{Staged, Verification};
 use super::{Context, FILES_MAX, PIECE_BYTES_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName};
@@ -69,7 +69,7 @@ struct Incoming {
 
 enum Phase {
     Receiving,
-    Verifying(Box<Verifier>),
+    Verifying(Verification),
     Staged(Box<Staged>),
 }
 
@@ -137,14 +137,13 @@ impl Receiver {
                 }
                 self.fail(context);
             }
-            (Order::Forgotten, _) | (Order::Create(_), Ok(_)) => {}
+            (Order::Forgotten, _) | (Order::Create(_) | Order::Verify, Ok(_)) => {}
             (_, Err(_)) => self.fail(context),
             (Order::Write(file, len), Ok(_)) => {
                 if let Some(partial) = self.created.get_mut(&file) {
                     partial.written += len;
                 }
             }
-            (Order::Verify, Ok(done)) => self.verified(done.data, context),
         }
         self.advance(context);
     }
@@ -278,13 +277,16 @@ impl Receiver {
                         }
                     }
                 },
-                Phase::Verifying(verifier) => match verifier.next(context.disk) {
-                    Ok(Verify::Read(op)) => self.order(Order::Verify, op, context),
-                    Ok(Verify::Done(staged)) => {
+                Phase::Verifying(verification) => match verification.outcome() {
+                    None => {
+                        let op = verification.step();
+                        self.order(Order::Verify, op, context);
+                    }
+                    Some(Ok(staged)) => {
                         incoming.phase = Phase::Staged(staged);
                         context.events.push(incoming.staged_event());
                     }
-                    Err(fault) => return self.refuse(fault, context),
+                    Some(Err(fault)) => return self.refuse(fault, context),
                 },
                 Phase::Staged(_) => {
                     let file = incoming.files.len() as u32;
@@ -298,7 +300,7 @@ impl Receiver {
     /// Handles the next file. Returns whether the receiver must now wait for a chunk.
     fn want(&mut self, file: &DataFile, context: &mut Context<'_>) -> bool {
         let Some(incoming) = self.incoming.as_mut() else { return true };
-        if let Some(held) = context.value_file(file) {
+        if let Some(held) = context.known_file(file) {
             incoming.held.push(held);
             incoming.next += 1;
             return false;
@@ -323,20 +325,8 @@ impl Receiver {
 
     fn start_verifying(&mut self, context: &mut Context<'_>) {
         let Some(incoming) = self.incoming.as_mut() else { return };
-        match Verifier::new(&incoming.files, &incoming.held, &incoming.meta, context) {
-            Ok(verifier) => incoming.phase = Phase::Verifying(Box::new(verifier)),
-            Err(fault) => self.refuse(fault, context),
-        }
-    }
-
-    /// Handles bytes that were read back from a file.
-    fn verified(&mut self, data: Vec<u8>, context: &mut Context<'_>) {
-        let Some(incoming) = self.incoming.as_mut() else { return };
-        if let Phase::Verifying(verifier) = &mut incoming.phase
-            && let Err(fault) = verifier.read(data.into())
-        {
-            self.refuse(fault, context);
-        }
+        let Incoming { files, held, meta, .. } = incoming;
+        incoming.phase = Phase::Verifying(Verification::new(files, held, meta, context));
     }
 
     /// Gives up a snapshot with invalid content. The sender will offer the same one again, so an
@@ -409,16 +399,16 @@ fn check_offer(meta: &SnapshotMeta, files: Vec<(String, u64)>) -> Option<Vec<Dat
     let last = files.len().checked_sub(1)?;
     let mut names = BTreeSet::new();
     let check = |(index, (name, len)): (usize, (String, u64))| {
-        let expected = match index {
-            0 => Kind::Manifest,
-            index if index == last => Kind::Pages,
-            _ => Kind::Values,
-        };
         let (kind, _) = Kind::parse(&name)?;
+        let is_in_place = match index {
+            0 => kind == Kind::Manifest,
+            index if index == last => kind == Kind::Pages,
+            _ => matches!(kind, Kind::Values | Kind::Changes),
+        };
         let limit = if index == 0 { MANIFEST_BYTES_MAX } else { FILE_BYTES_MAX };
         let fits = len <= limit && len % BLOCK as u64 == 0;
         let file = DataFile { name: FileName::new(FOLDER, &name), len };
-        (kind == expected && fits && names.insert(name)).then_some(file)
+        (is_in_place && fits && names.insert(name)).then_some(file)
     };
     files.into_iter().enumerate().map(check).collect()
 }

@@ -1,23 +1,22 @@
 //! Verifies a received snapshot: reads all its files back from the disk before it is used.
 //!
-//! Value segments are read in pieces of limited size, as disk operations. The manifest, the footers
-//! and the key tree are read directly, which blocks. The engine later uses the tree that was loaded
-//! here.
+//! The work is done in steps on the disk's thread, so the driver never waits for it. The engine
+//! later uses the tree that was loaded here.
 //!
-//! Worked example: with pieces of 256 KiB, a segment of three blocks of 100 KiB takes two reads:
-//! one of two blocks, one of a single block.
+//! Worked example: the first step reads the manifest. The next ones each open a value segment, or
+//! read some of its blocks. The last ones load the key tree.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use holdfast_core::id::RevSub;
+use holdfast_core::id::{ClusterId, RevSub};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::Fault;
 
 use super::Context;
-use crate::data_files::DataFile;
-use crate::disk::{Disk, DiskOp};
-use crate::load::{load_manifest, load_tree, open_segment};
+use crate::data_files::{DataFile, Kind};
+use crate::disk::{Disk, DiskOp, Job};
+use crate::load::{IndexLoader, load_manifest, open_segment};
 use crate::manifest::{FileRef, Manifest, ManifestRef};
 use crate::segment::block::Block;
 use crate::segment::sealed::Sealed;
@@ -30,22 +29,30 @@ pub(crate) struct Staged {
     pub(crate) manifest_ref: ManifestRef,
     pub(crate) tree: Tree,
     pub(crate) segments: Vec<Arc<Sealed>>,
+    /// The files that this disk had before the transfer.
+    pub(crate) held: Vec<Arc<DataFile>>,
 }
 
-/// A verification in progress.
-pub(crate) struct Verifier {
+/// A verification in progress. Only one step runs at a time, so nobody waits for the lock.
+pub(crate) struct Verification(Arc<Mutex<Verifier>>);
+
+struct Verifier {
+    disk: Arc<dyn Disk>,
+    cluster: ClusterId,
     meta: SnapshotMeta,
-    manifest: Manifest,
-    manifest_ref: ManifestRef,
-    segments: Vec<Arc<Sealed>>,
-    /// Segments that still have to be read. Those of the durable state need not be read.
-    fresh: Vec<Arc<Sealed>>,
-    /// The first block that was not read yet, and the number of blocks in the running read.
-    block: usize,
-    reading: usize,
-    totals: Totals,
+    files: Vec<DataFile>,
+    held: Vec<Arc<DataFile>>,
+    /// The offered segments that belong to the durable state. They need not be read.
+    known: Vec<Arc<Sealed>>,
     /// The number of bytes to read at a time. A larger block is read as a whole.
     piece_bytes: usize,
+    /// `None` before the first step.
+    manifest: Option<(Manifest, ManifestRef)>,
+    segments: Vec<Arc<Sealed>>,
+    /// The next block of the last segment, and the totals before it, while that segment is read.
+    reading: Option<(usize, Totals)>,
+    index: Option<IndexLoader>,
+    outcome: Option<Result<Box<Staged>, Fault>>,
 }
 
 /// Totals over the blocks of a segment, as its footer states them.
@@ -57,126 +64,148 @@ struct Totals {
     last: Option<RevSub>,
 }
 
-/// The next step.
-pub(crate) enum Verify {
-    /// Perform this read, and pass its bytes to [`Verifier::read`].
-    Read(DiskOp),
-    /// The snapshot is valid.
-    Done(Box<Staged>),
-}
-
 const WHAT: &str = "a snapshot from a peer is not accepted";
 
-impl Verifier {
-    /// Reads the manifest in `files`, and checks that it describes exactly these files and `meta`.
-    /// `held` has the files that this disk had before the transfer.
+/// The pieces of work in one disk operation.
+const PIECES_PER_STEP: usize = 8;
+
+impl Verification {
+    /// Begins to verify that `files` are the state that `meta` describes. `held` has those of them
+    /// that this disk had before the transfer.
     pub(crate) fn new(
         files: &[DataFile],
         held: &[Arc<DataFile>],
         meta: &SnapshotMeta,
         context: &Context<'_>,
-    ) -> Result<Verifier, Fault> {
-        let (manifest_file, others) = files.split_first().ok_or_else(|| refused("no files"))?;
-        let (manifest, crc) = load_manifest(context.disk, manifest_file)?;
-        let matches = manifest.mark.applied == meta.at
-            && manifest.cluster == context.cluster
-            && manifest_file.id() == Some(manifest.id)
+    ) -> Verification {
+        Verification(Arc::new(Mutex::new(Verifier {
+            disk: context.disk.clone(),
+            cluster: context.cluster,
+            meta: meta.clone(),
+            files: files.to_vec(),
+            held: held.to_vec(),
+            known: held.iter().filter_map(|file| context.segment(file)).collect(),
+            piece_bytes: context.piece_bytes,
+            manifest: None,
+            segments: Vec::new(),
+            reading: None,
+            index: None,
+            outcome: None,
+        })))
+    }
+
+    /// The operation that does the next step.
+    pub(crate) fn step(&self) -> DiskOp {
+        let verifier = self.0.clone();
+        DiskOp::Compute(Job::new(move || {
+            let verifier = &mut *lock(&verifier);
+            verifier.outcome = (0..PIECES_PER_STEP).find_map(|_| verifier.piece().transpose());
+            DiskOp::Finished(Ok(()))
+        }))
+    }
+
+    /// Takes the result, if the last step has found one.
+    pub(crate) fn outcome(&self) -> Option<Result<Box<Staged>, Fault>> {
+        lock(&self.0).outcome.take()
+    }
+}
+
+fn lock(verifier: &Mutex<Verifier>) -> MutexGuard<'_, Verifier> {
+    verifier.lock().expect("a verification does not panic")
+}
+
+impl Verifier {
+    /// Does one piece of the work. Returns the snapshot after the last one.
+    fn piece(&mut self) -> Result<Option<Box<Staged>>, Fault> {
+        let Some((manifest, manifest_ref)) = &self.manifest else {
+            self.manifest = Some(self.read_manifest()?);
+            return Ok(None);
+        };
+        if let Some((block, totals)) = self.reading.take() {
+            self.reading = self.read_blocks(block, totals)?;
+            return Ok(None);
+        }
+        if let Some(reference) = manifest.segments.get(self.segments.len()) {
+            return self.open(*reference).map(|()| None);
+        }
+        let index = match &mut self.index {
+            Some(index) => index,
+            None => self.index.insert(IndexLoader::new(&manifest.index, self.piece_bytes)?),
+        };
+        let Some(tree) = index.step(&*self.disk)? else { return Ok(None) };
+        Ok(Some(Box::new(Staged {
+            meta: self.meta.clone(),
+            manifest: manifest.clone(),
+            manifest_ref: *manifest_ref,
+            tree,
+            segments: std::mem::take(&mut self.segments),
+            held: std::mem::take(&mut self.held),
+        })))
+    }
+
+    /// Reads the manifest, and checks that it describes exactly the offered files and state.
+    fn read_manifest(&self) -> Result<(Manifest, ManifestRef), Fault> {
+        let (file, others) = self.files.split_first().ok_or_else(|| refused("no files"))?;
+        let (manifest, crc) = load_manifest(&*self.disk, file)?;
+        let matches = manifest.mark.applied == self.meta.at
+            && manifest.cluster == self.cluster
+            && file.id() == Some(manifest.id)
             && manifest.files().eq(others.iter().cloned());
         if !matches {
             return Err(refused("its manifest is about something else"));
         }
-        let manifest_ref = ManifestRef { id: manifest.id, len: manifest_file.len, crc };
-        let mut segments: Vec<Arc<Sealed>> = Vec::with_capacity(manifest.segments.len());
-        let mut fresh = Vec::new();
-        for (reference, file) in manifest.segments.iter().zip(others.iter().cloned()) {
-            let before = segments.last().map(|segment| &**segment);
-            let known = context.segment(&file).filter(|known| FileRef::of(known) == *reference);
-            if let Some(known) = known.filter(|known| follows(known, before)) {
-                segments.push(known);
-                continue;
-            }
-            // Share the [`DataFile`] with the file's other readers, so that the file stays for all
-            // of them.
-            let held = held.iter().find(|held| ***held == file).cloned();
-            let file = held.unwrap_or_else(|| Arc::new(file));
-            let segment = Arc::new(open_segment(context.disk, *reference, file, before)?);
-            fresh.push(segment.clone());
-            segments.push(segment);
-        }
-        fresh.reverse();
-        Ok(Verifier {
-            meta: meta.clone(),
-            manifest,
-            manifest_ref,
-            segments,
-            fresh,
-            block: 0,
-            reading: 0,
-            totals: Totals::default(),
-            piece_bytes: context.piece_bytes,
-        })
+        let reference = ManifestRef { id: manifest.id, len: file.len, crc };
+        Ok((manifest, reference))
     }
 
-    /// The next read, or the verified snapshot.
-    pub(crate) fn next(&mut self, disk: &dyn Disk) -> Result<Verify, Fault> {
-        while let Some(segment) = self.fresh.last().cloned() {
-            if let Some(op) = self.next_read(&segment) {
-                return Ok(Verify::Read(op));
-            }
-            let footer = &segment.footer;
-            let stated = Totals {
-                records: footer.records,
-                tombstones: footer.tombstones,
-                kv_bytes: footer.kv_bytes,
-                last: Some(footer.last),
-            };
-            if std::mem::take(&mut self.totals) != stated {
-                return Err(refused("a segment does not hold what its footer says"));
-            }
-            self.fresh.pop();
-            self.block = 0;
+    /// Opens the next segment.
+    fn open(&mut self, reference: FileRef) -> Result<(), Fault> {
+        let before = self.segments.last().map(|segment| &**segment);
+        let known = self.known.iter().find(|known| FileRef::of(known) == reference);
+        if let Some(known) = known.filter(|known| follows(known, before)) {
+            self.segments.push(known.clone());
+            return Ok(());
         }
-        let tree = load_tree(disk, &self.manifest, self.piece_bytes)?;
-        Ok(Verify::Done(Box::new(Staged {
-            meta: self.meta.clone(),
-            manifest: self.manifest.clone(),
-            manifest_ref: self.manifest_ref,
-            tree,
-            segments: std::mem::take(&mut self.segments),
-        })))
-    }
-
-    /// Verifies the bytes of the last read.
-    pub(crate) fn read(&mut self, bytes: Bytes) -> Result<(), Fault> {
-        let Some(segment) = self.fresh.last().cloned() else { return Ok(()) };
-        let mut rest = bytes;
-        for number in self.block..self.block + self.reading {
-            let len = segment.footer.blocks.get(number).map_or(0, |block| block.len as usize);
-            if rest.len() < len {
-                return Err(refused("a file is shorter than it was"));
-            }
-            let block = segment.verify(number, rest.split_to(len))?;
-            let first = segment.footer.blocks[number].first;
-            self.totals
-                .add(&block, first)
-                .map_err(|cause| segment.damaged_block(number, &cause))?;
-        }
-        self.block += self.reading;
+        // Share the [`DataFile`] with the file's other readers, so that the file stays for all of
+        // them.
+        let file = reference.file(Kind::Values);
+        let held = self.held.iter().find(|held| ***held == file).cloned();
+        let file = held.unwrap_or_else(|| Arc::new(file));
+        self.segments.push(Arc::new(open_segment(&*self.disk, reference, file, before)?));
+        self.reading = Some((0, Totals::default()));
         Ok(())
     }
 
-    fn next_read(&mut self, segment: &Sealed) -> Option<DiskOp> {
-        let (first, more) = segment.footer.blocks.get(self.block..)?.split_first()?;
-        let (offset, mut len) = (first.offset, first.len as usize);
-        self.reading = 1;
-        for block in more {
-            if len + block.len as usize > self.piece_bytes {
-                break;
-            }
-            len += block.len as usize;
-            self.reading += 1;
+    /// Verifies some blocks of the last segment, from `first` on. Returns how to continue, unless
+    /// the segment ends with them.
+    fn read_blocks(
+        &self,
+        first: usize,
+        mut totals: Totals,
+    ) -> Result<Option<(usize, Totals)>, Fault> {
+        let segment = self.segments.last().expect("a segment is read after it was opened");
+        let (footer, start) = (&segment.footer, segment.footer.blocks[first].offset);
+        let rest = &footer.blocks[first..];
+        let end = |nth: usize| (rest[nth].offset - start) as usize + rest[nth].len as usize;
+        let count = (1..rest.len()).take_while(|nth| end(*nth) <= self.piece_bytes).count() + 1;
+        let mut bytes = vec![0; end(count - 1)];
+        let read = self.disk.read(&segment.file.name, start, &mut bytes);
+        read.map_err(|error| segment.damaged_block(first, &error))?;
+        let mut bytes = Bytes::from(bytes);
+        for (number, place) in (first..).zip(&rest[..count]) {
+            let block = segment.verify(number, bytes.split_to(place.len as usize))?;
+            totals
+                .add(&block, place.first)
+                .map_err(|cause| segment.damaged_block(number, &cause))?;
         }
-        Some(DiskOp::Read { file: segment.file.name.clone(), offset, len })
+        if count < rest.len() {
+            return Ok(Some((first + count, totals)));
+        }
+        let (records, tombstones, kv_bytes) = (footer.records, footer.tombstones, footer.kv_bytes);
+        match totals == (Totals { records, tombstones, kv_bytes, last: Some(footer.last) }) {
+            true => Ok(None),
+            false => Err(refused("a segment does not hold what its footer says")),
+        }
     }
 }
 

@@ -31,19 +31,55 @@ pub(super) type NextPage<'n> = dyn FnMut(&mut Image) -> Result<bool, Fault> + 'n
 
 /// Reads the pages `0 ..= root.page`.
 pub(super) fn load(next: &mut NextPage<'_>, root: PageRef, place: &str) -> Result<Tree, Fault> {
-    let mut loader = Loader { frames: Frames::new(), stack: Vec::new() };
-    let last = u32::try_from(root.page).ok().filter(|last| *last < chain::END);
-    let last = last.ok_or_else(|| fault(place, root.page, "the root's number is impossible"))?;
+    let mut loader = TreeLoader::new(root, place)?;
     let mut image = [0; SIZE];
-    for number in 0..=last {
-        if !next(&mut image)? {
-            let cause = format!("the pages end here, but the root is page {last}");
-            return Err(fault(place, u64::from(number), cause));
-        }
-        let page = loader.page(&mut image, number, number == last);
-        page.map_err(|cause| fault(place, u64::from(number), cause))?;
+    while !loader.is_complete() && next(&mut image)? {
+        loader.push(&mut image)?;
     }
-    loader.finish(root).map_err(|cause| fault(place, root.page, cause))
+    loader.into_tree()
+}
+
+/// Takes the pages of a tree one by one, so that a caller can work in slices.
+pub(crate) struct TreeLoader {
+    loader: Loader,
+    root: PageRef,
+    /// The number of the next page.
+    next: u32,
+    place: String,
+}
+
+impl TreeLoader {
+    /// Begins the tree with this root. Faults name `place`.
+    pub(crate) fn new(root: PageRef, place: &str) -> Result<TreeLoader, Fault> {
+        if root.page >= u64::from(chain::END) {
+            return Err(fault(place, root.page, "the root's number is impossible"));
+        }
+        let loader = Loader { frames: Frames::new(), stack: Vec::new() };
+        Ok(TreeLoader { loader, root, next: 0, place: place.into() })
+    }
+
+    /// Whether it has the root page.
+    pub(crate) fn is_complete(&self) -> bool {
+        u64::from(self.next) > self.root.page
+    }
+
+    /// Takes the next page, and changes `image` while it does so.
+    pub(crate) fn push(&mut self, image: &mut Image) -> Result<(), Fault> {
+        let number = u64::from(self.next);
+        let page = self.loader.page(image, self.next, number == self.root.page);
+        self.next += 1;
+        page.map_err(|cause| fault(&self.place, number, cause))
+    }
+
+    /// The tree, when there are no more pages.
+    pub(crate) fn into_tree(self) -> Result<Tree, Fault> {
+        let root = self.root;
+        if !self.is_complete() {
+            let cause = format!("the pages end here, but the root is page {}", root.page);
+            return Err(fault(&self.place, u64::from(self.next), cause));
+        }
+        self.loader.finish(root).map_err(|cause| fault(&self.place, root.page, cause))
+    }
 }
 
 fn fault(place: &str, page: u64, cause: impl std::fmt::Display) -> Fault {

@@ -16,10 +16,41 @@ use super::segment::file_name;
 use super::spans::Span;
 use crate::disk::Disk;
 
+/// A read of entries that any thread can do. The log may give up their files meanwhile. Then the
+/// read fails, and never returns other entries.
+#[derive(Debug)]
+pub struct LogRead {
+    /// The batches, each with the `uuid` of its segment.
+    spans: Vec<(Span, u64)>,
+    from: Index,
+    below: Index,
+    bytes_max: u64,
+}
+
 impl Wal {
-    /// Reads durable entries from `from` on, up to but without `below`. Returns at least one entry,
-    /// and further ones while the total is at most `bytes_max` bytes. Empty if the log does not
-    /// have `from`.
+    /// Finds the durable entries from `from` on, up to but without `below`. The read returns at
+    /// least one entry, and further ones while the total is at most `bytes_max` bytes. It returns
+    /// none if the log does not have `from`.
+    pub fn locate(&self, from: Index, below: Index, bytes_max: u64) -> LogRead {
+        let mut read = LogRead { spans: Vec::new(), from, below, bytes_max };
+        if self.restart.is_some_and(|restart| from <= restart) {
+            return read;
+        }
+        let (mut next, mut bytes) = (from, 0u64);
+        for span in self.spans.from(from) {
+            if span.first > next || next >= below || bytes > bytes_max.saturating_add(SLACK_BYTES) {
+                break;
+            }
+            let segment = self.segments.iter().find(|segment| segment.sequence == span.sequence);
+            read.spans.push((*span, segment.expect("spans lie in segments that the log has").uuid));
+            // The first batch may consist mostly of entries before `from`.
+            bytes += if next == from { 0 } else { u64::from(span.body_len) };
+            next = span.last.next();
+        }
+        read
+    }
+
+    /// Reads at once what [`Wal::locate`] finds.
     pub fn entries(
         &self,
         disk: &dyn Disk,
@@ -27,16 +58,26 @@ impl Wal {
         below: Index,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, Fault> {
-        let mut entries = Vec::new();
-        if self.restart.is_some_and(|restart| from <= restart) {
-            return Ok(entries);
-        }
-        let (mut next, mut bytes) = (from, 0);
-        for span in self.spans.from(from) {
-            if span.first > next || next >= below {
-                break;
-            }
-            for entry in self.read_span(disk, span)? {
+        self.locate(from, below, bytes_max).entries(disk)
+    }
+
+    /// Whether the log has a durable entry.
+    pub fn has(&self, index: Index) -> bool {
+        !self.locate(index, index.next(), 0).spans.is_empty()
+    }
+}
+
+/// The bytes of batches that are located beyond the wanted bytes of entries, because batches also
+/// contain headers and replaced entries.
+const SLACK_BYTES: u64 = 1 << 20;
+
+impl LogRead {
+    /// Reads the entries.
+    pub fn entries(&self, disk: &dyn Disk) -> Result<Vec<Entry>, Fault> {
+        let LogRead { below, bytes_max, .. } = *self;
+        let (mut entries, mut next, mut bytes) = (Vec::new(), self.from, 0);
+        for (span, uuid) in &self.spans {
+            for entry in LogRead::read_span(disk, span, *uuid)? {
                 let wanted = entry.at.index == next && next < below && next <= span.last;
                 if wanted && (entries.is_empty() || bytes + entry.data.len() as u64 <= bytes_max) {
                     bytes += entry.data.len() as u64;
@@ -51,15 +92,13 @@ impl Wal {
         Ok(entries)
     }
 
-    fn read_span(&self, disk: &dyn Disk, span: &Span) -> Result<Vec<Entry>, Fault> {
-        let segment = self.segments.iter().find(|segment| segment.sequence == span.sequence);
-        let segment = segment.expect("spans lie in segments that the log has");
+    fn read_span(disk: &dyn Disk, span: &Span, uuid: u64) -> Result<Vec<Entry>, Fault> {
         let file = file_name(span.sequence);
         let place = || format!("{file} at {}", span.offset);
         let mut bytes = vec![0; HEADER + span.body_len as usize];
         let read = disk.read(&file, span.offset, &mut bytes);
         read.map_err(|error| Fault::new("read the log", place(), error))?;
-        let own = |header: &Header| header.uuid == segment.uuid && header.offset == span.offset;
+        let own = |header: &Header| header.uuid == uuid && header.offset == span.offset;
         let header = Header::decode(&bytes).filter(own).filter(|header| {
             header.body_len == span.body_len && batch::body_is_whole(header, &bytes[HEADER..])
         });

@@ -102,9 +102,9 @@ fn a_full_disk_at_any_order_abandons_the_checkpoint_and_nothing_else() {
         rig.assert_equal();
         let disk = rig.disk.crash(Vec::new(), rng);
         let engine = Engine::open(std::sync::Arc::new(disk), identity(1), options(1)).unwrap();
-        let begun = rig.begun.last().expect("a checkpoint was begun");
-        let state = if engine.mark() == begun.mark { begun } else { &rig.durable };
-        state.assert_equal(&engine);
+        // The superblock of any failed checkpoint may have reached the disk.
+        let begun = rig.begun.iter().find(|begun| begun.mark == engine.mark());
+        begun.unwrap_or(&rig.durable).assert_equal(&engine);
     }
     rig.checkpoint();
     rig.assert_no_leftovers();

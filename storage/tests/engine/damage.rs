@@ -7,7 +7,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::rng::Rng;
 use holdfast_core::store::{Batch, Fault, Mark, Store, View};
 use holdfast_storage::disk::FileName;
-use holdfast_storage::engine::Engine;
+use holdfast_storage::engine::{Engine, Formats};
 
 use super::crash_disk::CrashDisk;
 use super::rig::{Rig, identity, options};
@@ -16,10 +16,12 @@ const STRIDE: usize = 16 << 10;
 
 fn checkpointed(seed: u64) -> Rig {
     let rng = &mut Rng::new(seed);
-    let mut rig = Rig::new(1, rng);
+    // The options of this seed allow many change files.
+    let mut rig = Rig::empty(1, 14 + 84 * seed);
     for round in 0..80 {
         rig.absorb(rng);
         if round % 20 == 19 {
+            rig.formats = if round < 20 { Formats::First } else { Formats::Newest };
             rig.checkpoint();
         }
     }
@@ -41,7 +43,7 @@ fn open_and_read(disk: CrashDisk) -> Result<Engine, Fault> {
 fn every_flipped_bit_of_a_sealed_file_is_found_and_its_file_named() {
     let rig = checkpointed(1);
     let rng = &mut Rng::new(2);
-    for suffix in [".manifest", ".pages", ".values"] {
+    for suffix in [".manifest", ".pages", ".changes", ".values"] {
         let file = rig.disk.find(suffix);
         let bits = rig.disk.len(&file) as u64 * 8;
         for _ in 0..150 {
@@ -59,7 +61,7 @@ fn a_damaged_block_harms_only_its_own_records() {
     let rig = checkpointed(3);
     let file = rig.disk.find(".values");
     let disk = rig.disk.copy();
-    disk.damage(&file, |bytes| bytes[100] ^= 1);
+    disk.damage(&file, |bytes| bytes[41] ^= 1);
     let engine = open(disk).expect("blocks are verified when they are read");
     let readable = rig.twin.readable();
     let outcomes: Vec<_> =
@@ -100,7 +102,7 @@ fn a_scan_ends_where_the_damage_begins() {
 fn shortened_swapped_and_missing_files_are_refused() {
     let rig = checkpointed(4);
     let other = checkpointed(5);
-    for suffix in [".manifest", ".pages", ".values"] {
+    for suffix in [".manifest", ".pages", ".changes", ".values"] {
         let file = rig.disk.find(suffix);
         for cut in [1, 4096, rig.disk.len(&file)] {
             let disk = rig.disk.copy();

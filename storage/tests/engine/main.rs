@@ -5,6 +5,7 @@
 mod crash;
 mod crash_disk;
 mod damage;
+mod formats;
 mod full;
 mod import;
 #[cfg(feature = "mutants")]

@@ -10,7 +10,9 @@ use holdfast_core::output::Reclaim;
 use holdfast_core::rng::Rng;
 use holdfast_core::store::{Batch, Mark, Record, Store, View};
 use holdfast_storage::disk::{Disk, DiskOp, Token};
-use holdfast_storage::engine::{Engine, EngineEvent, EngineIdentity, EngineOptions, Sizes};
+use holdfast_storage::engine::{
+    Engine, EngineEvent, EngineIdentity, EngineOptions, Formats, Sizes, ValueCache,
+};
 
 use super::crash_disk::CrashDisk;
 use super::twin::{Twin, records};
@@ -26,6 +28,8 @@ pub struct Rig {
     pub begun: Vec<Twin>,
     pub durable: Twin,
     pub ops: VecDeque<(Token, DiskOp)>,
+    /// The formats that checkpoints may write.
+    pub formats: Formats,
 }
 
 pub fn identity(member: u64) -> EngineIdentity {
@@ -43,9 +47,17 @@ pub fn options(seed: u64) -> EngineOptions {
             value_block_bytes: [100, 1_000, 16 << 10][(seed / 12 % 3) as usize],
             step_items: 1 + (seed / 36 % 50) as usize,
             step_bytes: 1 + (seed / 36 % 5_000) as usize,
+            warming_misses: u64::MAX,
+            changes_percent: [100, 400, 100_000][(seed / 7 % 3) as usize],
         },
     };
-    EngineOptions { cache_bytes: 100_000, chunk_bytes: 8192, rewrite_bytes: 200_000, sizes, seed }
+    EngineOptions {
+        cache: Arc::new(ValueCache::new(100_000)),
+        chunk_bytes: 8192,
+        rewrite_bytes: 200_000,
+        sizes,
+        seed,
+    }
 }
 
 pub fn meta(at: Position) -> SnapshotMeta {
@@ -95,7 +107,16 @@ impl Rig {
 
     fn around(disk: Arc<CrashDisk>, engine: Engine, twin: Twin) -> Rig {
         let (published, durable) = (twin.clone(), twin.clone());
-        Rig { disk, engine, twin, published, begun: Vec::new(), durable, ops: VecDeque::new() }
+        Rig {
+            disk,
+            engine,
+            twin,
+            published,
+            begun: Vec::new(),
+            durable,
+            ops: VecDeque::new(),
+            formats: Formats::Newest,
+        }
     }
 
     pub fn absorb(&mut self, rng: &mut Rng) {
@@ -116,6 +137,7 @@ impl Rig {
     fn begin(&mut self, reclaim: Reclaim) -> bool {
         let mut ops = Vec::new();
         let meta = meta(self.published.mark.applied);
+        self.engine.set_formats(self.formats);
         let begun = self.engine.begin_checkpoint(meta, reclaim, &mut ops);
         self.ops.extend(ops);
         if begun {
@@ -237,17 +259,17 @@ impl Rig {
     }
 
     /// Asserts that there are one superblock, one manifest, one page file, and no other files than
-    /// value files.
+    /// value files and change files.
     pub fn assert_no_leftovers(&self) {
         let names = self.disk.names();
         let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
         let counts = (count("superblock"), count(".manifest"), count(".pages"));
         assert_eq!(counts, (1, 1, 1), "{names:?}");
-        assert_eq!(names.len(), 3 + count(".values"), "{names:?}");
+        assert_eq!(names.len(), 3 + count(".values") + count(".changes"), "{names:?}");
     }
 }
 
-/// Reclaims space at every other revision.
+/// Reclaims space at every other revision, and merges small files otherwise.
 fn by_turns(mark: Mark) -> Reclaim {
-    if mark.revision.0 % 2 == 0 { Reclaim::SparseFiles } else { Reclaim::Nothing }
+    if mark.revision.0 % 2 == 0 { Reclaim::SparseFiles } else { Reclaim::SmallFiles }
 }

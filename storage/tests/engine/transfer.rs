@@ -268,6 +268,26 @@ fn a_broken_transfer_goes_on_where_it_was_and_shared_segments_are_not_sent() {
     pair.install();
 }
 
+/// The second snapshot has the page file of the first one, which the receiver has installed.
+#[test]
+fn pages_that_both_members_have_are_not_sent_again() {
+    let rng = &mut Rng::new(58);
+    let mut pair = Pair::new(rng);
+    // The options of this seed allow many change files.
+    pair.rigs[0].reopen(14);
+    let pages = pair.rigs[0].disk.find(".pages");
+    for _ in 0..3 {
+        pair.rigs[0].absorb(rng);
+        pair.rigs[0].save(Reclaim::Nothing);
+        (pair.staged, pair.shipped) = (None, None);
+        pair.ship(5);
+        pair.run_until_staged(rng);
+        pair.install();
+        assert_eq!(pair.rigs[1].disk.find(".pages"), pages);
+    }
+    pair.rigs[1].crash(rng);
+}
+
 /// A segment that both members have is not sent. If the receiver does not need it for its own state
 /// any more, the file must stay nevertheless, because the snapshot needs it.
 #[test]
@@ -387,7 +407,7 @@ fn damaged_pieces_are_found_before_anything_is_staged() {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
         pair.ship(5);
-        let victim = rng.below(40) as usize;
+        let victim = rng.below(20) as usize;
         pair.victim = Some(victim);
         while pair.shipped.is_none() {
             pair.step(rng);

@@ -153,6 +153,7 @@ impl Twin {
             assert_eq!(scan(view, &range), expected, "{range:?}");
             assert_eq!(view.count(&range), live as u64, "{range:?}");
         }
+        self.assert_tombstones_equal(view);
         let readable = self.readable();
         for (at, record) in &readable {
             assert_eq!(view.record(*at).as_ref(), Ok(record));
@@ -173,6 +174,16 @@ impl Twin {
         for table in Table::ALL {
             self.assert_table_equal(table, view);
         }
+    }
+
+    fn assert_tombstones_equal(&self, view: &dyn View) {
+        let (mut found, mut next) = (Vec::new(), Some(Bytes::new()));
+        while let Some(from) = next {
+            let steps = 1 + self.mark.revision.0 as usize % 40;
+            next = view.tombstones(&from, steps, &mut |key, row| found.push((key.to_vec(), *row)));
+        }
+        let expected = self.rows.iter().filter(|(_, row)| row.is_tombstone());
+        assert!(expected.eq(found.iter().map(|(key, row)| (key, row))), "tombstones");
     }
 
     fn assert_table_equal(&self, table: Table, view: &dyn View) {

@@ -10,6 +10,7 @@ fn member(cluster: u64, member: u64) -> LocalPeer {
         last: Position::new(member, 1),
         birth: member,
         checks_terms: true,
+        reads_changes: true,
     };
     LocalPeer {
         cluster: ClusterId(cluster),

@@ -1,0 +1,76 @@
+//! Decides which file formats a member may write, because its files are also its snapshots.
+//!
+//! Laws:
+//!  1. A member begins to write the newest formats when all other members have said that they read
+//!     them. Until the last member is upgraded, each can therefore go back to its old release.
+//!  2. It returns to the first formats when a member says that it reads only these.
+//!  3. Otherwise it keeps its formats. So a member that is down changes nothing.
+//!
+//! Worked example: n2 is upgraded and n3 is not, so n1 writes the first formats. When n3 connects
+//! after its upgrade, n1 writes the newest ones.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::id::MemberId;
+use holdfast_core::membership::Membership;
+use holdfast_core::message::PeerHello;
+use holdfast_storage::engine::Formats;
+
+/// The formats that the other members read.
+pub(super) struct PeerFormats {
+    own: MemberId,
+    /// The other members. `None` until they are known.
+    peers: Option<Vec<MemberId>>,
+    /// What each peer has said when it connected last. It may connect before it is a member.
+    told: BTreeMap<MemberId, Formats>,
+}
+
+impl PeerFormats {
+    pub(super) fn new(own: MemberId) -> PeerFormats {
+        PeerFormats { own, peers: None, told: BTreeMap::new() }
+    }
+
+    pub(super) fn set_members(&mut self, membership: &Membership) {
+        let ids = membership.members.keys().copied();
+        self.peers = Some(ids.filter(|id| *id != self.own).collect());
+        self.told.retain(|id, _| !membership.removed.contains(id));
+    }
+
+    pub(super) fn greeted(&mut self, peer: MemberId, hello: &PeerHello) {
+        self.told.insert(peer, if hello.reads_changes { Formats::Newest } else { Formats::First });
+    }
+
+    /// The formats to write; `None` if they stay as they are.
+    pub(super) fn common(&self) -> Option<Formats> {
+        let mut told = self.peers.as_ref()?.iter().map(|peer| self.told.get(peer));
+        if told.clone().any(|formats| formats == Some(&Formats::First)) {
+            return Some(Formats::First);
+        }
+        told.all(|formats| formats.is_some()).then_some(Formats::Newest)
+    }
+
+    /// Whether a peer reads these formats, as far as that is known.
+    pub(super) fn reads(&self, peer: MemberId, formats: Formats) -> bool {
+        formats == Formats::First || self.told.get(&peer) != Some(&Formats::First)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_formats_need_the_word_of_every_peer() {
+        let mut formats = PeerFormats::new(MemberId(1));
+        assert_eq!(formats.common(), None);
+        formats.peers = Some(vec![MemberId(2), MemberId(3)]);
+        let mut greet = |peer, reads_changes| {
+            formats.greeted(MemberId(peer), &PeerHello { reads_changes, ..PeerHello::default() });
+            (formats.common(), formats.reads(MemberId(3), Formats::Newest))
+        };
+        assert_eq!(greet(2, true), (None, true));
+        assert_eq!(greet(9, false), (None, true), "9 is no member");
+        assert_eq!(greet(3, false), (Some(Formats::First), false));
+        assert_eq!(greet(3, true), (Some(Formats::Newest), true));
+    }
+}

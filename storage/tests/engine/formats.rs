@@ -1,0 +1,114 @@
+//! Tests of the first and the newest formats: old files open, and new ones cost what has changed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use holdfast_core::id::RevSub;
+use holdfast_core::key_range::{KeyRange, RangeEnd};
+use holdfast_core::kv::KeyValue;
+use holdfast_core::output::Reclaim;
+use holdfast_core::rng::Rng;
+use holdfast_core::store::{Batch, Store, View};
+use holdfast_storage::disk::{FileName, Image, MemoryDisk};
+use holdfast_storage::engine::{Engine, EngineOptions, Formats};
+
+use super::rig::Rig;
+use super::twin::scan;
+
+/// The data folder of a member of the first release: superblock 2, manifest 1, value segments 1.
+/// `gone` was put and deleted, then `key-N` was put for N from 1 on, with `value N ` 3N times.
+fn first_release() -> Image {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/manifest1");
+    let files = std::fs::read_dir(folder).expect("the fixture is committed").map(|file| {
+        let file = file.expect("it can be listed");
+        let name = FileName::new("data", file.file_name().to_str().expect("it is ASCII"));
+        (name, std::fs::read(file.path()).expect("it can be read"))
+    });
+    files.collect()
+}
+
+#[test]
+fn data_of_the_first_release_opens_unchanged() {
+    let disk = Arc::new(MemoryDisk::from_image(first_release()));
+    let identity = Engine::identity(&*disk).expect("it has a superblock");
+    let engine = Engine::open(disk.clone(), identity, EngineOptions::default()).expect("it opens");
+    assert_eq!(engine.checkpoint_formats(), Formats::First);
+    assert!(engine.row(b"gone").expect("it was not compacted").is_tombstone());
+    let rows = scan(&engine, &KeyRange { start: "key-".into(), end: RangeEnd::Open });
+    assert!(rows.len() >= 30 && rows.len() as i64 == engine.mark().revision.0 - 3);
+    for (key, row) in rows {
+        let number: usize = String::from_utf8_lossy(&key[4..]).parse().expect("it is a number");
+        let record = engine.record(row.modified).expect("its value is in a file");
+        let value = KeyValue::decode(&record.kv).expect("it is a pair").value;
+        assert_eq!(value, format!("value {number} ").repeat(3 * number).as_bytes());
+    }
+    assert!(disk.image() == first_release());
+}
+
+/// Puts or deletes the keys with these numbers, and makes a checkpoint.
+fn change(rig: &mut Rig, numbers: impl Iterator<Item = u64>, reclaim: Reclaim, rng: &mut Rng) {
+    rig.twin.mark.revision.0 += 1;
+    rig.twin.mark.applied.index.0 += 1;
+    let mut batch = Batch::new(rig.twin.mark);
+    for (sub, number) in (0..).zip(numbers) {
+        let at = RevSub { main: rig.twin.mark.revision, sub };
+        batch.push(rig.twin.write(format!("key {number:08}").into(), at, rng));
+    }
+    rig.engine.absorb(&mut batch);
+    rig.save(reclaim);
+}
+
+fn count(rig: &Rig, suffix: &str) -> usize {
+    rig.disk.names().iter().filter(|name| name.ends_with(suffix)).count()
+}
+
+#[test]
+fn a_checkpoint_writes_the_changes_until_they_reach_their_share_of_the_pages() {
+    let rng = &mut Rng::new(1);
+    // This seed has the default sizes.
+    let mut rig = Rig::empty(1, 3);
+    change(&mut rig, 0..10_000, Reclaim::Nothing, rng);
+    let pages = rig.disk.find(".pages");
+    let share = rig.disk.len(&pages) * 12 / 100 / 4096;
+    assert!(share >= 5);
+    for files in 1..=share {
+        // Each of these keys is in a page of its own.
+        change(&mut rig, (0..50).map(|nth| nth * 200), Reclaim::Nothing, rng);
+        assert_eq!((rig.disk.find(".pages"), count(&rig, ".changes")), (pages.clone(), files));
+        assert_eq!(rig.disk.len(&rig.disk.find(".changes")), 4096);
+    }
+    rig.reopen(3);
+    change(&mut rig, 0..200, Reclaim::Nothing, rng);
+    assert!(rig.disk.find(".pages") != pages && count(&rig, ".changes") == 0);
+    rig.crash(rng);
+}
+
+#[test]
+fn small_value_files_are_merged() {
+    let rng = &mut Rng::new(2);
+    let mut rig = Rig::empty(1, 3);
+    for number in 0..100 {
+        change(&mut rig, number..=number, Reclaim::SmallFiles, rng);
+    }
+    assert!(count(&rig, ".values") < 60, "large values stay in files of their own");
+    rig.crash(rng);
+}
+
+#[test]
+fn an_engine_returns_to_the_first_formats_and_keeps_its_state() {
+    for seed in 0..12 {
+        let rng = &mut Rng::new(seed);
+        let mut rig = Rig::lived(60, 20, rng);
+        let bytes = |rig: &Rig| {
+            let values = rig.disk.names().into_iter().filter(|name| name.ends_with(".values"));
+            values.map(|name| rig.disk.len(&FileName(name.into()))).sum::<usize>()
+        };
+        let compressed = bytes(&rig);
+        assert_eq!(rig.engine.checkpoint_formats(), Formats::Newest);
+        rig.formats = Formats::First;
+        (0..count(&rig, ".values")).for_each(|_| rig.save(Reclaim::SmallFiles));
+        rig.crash(rng);
+        assert_eq!((rig.engine.checkpoint_formats(), count(&rig, ".changes")), (Formats::First, 0));
+        assert!(bytes(&rig) > compressed, "seed {seed}");
+    }
+}
