@@ -23,10 +23,12 @@ pub mod list_cache;
 pub mod memory_store;
 mod pairs;
 pub mod point;
+pub mod preload;
 pub mod range;
 pub mod resolve;
 
 use std::fmt;
+use std::ops::ControlFlow;
 
 pub use budget::Budget;
 pub use pairs::Pairs;
@@ -34,7 +36,7 @@ pub use pairs::Pairs;
 use crate::id::RevSub;
 use crate::kv::KeyValue;
 use crate::rejection::Rejection;
-use crate::store::{Fault, Record, Row, View};
+use crate::store::{Fault, Pair, Record, Row, View};
 
 /// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +96,10 @@ impl VersionSearch {
         }
         let mut at = self.next.unwrap_or(row.modified);
         loop {
+            if !budget.reaches(view, at) {
+                self.next = Some(at);
+                return Ok(None);
+            }
             let record = view.record(at)?;
             budget.spend(1, record.kv.len());
             let Some(prev) = record.prev else { return Ok(Some(None)) };
@@ -108,6 +114,28 @@ impl VersionSearch {
             }
         }
     }
+}
+
+/// Visits pairs like [`View::pairs`]. If the budget allows no waiting, pauses it before the first
+/// pair that is not in memory.
+pub(crate) fn read_within(
+    view: &dyn View,
+    at: &[RevSub],
+    budget: &mut Budget,
+    visit: &mut dyn FnMut(Pair<'_>, &mut Budget) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    if budget.may_wait() {
+        return view.pairs(at, &mut |pair| visit(pair, budget));
+    }
+    let mut left = at.len();
+    view.pairs_in_memory(at, &mut |pair| {
+        left -= 1;
+        visit(pair, budget)
+    })?;
+    if left > 0 {
+        budget.pause();
+    }
+    Ok(())
 }
 
 /// The pair in a record.

@@ -24,6 +24,9 @@ use crate::status::Status;
 pub enum Query {
     /// KV.Range
     Range(Range),
+    /// A later piece of KV.RangeStream, from the member's own state. Its count is valid only if it
+    /// has all remaining keys.
+    RangePiece(Range),
     /// KV.Txn; it goes through the log unless all its operations read
     Txn(Txn),
     /// A call that always goes through the log

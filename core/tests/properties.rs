@@ -387,7 +387,10 @@ fn check_points(turn: &Turn, model: &Model, store: &MemoryStore) -> Result<(), T
     for (key, answer) in keys.iter().zip(answers) {
         let single = Range::of(KeyRange { start: key.clone(), end: RangeEnd::Single });
         prop_assert!(point::is_newest(&single));
-        prop_assert_eq!(answer, Some(model.range(&single).expect("no revision is named")));
+        let expected = model.range(&single).expect("no revision is named");
+        let row = store.row(key).filter(|row| !row.is_tombstone());
+        let is_at_hand = row.is_none_or(|row| store.is_in_memory(row.modified));
+        prop_assert_eq!(answer, is_at_hand.then_some(expected));
     }
     Ok(())
 }

@@ -178,6 +178,7 @@ impl Edge {
                 let local = range.serializable;
                 return self.take_read(reading(Read::Range(range)), local);
             }
+            Query::RangePiece(range) => return self.take_read(reading(Read::Piece(range)), true),
             Query::Txn(txn) if txn.is_read_only() => {
                 let local = txn.is_serializable();
                 return self.take_read(reading(Read::Txn(txn)), local);
@@ -321,13 +322,16 @@ impl Edge {
         }
         let Publication { snapshot, tokens, restored, .. } = &publication;
         self.access.published(snapshot, tokens, *restored);
-        self.source.header.revision = mark.revision;
+        let before = std::mem::replace(&mut self.source.header.revision, mark.revision);
         self.source.snapshot = publication.snapshot;
         if publication.restored {
             self.reads.restored();
             self.hub.restored(&self.source.snapshot);
         } else {
             self.hub.published(publication.events, mark);
+            if let Some(preload) = self.hub.preload(before, &self.source.snapshot) {
+                self.reads.preload(preload, &self.source);
+            }
         }
         self.let_go_of_history();
         self.continue_ready();
@@ -390,6 +394,7 @@ impl Edge {
         self.forget_cancelled();
         self.expire(now);
         self.reads.work(&self.source, &mut self.access);
+        self.reads.preloaded.drain(..).for_each(|from| self.hub.preloaded(from));
         self.make_hashes(now);
         // A swap, because a new vector would be copied as it grows.
         std::mem::swap(&mut self.reads.answers, out);

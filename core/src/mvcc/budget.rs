@@ -6,32 +6,61 @@
 //! Laws:
 //!  1. A reader checks its budget after a piece of work, not before. So each call makes progress.
 //!  2. Overspending is counted, too: the lender learns what was really spent.
+//!  3. A reader whose budget allows no waiting pauses before a value that is on the disk. This is
+//!     the exception to law 1: its caller must continue it where it may wait.
 //!
 //! Worked example: 4 of 10 keys and 100 of 1,024 bytes are lent. A value of 900 bytes is read. The
 //! borrower has -800 bytes left and stops. The lender has 9 keys and 124 bytes left.
+
+use crate::id::RevSub;
+use crate::store::View;
 
 /// Keys and bytes that may still be read. Each examined row and each read value counts as a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     keys: i64,
     bytes: i64,
+    may_wait: bool,
+    is_paused: bool,
 }
 
 impl Budget {
     /// A budget that is never spent.
     pub fn unbounded() -> Budget {
-        Budget { keys: i64::MAX, bytes: i64::MAX }
+        Budget::new(usize::MAX, usize::MAX)
     }
 
     /// A budget of this many keys and bytes.
     pub fn new(keys: usize, bytes: usize) -> Budget {
         let bounded = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        Budget { keys: bounded(keys), bytes: bounded(bytes) }
+        Budget { keys: bounded(keys), bytes: bounded(bytes), may_wait: true, is_paused: false }
+    }
+
+    /// The same budget for a thread that must not wait for the disk (law 3).
+    pub fn without_waiting(self) -> Budget {
+        Budget { may_wait: false, ..self }
+    }
+
+    /// Whether the reader may wait for the disk.
+    pub fn may_wait(&self) -> bool {
+        self.may_wait
+    }
+
+    /// Stops the reader as if the budget were spent. A lender keeps what is left.
+    pub fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
+    /// Whether the reader may read the change at `at` now. Pauses it otherwise.
+    pub fn reaches(&mut self, view: &dyn View, at: RevSub) -> bool {
+        let reaches = self.may_wait || view.is_in_memory(at);
+        self.is_paused |= !reaches;
+        reaches
     }
 
     /// Whether the budget is spent, and the reader must stop.
     pub fn is_spent(&self) -> bool {
-        self.keys <= 0 || self.bytes <= 0
+        self.keys <= 0 || self.bytes <= 0 || self.is_paused
     }
 
     /// Subtracts keys and bytes that were read.
@@ -61,12 +90,14 @@ impl Budget {
         Budget {
             keys: self.keys.saturating_add(more.keys),
             bytes: self.bytes.saturating_add(more.bytes),
+            ..*self
         }
     }
 
     /// Lends at most `share` of what is left, and subtracts what `work` has really spent (law 2).
     pub fn lend<T>(&mut self, share: Budget, work: impl FnOnce(&mut Budget) -> T) -> T {
-        let lent = Budget { keys: self.keys.min(share.keys), bytes: self.bytes.min(share.bytes) };
+        let lent =
+            Budget { keys: self.keys.min(share.keys), bytes: self.bytes.min(share.bytes), ..share };
         let mut rest = lent;
         let result = work(&mut rest);
         self.keys = self.keys.saturating_sub(lent.keys.saturating_sub(rest.keys));

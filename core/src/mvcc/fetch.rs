@@ -1,7 +1,8 @@
 //! Reads the pairs of the keys that a range has found, a stretch of them at a time.
 //!
 //! Values are stored by revision. So pairs that are not in memory are read in that order,
-//! neighbours together, and kept until the answer takes them. Leaves out which keys are found, and
+//! neighbours together, and kept until the answer takes them. The disk is asked for a thousand of
+//! them at once, and other reads get a turn while it works. Leaves out which keys are found, and
 //! the answer.
 //!
 //! Laws:
@@ -17,8 +18,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use super::Budget;
 use super::range::{Found, TOGETHER};
+use super::{Budget, read_within};
 use crate::arena::Arena;
 use crate::id::RevSub;
 use crate::store::{Fault, Pair, View};
@@ -32,6 +33,8 @@ pub(super) struct Fetch {
     /// The places of the keys to read, by revision, and how many of them were read.
     turns: Vec<usize>,
     done: usize,
+    /// How many of them the disk was asked for.
+    asked: usize,
     /// Changes whose pairs are read together. The memory is reused.
     together: Vec<RevSub>,
     arena: Arena,
@@ -57,7 +60,7 @@ impl Fetch {
         self.turns.clear();
         self.turns.extend(stretch.filter(|place| wanted(&found[*place])));
         self.turns.sort_unstable_by_key(|place| found[*place].at);
-        (self.done, self.owner, self.shared) = (0, 0, 0);
+        (self.done, self.asked, self.owner, self.shared) = (0, 0, 0, 0);
     }
 
     /// Whether all these keys were read.
@@ -78,12 +81,17 @@ impl Fetch {
         make: &Make<'_>,
         budget: &mut Budget,
     ) -> Result<(), Fault> {
+        if budget.may_wait() && self.done >= self.asked && self.prefetch(view, found) {
+            budget.pause();
+            return Ok(());
+        }
         let mut together = std::mem::take(&mut self.together);
-        let batch = self.turns[self.done..].iter().take(budget.keys().min(TOGETHER));
+        let end = if budget.may_wait() { self.asked } else { self.turns.len() };
+        let batch = self.turns[self.done..end].iter().take(budget.keys().min(TOGETHER));
         together.clear();
         together.extend(batch.map(|place| found[*place].at));
         let mut fault = None;
-        view.pairs(&together, &mut |pair| {
+        read_within(view, &together, budget, &mut |pair, budget| {
             let place = self.turns[self.done];
             budget.spend(1, pair.len());
             match make(found[place].at, &pair) {
@@ -98,6 +106,15 @@ impl Fetch {
         })?;
         self.together = together;
         fault.map_or(Ok(()), Err)
+    }
+
+    /// Asks the disk for the next pairs. Returns whether it has to read any.
+    fn prefetch(&mut self, view: &dyn View, found: &[Found]) -> bool {
+        let next = self.turns[self.done..].iter().take(PREFETCHED_PAIRS);
+        self.together.clear();
+        self.together.extend(next.map(|place| found[*place].at));
+        self.asked = self.done + self.together.len();
+        view.prefetch(&self.together)
     }
 
     /// Takes the pair of a key for the answer; `None` if it was not read.
@@ -130,6 +147,9 @@ impl Fetch {
         pair.share()
     }
 }
+
+/// Most pairs that the disk is asked for at once: two pages of a list of Kubernetes.
+const PREFETCHED_PAIRS: usize = 1024;
 
 /// Most bytes of shared blocks.
 const SHARED_BYTES: usize = 4 << 20;

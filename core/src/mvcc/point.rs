@@ -35,7 +35,7 @@ pub(super) fn is_point(range: &Range) -> bool {
 }
 
 /// Calls `visit` with the place of each key and its answer, in any order. A large answer is not
-/// made: `visit` gets `None` instead.
+/// made, nor one that needs the disk: `visit` gets `None` instead.
 pub fn read(
     view: &dyn View,
     keys: &[&[u8]],
@@ -55,16 +55,23 @@ pub fn read(
         }
         place += 1;
     });
-    let mut places = places.into_iter();
-    view.pairs(&at, &mut |pair| {
-        let place = places.next().expect("as many pairs as revisions");
-        let answer = (pair.len() < PAIR_BYTES_MAX).then(|| {
-            let mut kvs = Pairs::default();
-            kvs.push(pair);
-            kvs.finish();
-            RangeAnswer { kvs, more: false, count: 1 }
-        });
-        visit(place, answer);
-        ControlFlow::Continue(())
-    })
+    let mut next = 0;
+    while next < at.len() {
+        view.pairs_in_memory(&at[next..], &mut |pair| {
+            let answer = (pair.len() < PAIR_BYTES_MAX).then(|| {
+                let mut kvs = Pairs::default();
+                kvs.push(pair);
+                kvs.finish();
+                RangeAnswer { kvs, more: false, count: 1 }
+            });
+            visit(places[next], answer);
+            next += 1;
+            ControlFlow::Continue(())
+        })?;
+        if let Some(on_disk) = places.get(next) {
+            visit(*on_disk, None);
+            next += 1;
+        }
+    }
+    Ok(())
 }

@@ -85,10 +85,14 @@ pub struct RangeScan {
     exhausted: bool,
     /// Rows that were read and not examined yet, with their keys if those are needed.
     rows: VecDeque<(Option<Bytes>, Row)>,
+    /// Whether the disk was asked for the changes that these rows name.
+    is_prefetched: bool,
     /// The search for the visible version of the first of these keys.
     look: VersionSearch,
     /// Whether the count comes from examining every key. Otherwise it is known already.
     counting: bool,
+    /// Whether the keys behind the limit are counted, too.
+    counts_all: bool,
     count: i64,
     /// Found keys that are not in the answer yet, or are being copied into it.
     found: Vec<Found>,
@@ -212,8 +216,10 @@ impl RangeScan {
             rest: range.keys.clone(),
             exhausted: false,
             rows: VecDeque::new(),
+            is_prefetched: false,
             look: VersionSearch::default(),
             counting: !newest,
+            counts_all: true,
             count,
             found: Vec::new(),
             answered: 0,
@@ -232,6 +238,12 @@ impl RangeScan {
             hold: None,
             range: range.clone(),
         }
+    }
+
+    /// The caller needs `count` only if the answer has all keys. A page of an older revision then
+    /// does not examine the keys behind it.
+    pub fn without_count(self) -> RangeScan {
+        RangeScan { counts_all: false, ..self }
     }
 
     /// The answer takes its memory from `hold`.
@@ -352,6 +364,12 @@ impl RangeScan {
     fn scan(&mut self, view: &dyn View, budget: &mut Budget) -> Result<(), Fault> {
         if self.rows.is_empty() {
             self.read_rows(view, budget);
+            self.is_prefetched = false;
+        }
+        if budget.may_wait() && !std::mem::replace(&mut self.is_prefetched, true) {
+            let newer =
+                self.rows.iter().map(|(_, row)| row.modified).filter(|at| *at >= self.below);
+            view.prefetch(&newer.collect::<Vec<_>>());
         }
         while let Some((_, row)) = self.rows.front() {
             let Some(seen) = self.look.visible(view, row, self.below, budget)? else {
@@ -366,7 +384,7 @@ impl RangeScan {
                 return Ok(());
             }
         }
-        self.scanned = self.exhausted || !self.counting && self.wanted() == 0;
+        self.scanned = self.exhausted || !(self.counting && self.counts_all) && self.wanted() == 0;
         if self.scanned || self.found.len() >= self.stretch && self.in_order() {
             self.found_some();
         }
@@ -377,20 +395,25 @@ impl RangeScan {
     /// newest version is visible is found at once, unless a row before it must be examined first.
     fn read_rows(&mut self, view: &dyn View, budget: &mut Budget) {
         let batch = budget.keys().min(SLICE_KEYS);
-        let all = self.counting || self.filters();
+        let all = self.counting && self.counts_all || self.filters();
         let batch = batch.min(if all { usize::MAX } else { self.wanted() });
-        let with_keys = self.index_only();
+        let only_counts = self.counting && (self.range.count_only || self.wanted() == 0);
+        let with_keys = self.index_only() && !only_counts;
         let plain = !self.counting && !with_keys && !self.filters();
         if plain {
             let left = (self.count as usize).saturating_sub(self.answered + self.found.len());
             self.found.reserve(batch.min(left));
         }
         let (mut seen, mut bytes, below) = (0, 0, self.below);
-        let (found, rows, mut last) = (&mut self.found, &mut self.rows, None);
+        let (found, rows, count, mut last) =
+            (&mut self.found, &mut self.rows, &mut self.count, None);
         view.scan(&self.rest, &mut |key, row| {
             (seen, bytes) = (seen + 1, bytes + key.len());
             if plain && rows.is_empty() && row.modified < below {
                 found.extend((!row.is_tombstone()).then(|| Found::newest(row, None)));
+            } else if only_counts && !row.is_tombstone() && row.created.after() <= below {
+                // The key was created before the bound and still exists, so no record is needed.
+                *count += 1;
             } else {
                 rows.push_back((with_keys.then(|| Bytes::copy_from_slice(key)), *row));
             }

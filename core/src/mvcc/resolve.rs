@@ -24,7 +24,7 @@ use crate::id::{RevSub, Revision};
 use crate::machine::precheck::{self, Comparison, Path};
 use crate::mvcc::pairs::{self, Pairs};
 use crate::mvcc::range::RangeScan;
-use crate::mvcc::{Budget, ReadError};
+use crate::mvcc::{Budget, ReadError, read_within};
 use crate::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
 use crate::request::{Txn, TxnOp};
 use crate::response::{Body, DeleteDone, OpDone, TxnDone};
@@ -232,6 +232,7 @@ impl Resolution {
                 true => Stage::Done(OpAnswer::Range(revision, self.keep(*scan))),
                 false => Stage::Range(revision, scan),
             },
+            Stage::Put(revision, prev) if !budget.reaches(view, prev) => Stage::Put(revision, prev),
             Stage::Put(revision, prev) => {
                 let kv = view.record(prev)?.kv;
                 let bytes = kv.len();
@@ -377,6 +378,9 @@ fn deleted(count: u64, prev_kvs: Pairs<3>) -> DeleteAnswer {
     DeleteAnswer { deleted: count as i64, prev_kvs }
 }
 
+/// The most pairs before a removal that are read from the disk at the same time.
+const PREVIOUS_TOGETHER: usize = 128;
+
 /// Reads the pairs at `rest`, until the budget is spent.
 fn read_previous(
     view: &dyn View,
@@ -384,9 +388,12 @@ fn read_previous(
     kvs: &mut Pairs<3>,
     budget: &mut Budget,
 ) -> Result<(), Fault> {
-    let piece = &rest[..rest.len().min(budget.keys())];
+    let piece = &rest[..rest.len().min(budget.keys()).min(PREVIOUS_TOGETHER)];
     let mut more = rest.len();
-    view.pairs(piece, &mut |pair| {
+    if budget.may_wait() {
+        view.prefetch(piece);
+    }
+    read_within(view, piece, budget, &mut |pair, budget| {
         // The other pairs may be about as long.
         kvs.expect(pair.len().saturating_mul(more));
         more -= 1;

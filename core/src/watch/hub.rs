@@ -35,10 +35,14 @@ use crate::id::{RevSub, Revision};
 use crate::kv::KeyValue;
 use crate::limits::Limits;
 use crate::mvcc::Budget;
+use crate::mvcc::preload::Preload;
 use crate::response::Event;
 use crate::rng::Rng;
 use crate::store::{Fault, Mark, View};
 use crate::time::Instant;
+
+/// The most publications whose previous pairs are loaded at the same time.
+const PRELOADS_MAX: usize = 256;
 
 /// Bounds and periods of a hub; a bound of 0 counts as 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +138,12 @@ pub struct Hub {
     /// comes.
     ready: VecDeque<WatchStreamId>,
     ticks: BTreeSet<(Instant, WatchStreamId)>,
+    /// The changes that events of the last publication have replaced, if a watcher wants them.
+    previous: Vec<RevSub>,
+    /// The first revision of each publication whose previous pairs are being loaded.
+    loading: BTreeSet<Revision>,
+    /// Streams with watchers that wait for these pairs.
+    held: BTreeSet<WatchStreamId>,
     rng: Rng,
     /// Reused for each event.
     targets: Vec<Target>,
@@ -161,6 +171,9 @@ impl Hub {
             routes: KeyIndex::new(rng.fork(1)),
             ready: VecDeque::new(),
             ticks: BTreeSet::new(),
+            previous: Vec::new(),
+            loading: BTreeSet::new(),
+            held: BTreeSet::new(),
             rng,
             options,
             targets: Vec::new(),
@@ -221,6 +234,7 @@ impl Hub {
     /// needed.
     pub fn published(&mut self, mut events: Vec<Event>, mark: Mark) {
         let known = self.published.revision;
+        self.previous.clear();
         events.drain(..events.partition_point(|event| event.at.main <= known));
         if mark.revision < known {
             return;
@@ -242,6 +256,29 @@ impl Hub {
         }
         self.log.trim();
         self.announced = self.published;
+    }
+
+    /// Call this after [`Hub::published`], with the revision that was published before. Returns the
+    /// previous pairs that watchers need for the new events and that are on the disk. These watchers
+    /// get no new events until [`Hub::preloaded`] is called. Without this call, or if too many loads
+    /// are under way, a poll reads the pairs itself.
+    pub fn preload(&mut self, before: Revision, view: &impl View) -> Option<Preload> {
+        self.previous.retain(|at| !view.is_in_memory(*at));
+        let from = before.next();
+        let begins = !self.previous.is_empty() && self.loading.len() < PRELOADS_MAX;
+        (begins && self.loading.insert(from))
+            .then(|| Preload::new(from, std::mem::take(&mut self.previous)))
+    }
+
+    /// The [`Preload`] for the events from a revision on has ended.
+    pub fn preloaded(&mut self, from: Revision) {
+        self.loading.remove(&from);
+        for id in std::mem::take(&mut self.held) {
+            if let Some(stream) = self.streams.get_mut(&id) {
+                stream.release();
+                stream.line_up(&mut self.ready);
+            }
+        }
     }
 
     /// Finds the watchers of changes that were published without their events. These watchers then
@@ -333,6 +370,7 @@ impl Hub {
         let mut turn = PollContext {
             mark: self.announced,
             announcing: self.announcing.is_some(),
+            loading: self.loading.first().copied(),
             log: &self.log,
             options: &self.options,
             view,
@@ -343,6 +381,9 @@ impl Hub {
         };
         state.poll(&mut turn)?;
         turn.budget.spend(1, 0);
+        if state.is_held() {
+            self.held.insert(stream);
+        }
         if state.has_more(self.announced.revision) {
             state.line_up(&mut self.ready);
         }
@@ -441,10 +482,12 @@ impl Hub {
         let seq = self.log.push(event);
         let event = self.log.get(seq);
         let runs_max = self.options.queue_runs_max;
+        let mut previous = event.prev;
         for target in self.targets.drain(..) {
             let stream = self.streams.get_mut(&target.stream).expect("routes name open streams");
             if stream.offer(target.watcher, (seq, event), runs_max, &mut self.routes) {
                 stream.line_up(&mut self.ready);
+                self.previous.extend(previous.take_if(|_| stream.wants_previous(target.watcher)));
             }
         }
     }

@@ -7,7 +7,8 @@
 //!     while it reads history. Once it is compacted it is in neither. A bounded number of those
 //!     behind read together (`reading`, found by `reading_keys`). The others (`waiting`) follow
 //!     when there is room.
-//!  3. Every synced watcher with a queue is in `listed`.
+//!  3. Every synced watcher with a queue is in `listed`, or in `held` while the previous pair of its
+//!     next event is being loaded.
 //!  4. A poll with a budget does some work of each kind. Once the budget is spent, it stops between
 //!     two watchers, or between two revisions of one. With a spent budget it sends only answers. A
 //!     revision of history that is too large for one poll is read in several. Then its events are
@@ -53,6 +54,8 @@ pub(super) struct Stream {
     /// Synced watchers with a queue, the longest waiting first. The queues of some may be empty
     /// again.
     listed: InlineQueue<i64>,
+    /// Synced watchers whose next event waits for its previous pair.
+    held: Vec<i64>,
     /// Watchers that read history, by the revision that each needs next.
     reading: BTreeSet<(Revision, i64)>,
     reading_keys: KeyIndex<i64>,
@@ -98,6 +101,8 @@ pub(super) struct PollContext<'a> {
     pub mark: Mark,
     /// Whether the hub is announcing later changes. Then a watcher at `mark` is not up to date yet.
     pub announcing: bool,
+    /// The first revision whose previous pairs are being loaded from the disk.
+    pub loading: Option<Revision>,
     /// Recent events.
     pub log: &'a EventLog,
     /// The bounds.
@@ -115,6 +120,11 @@ pub(super) struct PollContext<'a> {
 }
 
 impl PollContext<'_> {
+    /// Whether a watcher must wait before it gets the events of a revision.
+    fn holds_back(&self, watcher: &Watcher, main: Revision) -> bool {
+        watcher.prev_kv && self.loading.is_some_and(|loading| loading <= main)
+    }
+
     fn room(&self) -> usize {
         self.full.saturating_sub(self.out.len())
     }
@@ -142,6 +152,7 @@ impl Stream {
             next_id: 0,
             control: VecDeque::new(),
             listed: InlineQueue::default(),
+            held: Vec::new(),
             reading: BTreeSet::new(),
             reading_keys: KeyIndex::new(rng),
             waiting: BTreeSet::new(),
@@ -314,7 +325,22 @@ impl Stream {
             || !self.listed.is_empty()
             || !self.leaving.is_empty()
             || firsts.min().is_some_and(|(next, _)| *next <= at)
-            || (self.progress_wanted && !self.is_behind())
+            || (self.progress_wanted && !self.is_behind() && !self.is_held())
+    }
+
+    /// Whether watchers wait for previous pairs.
+    pub fn is_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Some previous pairs were loaded, so the watchers that wait try again.
+    pub fn release(&mut self) {
+        self.held.drain(..).for_each(|id| self.listed.push(id));
+    }
+
+    /// Whether a watcher wants the pairs that its events have replaced.
+    pub fn wants_previous(&self, id: i64) -> bool {
+        self.watchers[id].prev_kv
     }
 
     fn is_behind(&self) -> bool {
@@ -580,7 +606,12 @@ impl Stream {
             self.fall_behind(id, turn.routes);
             return Ok(0);
         }
-        let mut queue = std::mem::take(queue);
+        let (main, mut queue) = (turn.log.get(front).at.main, std::mem::take(queue));
+        if turn.holds_back(watcher, main) {
+            (watcher.listed, watcher.phase) = (true, Phase::Synced(queue));
+            self.held.push(id);
+            return Ok(0);
+        }
         let (made, newest, taken) = take_front(&mut queue, watcher, bytes, turn)?;
         if !queue.is_empty() {
             watcher.listed = true;
@@ -611,7 +642,8 @@ impl Stream {
     /// Answers a progress request once all events were sent (law 5). There is no answer if a
     /// watcher was compacted since the request, or if a new one waits for its start.
     fn answer_progress(&mut self, turn: &mut PollContext<'_>) {
-        let idle = self.listed.is_empty() && self.leaving.is_empty() && !self.is_behind();
+        let is_sent = self.listed.is_empty() && self.leaving.is_empty() && !self.is_held();
+        let idle = is_sent && !self.is_behind();
         if !self.progress_wanted || !idle || turn.room() == 0 {
             return;
         }
@@ -718,7 +750,8 @@ fn take_front(
         let event = turn.log.get(seq);
         if made.is_empty() || newest != event.at.main {
             let full = seen >= turn.options.catchup_revisions || taken >= bytes;
-            if seen > 0 && (full || turn.budget.is_spent()) {
+            let waits = turn.budget.is_spent() || turn.holds_back(watcher, event.at.main);
+            if seen > 0 && (full || waits) {
                 queue.owe(event.at.main);
                 break;
             }

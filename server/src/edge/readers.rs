@@ -2,7 +2,7 @@
 //! also be the driver's.
 //!
 //! A read has a snapshot that never changes, so it needs nothing from the edge until it is
-//! complete. [`ThreadReaders`] uses a thread of its own. [`InlineReaders`] serves runs that must be
+//! complete. [`ThreadReaders`] uses threads of its own. [`InlineReaders`] serves runs that must be
 //! repeatable.
 //!
 //! Laws:
@@ -10,8 +10,10 @@
 //!     read may return earlier and without a result. The readers free its partial answer, because
 //!     that can take milliseconds that the edge's thread must not spend.
 //!  2. The reads take turns, a bounded piece each, so that a short one need not wait for the end of
-//!     a long one.
+//!     a long one. The first pieces of all new reads come before the next piece of an old one.
 //!  3. The caller of `submit` bounds the number of reads under way.
+//!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority. So
+//!     many streams take mostly idle time, and the edge never has to send for all of them at once.
 //!
 //! The price: a read is handed over twice, and each handover takes up to a scheduler's tick if all
 //! cores are busy. That is why the edge does the first piece itself.
@@ -27,6 +29,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use holdfast_core::id::Revision;
 use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::query::AnswerBody;
 use holdfast_core::rejection::Rejection;
@@ -49,6 +52,8 @@ pub struct Reading {
     pub(super) state: State,
     /// Set by the edge when the call is cancelled.
     pub(super) is_unwanted: Arc<AtomicBool>,
+    /// Whether it is a piece of a RangeStream (law 4).
+    pub(super) is_bulk: bool,
 }
 
 /// The state of a read, with the remaining work.
@@ -58,6 +63,8 @@ pub(super) enum State {
     /// The read waits for memory with this ticket.
     Starved(u64, Work),
     Complete(AnswerBody),
+    /// The previous pairs for the events from this revision on are loaded.
+    Preloaded(Revision),
     Failed(ReadError),
     /// The call was cancelled.
     Dropped,
@@ -66,7 +73,7 @@ pub(super) enum State {
 impl Reading {
     pub(super) fn new(call: StreamId, source: Source, work: Work, late: Rejection) -> Reading {
         let (state, is_unwanted) = (State::Going(work), Arc::default());
-        Reading { call, source, late, deadline: None, state, is_unwanted }
+        Reading { call, source, late, deadline: None, state, is_unwanted, is_bulk: false }
     }
 
     /// Whether the call was cancelled, or was already answered.
@@ -87,7 +94,10 @@ impl Reading {
                 Some(ticket) => State::Starved(ticket, work),
                 None => State::Going(work),
             },
-            Ok(true) => State::Complete(work.into_answer()),
+            Ok(true) => match work {
+                Work::Preload(preload) => State::Preloaded(preload.from()),
+                work => State::Complete(work.into_answer()),
+            },
             Err(error) => State::Failed(error),
         };
         matches!(self.state, State::Going(_))
@@ -122,67 +132,107 @@ const PIECE_KEYS: usize = 4096;
 /// this much.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// One thread for all long reads of an edge.
+/// The pieces for which a read is new. A read of a few values on the disk asks for them with the
+/// first, and takes them with the second.
+const NEW_PIECES: usize = 2;
+
+/// The nice values of the threads for reads and for RangeStreams. Puts and short reads go first. A
+/// busy core still gives the first a quarter of its time, and the second a tenth.
+const PRIORITY: i32 = 5;
+const BULK_PRIORITY: i32 = 10;
+
+/// The two threads for the long reads of an edge.
 pub struct ThreadReaders {
-    /// `None` once the thread was told to end.
-    orders: Option<Sender<Box<Reading>>>,
+    reads: Lane,
+    bulk: Lane,
     back: Receiver<Box<Reading>>,
-    thread: Option<JoinHandle<()>>,
 }
 
+/// A thread, and the way to it.
+struct Lane(Option<(Sender<Box<Reading>>, JoinHandle<()>)>);
+
+/// Returns a read to the edge. The result is false if the edge is gone.
+type Give = Arc<dyn Fn(Box<Reading>) -> bool + Send + Sync>;
+
 impl ThreadReaders {
-    /// Starts the thread. It calls `wake` after each read that returns, and ends when this value is
-    /// dropped.
+    /// Starts the threads. They call `wake` after each read that returns, and end when this value
+    /// is dropped.
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<ThreadReaders> {
-        let (orders, taken) = channel();
+    pub fn start(wake: impl Fn() + Send + Sync + 'static) -> std::io::Result<ThreadReaders> {
         let (give, back) = channel();
-        let thread = std::thread::Builder::new().name("holdfast-reader".to_owned());
-        let thread = thread.spawn(move || {
-            // A lower priority, so that puts and short reads go first. If the system refuses it,
-            // the priority stays equal.
-            let _ = rustix::process::setpriority_process(None, PRIORITY);
-            work(&taken, |reading| give.send(reading).map(|()| wake()).is_ok());
-        })?;
-        Ok(ThreadReaders { orders: Some(orders), back, thread: Some(thread) })
+        let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
+        let reads = Lane::start("holdfast-reader", PRIORITY, take_turns, give.clone())?;
+        let bulk = Lane::start("holdfast-bulk", BULK_PRIORITY, one_by_one, give)?;
+        Ok(ThreadReaders { reads, bulk, back })
     }
 }
 
-/// The nice value: below the threads that serve clients, but above background work.
-const PRIORITY: i32 = 5;
+impl Lane {
+    fn start(
+        name: &str,
+        priority: i32,
+        work: fn(&Receiver<Box<Reading>>, &Give) -> Option<()>,
+        give: Give,
+    ) -> std::io::Result<Lane> {
+        let (orders, taken) = channel();
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // If the system refuses this, the priority stays equal.
+            let _ = rustix::process::setpriority_process(None, priority);
+            work(&taken, &give);
+        })?;
+        Ok(Lane(Some((orders, thread))))
+    }
+}
 
-/// The thread's loop. It ends when the sender is dropped.
-fn work(orders: &Receiver<Box<Reading>>, give: impl Fn(Box<Reading>) -> bool) {
-    let mut going: VecDeque<Box<Reading>> = VecDeque::new();
+/// The loop of law 2. It ends when the sender is dropped.
+fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
+    let (mut new, mut old) = (VecDeque::new(), VecDeque::new());
+    let step = |mut reading: Box<Reading>, going: &mut VecDeque<Box<Reading>>| {
+        match reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
+            true => going.push_back(reading),
+            false => give(reading).then_some(())?,
+        }
+        Some(())
+    };
     loop {
-        if going.is_empty() {
-            let Ok(reading) = orders.recv() else { return };
-            going.push_back(reading);
+        if old.is_empty() {
+            new.push_back(orders.recv().ok()?);
         }
         loop {
             match orders.try_recv() {
-                Ok(reading) => going.push_back(reading),
+                Ok(reading) => new.push_back(reading),
                 Err(TryRecvError::Empty) => break,
-                Err(TryRecvError::Disconnected) => return,
+                Err(TryRecvError::Disconnected) => return None,
             }
         }
-        let mut reading = going.pop_front().expect("one was put there");
-        if reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
-            going.push_back(reading);
-        } else if !give(reading) {
-            return;
+        for _ in 0..NEW_PIECES {
+            for _ in 0..new.len() {
+                step(new.pop_front()?, &mut new)?;
+            }
+        }
+        old.append(&mut new);
+        if let Some(reading) = old.pop_front() {
+            step(reading, &mut old)?;
         }
     }
 }
 
-impl Drop for ThreadReaders {
-    /// Waits for the current piece, because a read may hold files of a member that is about to be
+/// The loop of law 4. It ends when the sender is dropped.
+fn one_by_one(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
+    orders.iter().try_for_each(|mut reading| {
+        while reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {}
+        give(reading).then_some(())
+    })
+}
+
+impl Drop for Lane {
+    /// Waits for the thread, because a read may hold files of a member that is about to be
     /// reopened.
     fn drop(&mut self) {
-        self.orders = None;
-        if let Some(thread) = self.thread.take() {
+        if let Some((orders, thread)) = self.0.take() {
+            drop(orders);
             // The panic hook has already reported a panic of the thread.
             drop(thread.join());
         }
@@ -191,7 +241,8 @@ impl Drop for ThreadReaders {
 
 impl Readers for ThreadReaders {
     fn submit(&mut self, _: Instant, reading: Box<Reading>) {
-        let orders = self.orders.as_ref().expect("it is taken when this is dropped");
+        let lane = if reading.is_bulk { &self.bulk } else { &self.reads };
+        let (orders, _) = lane.0.as_ref().expect("it is taken when this is dropped");
         orders.send(reading).expect("the thread lives as long as this");
     }
 

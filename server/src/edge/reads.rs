@@ -5,7 +5,7 @@
 //!     the first piece completes it. It then enters no queue.
 //!  2. Waiting reads begin in the order of their arrival. A read that is not complete after its
 //!     first piece continues outside of the edge ([`super::readers`]) and returns later. So no read
-//!     waits for a long one.
+//!     waits for a long one. The first piece ends before a value that is on the disk.
 //!  3. A read keeps the snapshot that it has begun with. A waiting read begins with the newest
 //!     snapshot, which is at least as new as its read index. The values of a write's answer are
 //!     read from the snapshot that was published with it.
@@ -31,12 +31,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::id::LeaseId;
+use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, KeyReader};
 use holdfast_core::mvcc::hash::{HashAll, HashKv, KvHash};
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::point;
+use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::RangeScan;
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
@@ -69,6 +70,8 @@ pub(super) enum Read {
     /// Whether a password is right. The edge does this itself, once the state is new enough.
     Login(Login),
     Range(Range),
+    /// A piece of a RangeStream. It is counted only if it is the last one.
+    Piece(Range),
     Txn(Txn),
     Members,
     Downgrade(Downgrade),
@@ -128,6 +131,8 @@ pub(super) struct Reads {
     now: Instant,
     /// Complete answers, in the order of their completion.
     pub answers: Vec<(StreamId, Answered)>,
+    /// The preloads that have ended, by their first revisions.
+    pub preloaded: Vec<Revision>,
 }
 
 impl Reads {
@@ -153,6 +158,7 @@ impl Reads {
             patience,
             now: Instant(0),
             answers: Vec::new(),
+            preloaded: Vec::new(),
         }
     }
 
@@ -205,6 +211,13 @@ impl Reads {
         } else {
             self.coming.push_back(Coming::Reading(Box::new(reading)));
         }
+    }
+
+    /// Lets the readers load previous pairs for watchers.
+    pub(super) fn preload(&mut self, preload: Preload, source: &Source) {
+        let reading =
+            Reading::new(NO_CALL, source.clone(), Work::Preload(preload), Rejection::Timeout);
+        self.readers.submit(self.now, Box::new(reading));
     }
 
     /// The state was replaced, so cached lists of the old one are invalid.
@@ -332,7 +345,8 @@ impl Reads {
                 }
                 return;
             }
-            Read::Range(range) => return self.scan(call, &range, source),
+            Read::Range(range) => return self.scan(call, &range, false, source),
+            Read::Piece(range) => return self.scan(call, &range, true, source),
             Read::HashKv(_, Some(hash)) => {
                 self.slice.reads().spend(1, 0);
                 let (header, body) = (source.header, AnswerBody::HashKv(hash));
@@ -407,21 +421,23 @@ impl Reads {
             self.answers.extend(left.map(|((call, _), _)| (*call, Err(refusal))));
         }
         for (call, range) in large.into_iter().map(|place| &points[place]) {
-            self.scan(*call, range, source);
+            self.scan(*call, range, false, source);
         }
         self.points = points;
         self.points.clear();
     }
 
-    fn scan(&mut self, call: StreamId, range: &Range, source: &Source) {
-        match RangeScan::new(&source.snapshot, range) {
-            Ok(scan) => {
-                let scan = scan.with_memory(Some(self.memory.hold())).with_lists(&self.lists);
-                let work = Work::Range(scan);
-                self.start(call, work, source);
-            }
-            Err(rejection) => self.refuse(call, rejection),
-        }
+    /// Begins a range, or a piece of a RangeStream.
+    fn scan(&mut self, call: StreamId, range: &Range, is_bulk: bool, source: &Source) {
+        let scan = match RangeScan::new(&source.snapshot, range) {
+            Ok(scan) => scan.with_memory(Some(self.memory.hold())),
+            Err(rejection) => return self.refuse(call, rejection),
+        };
+        // A stream would push the pieces of all other lists out of their cache.
+        let scan = if is_bulk { scan.without_count() } else { scan.with_lists(&self.lists) };
+        let late = Rejection::NoAnswerMemory;
+        let reading = Reading::new(call, source.clone(), Work::Range(scan), late);
+        self.advance(Reading { is_bulk, ..reading });
     }
 
     fn start(&mut self, call: StreamId, work: Work, source: &Source) {
@@ -435,7 +451,7 @@ impl Reads {
 
     /// Does the first piece of a read, also after it has waited for memory (law 2).
     fn advance(&mut self, mut reading: Reading) {
-        let step = self.slice.step();
+        let step = self.slice.step().without_waiting();
         self.slice.reads().lend(step, |piece| reading.step(piece));
         self.settle(reading);
     }
@@ -452,6 +468,7 @@ impl Reads {
                 self.answers.push((reading.call, Ok(Answer { header, body })));
             }
             State::Failed(error) => self.answers.push((reading.call, Err(refusal(error)))),
+            State::Preloaded(from) => self.preloaded.push(from),
             State::Dropped => {}
         }
     }
@@ -466,6 +483,9 @@ impl Reads {
         self.waiting_for_memory.insert(ticket, reading);
     }
 }
+
+/// Stands for the call of a read that has none. No stream gets this id.
+const NO_CALL: StreamId = StreamId(u64::MAX);
 
 /// Maximum number of reads of single keys that are answered together.
 const POINTS: usize = 64;
@@ -482,7 +502,7 @@ fn permitted(
     access: &mut Access,
 ) -> Result<Option<KeyReader>, Rejection> {
     let act = match read {
-        Read::Range(range) => Act::Range(&range.keys),
+        Read::Range(range) | Read::Piece(range) => Act::Range(&range.keys),
         Read::Txn(txn) => Act::Txn(txn),
         Read::Members | Read::Login(_) => Act::Identified,
         Read::Downgrade(_) | Read::HashKv(..) | Read::Hash => Act::Admin,

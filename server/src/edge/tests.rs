@@ -20,12 +20,13 @@ use holdfast_core::request::{
 use holdfast_core::response::{self, Member};
 use holdfast_core::status::Role;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
-use holdfast_storage::disk::MemoryDisk;
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::disk::{Disk, MemoryDisk};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
 
 use super::*;
 use crate::auth::AuthOptions;
 
+mod cold;
 mod hashes;
 mod memory;
 mod states;
@@ -59,14 +60,25 @@ impl Rig {
 
     /// The edge of the first of these voters.
     fn among(voters: &[MemberId], limits: Limits, hash_checks: HashChecks) -> Rig {
-        let (disk, member) = (Arc::new(MemoryDisk::new()), voters[0]);
+        Rig::on(Arc::new(MemoryDisk::new()), voters, limits, hash_checks)
+    }
+
+    fn on(
+        disk: Arc<dyn Disk>,
+        voters: &[MemberId],
+        limits: Limits,
+        hash_checks: HashChecks,
+    ) -> Rig {
+        let member = voters[0];
         let identity = EngineIdentity { cluster: ClusterId(1), member };
         let all: Vec<Member> =
             voters.iter().map(|id| Member { id: *id, ..Member::default() }).collect();
         let genesis = machine::genesis(&all);
         let meta =
             SnapshotMeta { at: Position::default(), voters: voters.to_vec(), learners: Vec::new() };
-        let mut engine = Engine::create(disk, identity, EngineOptions::default(), genesis, meta)
+        let sizes = Sizes { warming_misses: 10, ..Sizes::default() };
+        let options = EngineOptions { sizes, ..EngineOptions::default() };
+        let mut engine = Engine::create(disk, identity, options, genesis, meta)
             .expect("an empty disk takes an engine");
         let config = EdgeConfig {
             answers: AnswerMemory::new(limits.answer_bytes_max),

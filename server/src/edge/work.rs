@@ -16,6 +16,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::KeyReader;
 use holdfast_core::mvcc::hash::{HashAll, HashKv};
+use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::{RangeScan, after};
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
@@ -31,6 +32,8 @@ pub(super) enum Work {
     Range(RangeScan),
     /// The values of a write's answer, or a read-only transaction.
     Resolution(Box<Resolution>),
+    /// Previous pairs for watchers. No call waits for them.
+    Preload(Preload),
     HashKv(HashKv),
     Hash(HashAll),
     /// The leases. Before they are listed, `attached` checks that the caller may read all keys that
@@ -127,7 +130,7 @@ impl Work {
             Work::Range(scan) => scan.starved(),
             Work::Resolution(resolution) => resolution.starved(),
             Work::LeaseKeys { hold, .. } | Work::Leases { hold, .. } => hold.starved(),
-            Work::HashKv(_) | Work::Hash(_) => None,
+            Work::Preload(_) | Work::HashKv(_) | Work::Hash(_) => None,
         }
     }
 
@@ -136,6 +139,7 @@ impl Work {
         match self {
             Work::Range(scan) => scan.step(snapshot, budget),
             Work::Resolution(resolution) => resolution.step(snapshot, budget),
+            Work::Preload(preload) => Ok(preload.step(snapshot, budget)),
             Work::HashKv(hash) => hash.step(snapshot, budget),
             Work::Hash(hash) => hash.step(snapshot, budget),
             Work::Leases { attached: Some(at), .. } => {
@@ -185,6 +189,7 @@ impl Work {
         match self {
             Work::Range(scan) => AnswerBody::Range(scan.into_answer()),
             Work::Resolution(resolution) => resolution.into_answer(),
+            Work::Preload(_) => unreachable!("no call waits for it"),
             Work::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
             Work::Hash(hash) => AnswerBody::Hash(hash.finish()),
             Work::Leases { mut found, hold, .. } => {

@@ -109,7 +109,7 @@ impl PrefixUsage {
 /// The first key of a request. If the request writes, also the number of bytes.
 fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
     match query {
-        Query::Range(range) => Some((&range.keys.start[..], None)),
+        Query::Range(range) | Query::RangePiece(range) => Some((&range.keys.start[..], None)),
         Query::Write(Write::Put(put)) => {
             Some((&put.key[..], Some(put.key.len() + put.value.len())))
         }

@@ -111,7 +111,10 @@ impl RangeStream {
     /// The next piece, once there is room for it.
     pub(super) fn next(&mut self, origin: Origin) -> Step {
         let Some(mut rest) = self.sorted.take() else {
-            return Step::Ask(Query::Range(self.range.clone()));
+            // The piece that reaches the client's limit must count the keys behind it.
+            let may_be_cut = self.left == Some(self.range.limit);
+            let query = if may_be_cut { Query::Range } else { Query::RangePiece };
+            return Step::Ask(query(self.range.clone()));
         };
         let kvs = rest.kvs.split_front(self.target.max(SORTED_BYTES_MIN));
         if rest.kvs.is_empty() {

@@ -26,6 +26,7 @@ pub fn may_serve(method: Method) -> bool {
 pub fn may_answer(query: &Query) -> bool {
     match query {
         Query::Range(range) => range.serializable,
+        Query::RangePiece(_) => true,
         Query::Status => true,
         _ => false,
     }

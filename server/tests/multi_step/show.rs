@@ -14,7 +14,7 @@ use prost::Message;
 
 pub fn query(query: &Query) -> String {
     match query {
-        Query::Range(asked) => range(asked),
+        Query::Range(asked) | Query::RangePiece(asked) => range(asked),
         Query::Write(Write::DeleteRange(delete)) => format!("del {}", keys(&delete.keys)),
         Query::Write(Write::LeaseGrant { ttl, .. }) => format!("a lease of {ttl}s"),
         Query::Txn(asked) => txn(asked),

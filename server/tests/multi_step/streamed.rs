@@ -122,7 +122,7 @@ fn streamed(
     loop {
         step = match step {
             Step::Ask(query) => {
-                assert!(matches!(query, Query::Range(_)));
+                assert!(matches!(query, Query::Range(_) | Query::RangePiece(_)));
                 call.answered(world.ask(query))
             }
             Step::Send(message) => {

@@ -8,9 +8,10 @@ use holdfast_core::command::Command;
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Position, RequestId, Revision, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
+use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::ReadError;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::mvcc::range::range;
+use holdfast_core::mvcc::range::{RangeScan, range};
 use holdfast_core::mvcc::resolve::resolve;
 use holdfast_core::query::{Answer, AnswerBody, Answered, Header, Query, Write};
 use holdfast_core::rejection::Rejection;
@@ -220,6 +221,12 @@ impl World {
 
     pub fn ask(&mut self, query: Query) -> Answered {
         let op = match query {
+            Query::RangePiece(asked) => {
+                let header = Header { revision: self.store.mark().revision, term: Term(1) };
+                let mut scan = RangeScan::new(&self.store, &asked)?.without_count();
+                while !scan.step(&self.store, &mut Budget::new(3, 100)).expect("memory works") {}
+                return Ok(Answer { header, body: AnswerBody::Range(scan.into_answer()) });
+            }
             Query::Range(asked) => {
                 let header = Header { revision: self.store.mark().revision, term: Term(1) };
                 return match range(&self.store, &asked, None) {

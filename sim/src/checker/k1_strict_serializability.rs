@@ -49,6 +49,7 @@ fn check_answer(
 ) -> Result<(), String> {
     match &record.query {
         Query::Range(range) if range.serializable => Ok(()),
+        Query::RangePiece(_) => Ok(()),
         Query::Txn(txn) if txn.is_serializable() => Ok(()),
         Query::Range(range) => {
             read_at(scene, record, answer)?;

@@ -99,7 +99,7 @@ struct Body(AnswerBody);
 impl Body {
     fn new(query: &Query) -> Body {
         Body(match query {
-            Query::Range(_) => AnswerBody::Range(RangeAnswer::default()),
+            Query::Range(_) | Query::RangePiece(_) => AnswerBody::Range(RangeAnswer::default()),
             Query::Write(Write::Put(_)) => AnswerBody::Put(None),
             Query::Write(Write::DeleteRange(_)) => AnswerBody::DeleteRange(DeleteAnswer::default()),
             Query::Txn(_) => AnswerBody::Txn(TxnAnswer::default()),

@@ -27,7 +27,7 @@ pub(super) const TAG: u32 = 9_999;
 /// The path of the gRPC method for a query.
 pub fn path(query: &Query) -> &'static str {
     match query {
-        Query::Range(_) => "/etcdserverpb.KV/Range",
+        Query::Range(_) | Query::RangePiece(_) => "/etcdserverpb.KV/Range",
         Query::Write(Write::Put(_)) => "/etcdserverpb.KV/Put",
         Query::Write(Write::DeleteRange(_)) => "/etcdserverpb.KV/DeleteRange",
         Query::Txn(_) => "/etcdserverpb.KV/Txn",

@@ -1,0 +1,135 @@
+//! Tests that an edge leaves values on the disk to its readers, which ask for many at a time.
+
+use std::io;
+use std::sync::Mutex;
+
+use holdfast_core::output::Reclaim;
+use holdfast_storage::disk::{DiskOp, DiskSpace, Done, FileName};
+
+use super::*;
+
+/// Notes an `e` for each read that is announced, and an `r` for each that is done.
+#[derive(Default)]
+struct NotingDisk(MemoryDisk, Mutex<String>);
+
+impl NotingDisk {
+    fn take(&self) -> String {
+        std::mem::take(&mut self.1.lock().expect("no holder panics"))
+    }
+
+    fn note(&self, what: char) {
+        self.1.lock().expect("no holder panics").push(what);
+    }
+}
+
+impl Disk for NotingDisk {
+    fn list(&self, folder: &str) -> io::Result<Vec<(FileName, u64)>> {
+        self.0.list(folder)
+    }
+
+    fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        self.note('r');
+        self.0.read(file, offset, into)
+    }
+
+    fn expect_read(&self, _: &FileName, _: u64, _: usize) {
+        self.note('e');
+    }
+
+    fn perform(&self, op: DiskOp) -> io::Result<Done> {
+        self.0.perform(op)
+    }
+
+    fn space(&self) -> io::Result<DiskSpace> {
+        self.0.space()
+    }
+}
+
+fn large_put(number: usize) -> Put {
+    let Op::Put(small) = put(number) else { unreachable!("it is a put") };
+    Put { value: vec![7; 10_000].into(), ..small }
+}
+
+/// An edge whose 500 values are on the disk only, each in a block of its own.
+fn cold() -> (Rig, Arc<NotingDisk>) {
+    let disk = Arc::new(NotingDisk::default());
+    let mut rig = Rig::on(disk.clone(), &[MEMBER], Limits::default(), HashChecks::default());
+    for number in 0..500 {
+        rig.apply(Op::Put(large_put(number * 7 % 500)));
+    }
+    rig.publish();
+    let at = rig.engine.mark().applied;
+    let (meta, mut ops) = (SnapshotMeta { at, voters: vec![MEMBER], learners: vec![] }, vec![]);
+    assert!(rig.engine.begin_checkpoint(meta, Reclaim::Nothing, &mut ops));
+    while let Some((token, op)) = ops.pop() {
+        rig.engine.completed(token.number, disk.perform(op), &mut ops);
+    }
+    rig.publish();
+    (rig, disk)
+}
+
+fn local(keys: KeyRange) -> Query {
+    Query::Range(Range { serializable: true, ..Range::of(keys) })
+}
+
+#[test]
+fn a_page_of_500_values_takes_one_round_of_reads() {
+    let (mut rig, disk) = cold();
+    rig.ask(1, local(all()));
+    assert_eq!(disk.take(), "", "the edge does not wait for the disk");
+    let AnswerBody::Range(page) = &rig.turn_until_idle()[&1].1.body else { panic!("no range") };
+    assert_eq!(page.kvs.len(), 500);
+    assert_eq!(disk.take(), "e".repeat(500) + &"r".repeat(500));
+    rig.ask(2, local(all()));
+    assert!(rig.turn_until_idle().contains_key(&2) && disk.take().is_empty(), "they are cached");
+}
+
+#[test]
+fn gets_of_values_on_the_disk_are_read_together() {
+    let (mut rig, disk) = cold();
+    (0..5).for_each(|call| rig.ask(call, local(KeyRange::single(key(call as usize)))));
+    assert_eq!(rig.turn_until_idle().len(), 5);
+    assert_eq!(disk.take(), "eeeeerrrrr");
+}
+
+#[test]
+fn a_watcher_gets_a_previous_pair_after_the_readers_have_loaded_it() {
+    let (mut rig, disk) = cold();
+    rig.watch(1, 0, true);
+    rig.watch(2, 0, false);
+    rig.poll();
+    (0..3).for_each(|number| drop(rig.apply(put(number))));
+    rig.publish();
+    assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 0), (2, 3)]), "eee".into()));
+    assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 3)]), "rrr".into()));
+}
+
+#[test]
+fn the_previous_pair_of_a_put_is_left_to_the_readers() {
+    let (mut rig, disk) = cold();
+    let put = Put { prev_kv: true, ..large_put(3) };
+    rig.write(1, Query::Write(Write::Put(put.clone())), Op::Put(put));
+    assert_eq!(disk.take(), "");
+    assert!(matches!(rig.turn_until_idle()[&1].1.body, AnswerBody::Put(Some(_))));
+    assert_eq!(disk.take(), "r");
+}
+
+#[test]
+fn many_misses_make_the_engine_fill_its_cache() {
+    let (mut rig, disk) = cold();
+    let snapshot = rig.engine.snapshot();
+    let tend = |rig: &mut Rig| {
+        let mut ops = Vec::new();
+        rig.engine.tend(&mut Vec::new(), &mut ops);
+        while let Some((token, op)) = ops.pop() {
+            rig.engine.completed(token.number, disk.perform(op), &mut ops);
+        }
+    };
+    let value = |number| snapshot.row(&key(number)).expect("it was put").modified;
+    for (misses, is_filled) in [(0..5, false), (5..20, true)] {
+        misses.for_each(|number| drop(snapshot.record(value(number))));
+        tend(&mut rig);
+        assert_eq!((0..500).all(|number| snapshot.is_in_memory(value(number))), is_filled);
+    }
+    assert!(disk.take().len() < 60, "it reads many blocks at a time");
+}
