@@ -20,7 +20,7 @@ use holdfast_core::status::Status;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{FileDisk, FileOptions};
-use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
+use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::WalOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
@@ -40,7 +40,7 @@ use crate::identity;
 use crate::join::{self, MemberIdentity};
 use crate::logging::{self, FLUSH, Logging};
 use crate::member::MemberConfig;
-use crate::metrics::Metrics;
+use crate::metrics::{MemorySources, Metrics};
 use crate::observer::{Observer, TurnTimes};
 use crate::process::{self, Ended, ProcessConfig, Signals};
 use crate::slow::SlowDriver;
@@ -49,9 +49,12 @@ use crate::spans::Exporter;
 use crate::takeover;
 use crate::tls::MemberTls;
 
+mod budget;
 mod facts;
 mod lock;
 mod memory;
+
+use budget::Budget;
 
 /// Runs the server that `config` describes. Returns how it has ended.
 ///
@@ -117,7 +120,8 @@ impl Opened {
 async fn run_member(config: &Config, opened: Opened, signals: Signals) -> Result<Ended, Fault> {
     let Opened { directory, disk, is_new, tls, identity } = opened;
     let exporter = config.tracing.as_ref().map(exporter).transpose()?;
-    let mut member = member_config(config, &disk, identity, &tls)?;
+    let budget = Budget::of(config);
+    let mut member = member_config(config, &disk, identity, &tls, budget)?;
     member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
     member.connections.keeps_trace_parents = exporter.is_some();
     info!(
@@ -133,7 +137,9 @@ async fn run_member(config: &Config, opened: Opened, signals: Signals) -> Result
         "starting a holdfast member",
     );
     let metrics = Metrics::new(member.boot.member).with_tls(tls.tallies());
-    let metrics = Rc::new(metrics.with_config(config));
+    let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
+    let memory = MemorySources { budget_bytes: budget.0, cache, answers };
+    let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
     let slow = SlowDriver::new(config.slow);
     let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
     let log = Rc::new(Log { own, metrics: metrics.clone(), slow });
@@ -191,6 +197,7 @@ fn member_config(
     disk: &FileDisk,
     identity: MemberIdentity,
     tls: &MemberTls,
+    budget: Budget,
 ) -> Result<MemberConfig, Fault> {
     let entropy = |error| Fault::new("drawing random numbers", "/dev/urandom", error);
     let MemberIdentity { member, cluster, genesis, members } = identity;
@@ -199,14 +206,10 @@ fn member_config(
     }
     let seed = identity::random().map_err(entropy)?;
     let (quota_bytes, quota_shown) = quota(config)?;
-    let Memory { cache_bytes, answer_bytes: answer_bytes_max } = Memory::of(config);
-    let limits = Limits {
-        quota_bytes,
-        answer_bytes_max,
-        list_cache_bytes: config.limits.list_cache_bytes.min(answer_bytes_max / 4),
-        ..config.limits.clone()
-    };
-    let cache = Arc::new(ValueCache::new(cache_bytes));
+    let limits = Limits { quota_bytes, ..budget.limits(config) };
+    let cache = budget.cache();
+    let cache =
+        cache.map_err(|error| Fault::new("starting a thread", "the memory budget", error))?;
     Ok(MemberConfig {
         answers: AnswerMemory::new(limits.answer_bytes_max),
         boot: BootConfig {
@@ -278,43 +281,6 @@ pub(crate) fn connections_max() -> usize {
 /// Descriptors that the process needs itself: two for each file that the disk keeps open,
 /// connections to peers, and some to spare.
 const OWN_DESCRIPTORS: usize = 1024;
-
-/// The memory for data that the member could read again, and for answers that clients have not
-/// taken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Memory {
-    cache_bytes: usize,
-    answer_bytes: usize,
-}
-
-impl Memory {
-    /// The memory as configured or chosen.
-    fn of(config: &Config) -> Memory {
-        let chosen = match config.memory_bytes {
-            Some(bytes) => Memory { cache_bytes: bytes / 2, answer_bytes: bytes / 2 },
-            None => Memory::chosen(memory::available(Path::new("/"))),
-        };
-        let answer_bytes = config.answer_memory_bytes.unwrap_or(chosen.answer_bytes);
-        info!(bytes = answer_bytes, "memory for answers");
-        info!(bytes = chosen.cache_bytes, "memory for cached values");
-        Memory { answer_bytes, ..chosen }
-    }
-
-    /// For each an eighth of the memory that this process may use, or [`SHARE_MIN`] if that is
-    /// more. Answers get at most half of the memory, and cached values a quarter. If the system
-    /// does not say how much there is, a small machine is assumed.
-    fn chosen(memory: Option<u64>) -> Memory {
-        let Some(bytes) = memory else {
-            return Memory { cache_bytes: SHARE_MIN, answer_bytes: SHARE_MIN };
-        };
-        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let share = (bytes / 8).max(SHARE_MIN);
-        Memory { cache_bytes: share.min(bytes / 4), answer_bytes: share.min(bytes / 2) }
-    }
-}
-
-/// The least that is chosen for each if there is enough memory.
-const SHARE_MIN: usize = 256 << 20;
 
 /// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
 /// of the file system to the log, to records that compaction has not removed yet, and to other
@@ -443,22 +409,4 @@ pub fn report(fault: &Fault, log: &Logging) -> i32 {
         logging::report_end(&fault.to_string(), &fault.what, &fields);
     }
     i32::from(!node::is_removal(fault))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_and_answers_get_an_eighth_of_the_memory_each() {
-        let chosen = |mebibytes: u64| {
-            let Memory { cache_bytes, answer_bytes } = Memory::chosen(Some(mebibytes << 20));
-            (cache_bytes >> 20, answer_bytes >> 20)
-        };
-        assert_eq!(chosen(16 << 10), (2 << 10, 2 << 10));
-        assert_eq!(chosen(1 << 10), (256, 256));
-        assert_eq!(chosen(100), (25, 50), "never most of it");
-        let unknown = Memory::chosen(None);
-        assert_eq!((unknown.cache_bytes, unknown.answer_bytes), (SHARE_MIN, SHARE_MIN));
-    }
 }

@@ -33,6 +33,7 @@
 //! | `holdfast_watch_lag_*` | [`Metrics::set_edges`] |
 //! | `holdfast_prefix_*` | [`Metrics::set_edges`], [`Metrics::set_parts`] |
 //! | `holdfast_tls_*` | certificates and handshakes, when rendered |
+//! | `holdfast_memory_*`, `holdfast_cache_*` | [`Metrics::set_store`], [`MemorySources`] |
 //! | `holdfast_archive_*` | the archive, when rendered |
 //! | `process_*`, `os_fd_limit`, `os_fd_used` | `/proc`, when rendered |
 //!
@@ -73,6 +74,7 @@ mod calls;
 mod heat;
 mod lag;
 mod leadership;
+mod memory;
 mod peers;
 mod phases;
 mod prefixes;
@@ -84,6 +86,7 @@ mod work;
 pub use heat::PrefixUsage;
 use lag::Ages;
 use leadership::Leadership;
+pub use memory::MemorySources;
 use phases::Phases;
 pub use prefixes::{Part, largest};
 pub(crate) use process::resident_bytes;
@@ -134,6 +137,10 @@ pub struct StoreFacts {
     pub quota_bytes: i64,
     /// How often users and roles have changed.
     pub auth_revision: u64,
+    /// The memory of the key index.
+    pub index_bytes: u64,
+    /// The memory of the values that no checkpoint has saved yet.
+    pub unsaved_bytes: u64,
 }
 
 /// A health check that was answered.
@@ -185,6 +192,7 @@ pub struct Metrics {
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
     tls: Vec<(&'static str, Arc<Tallies>)>,
+    memory: Option<MemorySources>,
 }
 
 /// The results of one check of `/livez` or `/readyz`.
@@ -232,12 +240,18 @@ impl Metrics {
             health: Default::default(),
             checks: RefCell::default(),
             tls: Vec::new(),
+            memory: None,
         }
     }
 
     /// The same metrics with the counters of TLS, by the name of the endpoint.
     pub fn with_tls(self, tls: Vec<(&'static str, Arc<Tallies>)>) -> Metrics {
         Metrics { tls, ..self }
+    }
+
+    /// The same metrics with those of the memory budget.
+    pub fn with_memory(self, memory: MemorySources) -> Metrics {
+        Metrics { memory: Some(memory), ..self }
     }
 
     /// The same metrics with the settings from the flags.
@@ -379,6 +393,9 @@ impl Metrics {
         let mut page = Page::new(out);
         self.render_server(&mut page);
         self.render_store(&mut page);
+        if let Some(sources) = &self.memory {
+            memory::render(&mut page, sources, &self.store.get());
+        }
         self.render_watches(&mut page);
         self.render_archive(&mut page);
         self.render_checks(&mut page);

@@ -130,6 +130,8 @@ impl Probe for MemberProbe {
             size_in_use_bytes: size_bytes,
             quota_bytes: sessions.view().quota(),
             auth_revision: machine::auth_state(snapshot).revision,
+            index_bytes: snapshot.index_bytes(),
+            unsaved_bytes: snapshot.unsaved_bytes(),
         });
         if let Some(version) = machine::cluster_version(snapshot) {
             self.metrics.set_cluster_version(&format!("{}.{}", version.major, version.minor));

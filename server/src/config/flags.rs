@@ -221,7 +221,7 @@ pub const FLAGS: &[Flag] = &[
         Signed,
         Served,
         "0",
-        "Revisions per slice of a compaction; 0 means 1000.",
+        "Deleted keys per slice of a compaction; 0 means 1000.",
     ),
     flag(
         "quota-backend-bytes",
@@ -311,7 +311,7 @@ pub const FLAGS: &[Flag] = &[
         Text,
         Served,
         "auto",
-        "Bytes for cached values and for answers that clients have not taken, half for each. A number, or auto: \
+        "The budget for resident memory; cached values get what the rest leaves. A number, or auto: \
          a quarter of the memory, more on small machines. Holdfast's own.",
     ),
     flag(

@@ -135,6 +135,7 @@ fn the_store_the_watches_and_the_log_are_shown() {
         size_in_use_bytes: 1024,
         quota_bytes: 5000,
         auth_revision: 6,
+        ..StoreFacts::default()
     });
     let at = |second: u64| Instant(second * 1_000_000_000);
     for revision in 1..=7 {

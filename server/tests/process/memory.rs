@@ -1,4 +1,4 @@
-//! Tests that a member's memory stays bounded if clients request much and read little.
+//! Tests that a member's memory stays bounded if clients request much, or read little.
 
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
@@ -32,11 +32,14 @@ const SLACK_BYTES: u64 = 40 << 20;
 /// The longest wait for a small call.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-fn resident(server: &Server) -> u64 {
+fn metric(server: &Server, name: &str) -> u64 {
     let metrics = http_get(server.layout.ports[0].0, "/metrics");
-    let value =
-        metrics.lines().find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|value| value.trim().parse::<f64>().ok()).expect("it is measured") as u64
+}
+
+fn resident(server: &Server) -> u64 {
+    metric(server, "process_resident_memory_bytes")
 }
 
 /// Requests the list on a connection of its own, with small windows. Returns the response with its
@@ -103,4 +106,30 @@ async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
     }
     let whole = kv.range(range("fill/", "fill0")).await.expect("there is memory again");
     assert_eq!(whole.into_inner().kvs.len(), VALUES);
+}
+
+#[tokio::test]
+async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
+    const BUDGET: u64 = 128 << 20;
+    const PAGES: usize = 256;
+    let budget = format!("--experimental-memory-bytes={BUDGET}");
+    let mut server = Server::start("memory-budget", &[&budget]).await;
+    let (mut kv, value) = (server.kv().await, "v".repeat(32 << 10));
+    for number in 0..PAGES * 32 {
+        kv.put(put(&format!("{:03}/{number}", number % PAGES), &value)).await.expect("is put");
+    }
+    // How much a load takes depends on how fast the disk saves it.
+    server.stop().await;
+    server.restart().await;
+    let (mut kv, mut most) = (server.kv().await, 0);
+    for page in (0..PAGES).chain(0..PAGES) {
+        let listed = kv.range(range(&format!("{page:03}/"), &format!("{page:03}0"))).await;
+        assert_eq!(listed.expect("is listed").into_inner().kvs.len(), 32);
+        most = most.max(if page % 16 == 15 { resident(&server) } else { 0 });
+    }
+    assert!(most <= BUDGET, "{most} bytes are resident");
+    assert_eq!(metric(&server, "holdfast_memory_budget_bytes"), BUDGET);
+    let cached = metric(&server, r#"holdfast_memory_used_bytes{use="cache"}"#);
+    assert!(cached >= BUDGET / 16, "{cached} bytes are cached");
+    assert!(metric(&server, "holdfast_cache_disk_reads_total") > (PAGES * 32) as u64);
 }
