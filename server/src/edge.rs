@@ -34,6 +34,7 @@ mod helpers;
 mod inspection;
 mod login;
 mod maintenance;
+mod pace;
 mod parked;
 mod readers;
 mod reads;

@@ -9,11 +9,11 @@
 //!  1. Each read returns once: complete, failed, or because it must wait for memory. A cancelled
 //!     read may return earlier and without a result. The readers free its partial answer, because
 //!     that can take milliseconds that the edge's thread must not spend.
-//!  2. The reads take turns, a bounded piece each, so that a short one need not wait for the end of
+//!  2. The reads take turns, some bounded pieces each, so that a short one need not wait for the end of
 //!     a long one. The first pieces of all new reads come before the next piece of an old one.
 //!  3. The caller of `submit` bounds the number of reads under way.
-//!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority. So
-//!     many streams take mostly idle time, and the edge never has to send for all of them at once.
+//!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority, and
+//!     more slowly while the edge is busy ([`super::pace`]).
 //!
 //! The price: a read is handed over twice, and each handover takes up to a scheduler's tick if all
 //! cores are busy. That is why the edge does the first piece itself.
@@ -37,6 +37,7 @@ use holdfast_core::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 
+use super::pace::{Pace, Rest};
 use super::reads::Source;
 use super::work::Work;
 
@@ -136,6 +137,10 @@ const PIECE_BYTES: usize = 128 << 10;
 /// first, and takes them with the second.
 const NEW_PIECES: usize = 2;
 
+/// The pieces that an old read gets before the next one has its turn. So pages of lists end one
+/// after the other. With one piece each, all of them would hold their memory until the last ends.
+const PIECES_IN_A_ROW: usize = 32;
+
 /// The nice values of the threads for reads and for RangeStreams. Puts and short reads go first. A
 /// busy core still gives the first a quarter of its time, and the second a tenth.
 const PRIORITY: i32 = 5;
@@ -145,6 +150,7 @@ const BULK_PRIORITY: i32 = 10;
 pub struct ThreadReaders {
     reads: Lane,
     bulk: Lane,
+    pace: Pace,
     back: Receiver<Box<Reading>>,
 }
 
@@ -163,9 +169,14 @@ impl ThreadReaders {
     pub fn start(wake: impl Fn() + Send + Sync + 'static) -> std::io::Result<ThreadReaders> {
         let (give, back) = channel();
         let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
-        let reads = Lane::start("holdfast-reader", PRIORITY, take_turns, give.clone())?;
-        let bulk = Lane::start("holdfast-bulk", BULK_PRIORITY, one_by_one, give)?;
-        Ok(ThreadReaders { reads, bulk, back })
+        let (pace, give_bulk) = (Pace::default(), give.clone());
+        let rest = pace.rest.clone();
+        let reads =
+            Lane::start("holdfast-reader", PRIORITY, move |orders| take_turns(orders, &give))?;
+        let bulk = Lane::start("holdfast-bulk", BULK_PRIORITY, move |orders| {
+            one_by_one(orders, &give_bulk, &rest)
+        })?;
+        Ok(ThreadReaders { reads, bulk, pace, back })
     }
 }
 
@@ -173,14 +184,13 @@ impl Lane {
     fn start(
         name: &str,
         priority: i32,
-        work: fn(&Receiver<Box<Reading>>, &Give) -> Option<()>,
-        give: Give,
+        work: impl FnOnce(&Receiver<Box<Reading>>) -> Option<()> + Send + 'static,
     ) -> std::io::Result<Lane> {
         let (orders, taken) = channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             // If the system refuses this, the priority stays equal.
             let _ = rustix::process::setpriority_process(None, priority);
-            work(&taken, &give);
+            work(&taken);
         })?;
         Ok(Lane(Some((orders, thread))))
     }
@@ -188,7 +198,7 @@ impl Lane {
 
 /// The loop of law 2. It ends when the sender is dropped.
 fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
-    let (mut new, mut old) = (VecDeque::new(), VecDeque::new());
+    let (mut new, mut old, mut pieces) = (VecDeque::new(), VecDeque::new(), 0);
     let step = |mut reading: Box<Reading>, going: &mut VecDeque<Box<Reading>>| {
         match reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
             true => going.push_back(reading),
@@ -213,17 +223,24 @@ fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
             }
         }
         old.append(&mut new);
-        if let Some(reading) = old.pop_front() {
-            step(reading, &mut old)?;
+        let Some(reading) = old.pop_front() else { continue };
+        let waiting = old.len();
+        step(reading, &mut old)?;
+        let continues = old.len() > waiting;
+        pieces = if continues { (pieces + 1) % PIECES_IN_A_ROW } else { 0 };
+        if pieces > 0 {
+            old.rotate_right(1);
         }
     }
 }
 
 /// The loop of law 4. It ends when the sender is dropped.
-fn one_by_one(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
+fn one_by_one(orders: &Receiver<Box<Reading>>, give: &Give, rest: &Rest) -> Option<()> {
     orders.iter().try_for_each(|mut reading| {
+        let began = std::time::Instant::now();
         while reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {}
-        give(reading).then_some(())
+        let took = began.elapsed();
+        give(reading).then(|| std::thread::sleep(rest.after(took)))
     })
 }
 
@@ -240,7 +257,10 @@ impl Drop for Lane {
 }
 
 impl Readers for ThreadReaders {
-    fn submit(&mut self, _: Instant, reading: Box<Reading>) {
+    fn submit(&mut self, now: Instant, reading: Box<Reading>) {
+        if reading.is_bulk {
+            self.pace.observe(now);
+        }
         let lane = if reading.is_bulk { &self.bulk } else { &self.reads };
         let (orders, _) = lane.0.as_ref().expect("it is taken when this is dropped");
         orders.send(reading).expect("the thread lives as long as this");
