@@ -69,8 +69,8 @@ pub struct Limits {
     /// Most events of one entry that watchers get with the new state. If there are more, watchers
     /// read them from the store.
     pub publication_events_max: usize,
-    /// Deleted keys, and pages of the index without one, that one slice of a physical compaction
-    /// examines (`--compaction-batch-limit`).
+    /// Steps in one slice of a physical compaction (`--compaction-batch-limit`). A step examines one
+    /// deleted key, or one page of the index without deleted keys.
     pub compaction_batch: usize,
     /// Most expired leases whose revocation is proposed and not yet applied. They are proposed
     /// together, many in an entry. The next ones follow when half of them are revoked.

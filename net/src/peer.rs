@@ -39,7 +39,8 @@ pub use link::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
 pub use roster::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
-/// comparing hashes. Since protocol 3, a leader checks the term that a proposal names.
+/// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
+/// 4, a snapshot may have change files and compressed values.
 pub const PROTOCOLS: (u16, u16) = (1, 4);
 
 /// The default limit for the size of a frame.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::input::Input;
+use holdfast_core::machine;
 use holdfast_core::membership::PeerRefusal;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::{self, Node};
@@ -23,7 +24,7 @@ use holdfast_core::output::{Effect, Output};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
-use holdfast_storage::engine::{Engine, EngineEvent};
+use holdfast_storage::engine::{Engine, EngineEvent, Formats};
 use holdfast_storage::wal::Wal;
 
 use crate::boot::Booted;
@@ -70,7 +71,9 @@ impl Driver {
     /// Makes a driver from the parts that [`boot`](crate::boot::boot) has opened.
     pub fn new(booted: Booted, now: Instant) -> Driver {
         let Booted { node, wal, engine, disk, member, incarnation, .. } = booted;
-        Driver {
+        let mut formats = PeerFormats::new(member);
+        formats.set_members(&machine::membership(&engine));
+        let mut driver = Driver {
             output: TurnOutput::default(),
             node,
             wal,
@@ -83,13 +86,15 @@ impl Driver {
             transfers: Vec::new(),
             known: VecDeque::new(),
             fetches: Fetches::default(),
-            formats: PeerFormats::new(member),
+            formats,
             installing: None,
             postponed: false,
             restored: false,
             full: false,
             next_retry: now + RETRY,
-        }
+        };
+        driver.choose_formats();
+        driver
     }
 
     /// One turn: passes the whole inbox to the core, and leaves in [`Driver::output`] what follows
@@ -323,6 +328,11 @@ impl Driver {
     /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
     fn ship(&mut self, to: MemberId, meta: &SnapshotMeta, term: Term) {
         if !self.formats.reads(to, self.engine.checkpoint_formats()) {
+            if self.formats.begins_to_wait(to) {
+                let cause = "it has an older release; the files are being converted for it";
+                self.output.warnings.push(format!("peer {to} waits for its snapshot: {cause}"));
+            }
+            self.engine.set_formats(Formats::First);
             self.known.push_back(Input::CheckpointUnusable);
         } else if self.engine.ship(to, meta, term, &mut self.transfers) {
             return;

@@ -102,6 +102,8 @@ pub struct Engine {
     rewrite_bytes: u64,
     /// The formats that checkpoints may write.
     formats: Formats,
+    /// The checkpoints that leave small files alone, because a merge may have failed.
+    merges_skipped: u32,
     sizes: Sizes,
     writing: Option<Writing>,
     committing: Option<(Superblock, Box<Written>)>,

@@ -162,6 +162,9 @@ impl Values {
 
     /// Reads the block that has a revision, unless it is the block `near`, or was cached meanwhile.
     fn load(&self, at: RevSub, near: &mut Option<Block>) -> Result<Item, Fault> {
+        if let Some(block) = near.as_ref().filter(|block| block.may_have(at)) {
+            self.source.cache.insert_neighbour(self.source.history, block, at);
+        }
         if let Some(item) = self.cached(at, near) {
             return Ok(item);
         }

@@ -152,7 +152,10 @@ impl Checkpoints {
         }
         let (voters, learners) = (raft.voters(), raft.learners());
         let meta = SnapshotMeta { at: state.applied, voters, learners };
-        let (reclaim, garbage) = self.reclaims(garbage);
+        let (reclaim, garbage) = match self.reclaims(garbage) {
+            (Reclaim::SmallFiles, garbage) if state.is_disk_full => (Reclaim::Nothing, garbage),
+            reclaims => reclaims,
+        };
         *self =
             Checkpoints { is_under_way: true, garbage, reclaim, ..Checkpoints::new(meta.clone()) };
         out.effects.push(Effect::Checkpoint { meta, reclaim });

@@ -235,6 +235,7 @@ impl Stream {
     pub fn request_progress(&mut self, revision: Revision) {
         if self.all(|watcher| watcher.is_current(revision)) {
             self.progress_wanted = true;
+            self.release();
         }
     }
 
@@ -325,7 +326,7 @@ impl Stream {
             || !self.listed.is_empty()
             || !self.leaving.is_empty()
             || firsts.min().is_some_and(|(next, _)| *next <= at)
-            || (self.progress_wanted && !self.is_behind() && !self.is_held())
+            || (self.progress_wanted && !self.is_behind())
     }
 
     /// Whether watchers wait for previous pairs.
@@ -360,13 +361,16 @@ impl Stream {
     /// The oldest revision that a watcher must still get, if the hub is at `at`.
     pub fn oldest_owed(&self, at: Revision) -> Option<Revision> {
         let behind = self.reading.first().into_iter().chain(self.waiting.first());
-        let listed = self.listed.front().and_then(|id| self.watchers.get(*id));
+        let listed =
+            self.held.first().or(self.listed.front()).and_then(|id| self.watchers.get(*id));
         let owed = behind.map(|(next, _)| *next).chain(listed.map(|watcher| watcher.next(at)));
         owed.min().filter(|next| *next <= at)
     }
 
     /// Sends what there is to send, up to the turn's bounds (law 4).
     pub fn poll(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
+        // Under steady writes some load is always under way, and progress would never be reported.
+        turn.loading.take_if(|_| self.progress_wanted);
         if self.leave(turn) {
             return Ok(());
         }
@@ -642,8 +646,7 @@ impl Stream {
     /// Answers a progress request once all events were sent (law 5). There is no answer if a
     /// watcher was compacted since the request, or if a new one waits for its start.
     fn answer_progress(&mut self, turn: &mut PollContext<'_>) {
-        let is_sent = self.listed.is_empty() && self.leaving.is_empty() && !self.is_held();
-        let idle = is_sent && !self.is_behind();
+        let idle = self.listed.is_empty() && self.leaving.is_empty() && !self.is_behind();
         if !self.progress_wanted || !idle || turn.room() == 0 {
             return;
         }

@@ -221,7 +221,7 @@ pub const FLAGS: &[Flag] = &[
         Signed,
         Served,
         "0",
-        "Deleted keys per slice of a compaction; 0 means 1000.",
+        "Deleted keys or index pages per slice of a compaction; 0 means 1000.",
     ),
     flag(
         "quota-backend-bytes",
@@ -311,7 +311,7 @@ pub const FLAGS: &[Flag] = &[
         Text,
         Served,
         "auto",
-        "The budget for resident memory; cached values get what the rest leaves. A number, or auto: \
+        "The budget for resident memory. The cache of values takes what is left of it. A number, or auto: \
          a quarter of the memory, more on small machines. Holdfast's own.",
     ),
     flag(

@@ -9,7 +9,7 @@
 //! Worked example: n2 is upgraded and n3 is not, so n1 writes the first formats. When n3 connects
 //! after its upgrade, n1 writes the newest ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::id::MemberId;
 use holdfast_core::membership::Membership;
@@ -19,24 +19,29 @@ use holdfast_storage::engine::Formats;
 /// The formats that the other members read.
 pub(super) struct PeerFormats {
     own: MemberId,
-    /// The other members. `None` until they are known.
+    /// The other members. `None` while this member is not one of them: a new member replays tables
+    /// of the past, which may lack some of the present members.
     peers: Option<Vec<MemberId>>,
     /// What each peer has said when it connected last. It may connect before it is a member.
     told: BTreeMap<MemberId, Formats>,
+    /// Peers that have had to wait for a snapshot since they connected.
+    waiting: BTreeSet<MemberId>,
 }
 
 impl PeerFormats {
     pub(super) fn new(own: MemberId) -> PeerFormats {
-        PeerFormats { own, peers: None, told: BTreeMap::new() }
+        PeerFormats { own, peers: None, told: BTreeMap::new(), waiting: BTreeSet::new() }
     }
 
     pub(super) fn set_members(&mut self, membership: &Membership) {
         let ids = membership.members.keys().copied();
-        self.peers = Some(ids.filter(|id| *id != self.own).collect());
+        let is_member = membership.members.contains_key(&self.own);
+        self.peers = is_member.then(|| ids.filter(|id| *id != self.own).collect());
         self.told.retain(|id, _| !membership.removed.contains(id));
     }
 
     pub(super) fn greeted(&mut self, peer: MemberId, hello: &PeerHello) {
+        self.waiting.remove(&peer);
         self.told.insert(peer, if hello.reads_changes { Formats::Newest } else { Formats::First });
     }
 
@@ -47,6 +52,11 @@ impl PeerFormats {
             return Some(Formats::First);
         }
         told.all(|formats| formats.is_some()).then_some(Formats::Newest)
+    }
+
+    /// Notes that a peer cannot read the snapshot that it needs. Returns whether that is new.
+    pub(super) fn begins_to_wait(&mut self, peer: MemberId) -> bool {
+        self.waiting.insert(peer)
     }
 
     /// Whether a peer reads these formats, as far as that is known.

@@ -5,7 +5,8 @@
 //!     the first piece completes it. It then enters no queue.
 //!  2. Waiting reads begin in the order of their arrival. A read that is not complete after its
 //!     first piece continues outside of the edge ([`super::readers`]) and returns later. So no read
-//!     waits for a long one. The first piece ends before a value that is on the disk.
+//!     waits for a long one. The first piece ends before a value that is on the disk, except in
+//!     hashes, compares of values, and filtered or sorted ranges of an old revision.
 //!  3. A read keeps the snapshot that it has begun with. A waiting read begins with the newest
 //!     snapshot, which is at least as new as its read index. The values of a write's answer are
 //!     read from the snapshot that was published with it.

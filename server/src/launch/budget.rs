@@ -2,12 +2,12 @@
 //!
 //! The key index, answers, the log, kept lists and connections take what they need, up to limits
 //! that follow from the budget. The cache of values gets the rest: a thread compares the resident
-//! memory with the budget ten times a second, and changes the cache's limit. So memory that nobody
-//! counts, such as the allocator's, is within the budget, too.
+//! memory with the budget ten times a second, and changes the cache's limit. So the budget also
+//! covers memory that is not tracked, such as the allocator's overhead.
 //!
 //! Laws:
-//!  1. The cache grows while the process has less than 7/8 of the budget, and shrinks while it has
-//!     more than 15/16.
+//!  1. The cache grows freely until the process has 7/8 of the budget, and slowly up to 15/16.
+//!     Above that it shrinks.
 //!  2. The cache may always have a sixteenth of the budget. A member whose index does not fit
 //!     exceeds the budget and warns, and never refuses a request for that reason.
 //!
@@ -22,7 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_core::limits::Limits;
-use holdfast_storage::engine::{CacheCounts, ValueCache};
+use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};
 
 use super::memory;
@@ -50,12 +50,12 @@ impl Budget {
     }
 
     /// A quarter of the memory that this process may use. On a small machine [`CHOSEN_MIN`], but at
-    /// most three quarters. If the system does not say how much there is, a small machine is
+    /// most half, because answers can exceed the budget for a moment. If the system does not say how much there is, a small machine is
     /// assumed.
     fn chosen(memory: Option<u64>) -> Budget {
         let Some(bytes) = memory else { return Budget(CHOSEN_MIN) };
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        Budget((bytes / 4).max(CHOSEN_MIN).min(bytes / 4 * 3))
+        Budget((bytes / 4).max(CHOSEN_MIN).min(bytes / 2))
     }
 
     /// The configured limits, with those on memory fitted to the budget.
@@ -89,9 +89,12 @@ impl Budget {
 
     fn keep(self, cache: &Weak<ValueCache>) {
         let mut exceeded = 0u32;
-        while let (Some(cache), Some(resident)) = (cache.upgrade(), resident_bytes()) {
-            let resident = usize::try_from(resident).unwrap_or(usize::MAX);
-            cache.set_limit(self.cache_limit(resident, cache.counts()));
+        while let Some(cache) = cache.upgrade() {
+            // The reading fails while the process has no file descriptor left.
+            let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
+            if resident > 0 {
+                cache.set_limit(self.cache_limit(resident, cache.counts().bytes));
+            }
             drop(cache);
             exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };
             if exceeded == WARNING_PERIODS {
@@ -106,16 +109,14 @@ impl Budget {
         }
     }
 
-    /// The next limit of the cache. It shrinks by a part of the excess only, because the memory that
-    /// earlier periods have freed is still resident.
-    fn cache_limit(self, resident: usize, cache: CacheCounts) -> usize {
+    /// The next limit of a cache that has `cached` bytes. It shrinks by a part of the excess only,
+    /// because the memory that earlier periods have freed is still resident. It grows slowly near
+    /// the budget, so that it finds memory that the allocator holds unused.
+    fn cache_limit(self, resident: usize, cached: usize) -> usize {
         let sixteenth = self.0 / 16;
         let limit = match resident.checked_sub(15 * sixteenth) {
-            Some(excess) => cache.bytes.saturating_sub(excess / 8),
-            None if resident > 14 * sixteenth => {
-                cache.limit.min(cache.bytes + 15 * sixteenth - resident)
-            }
-            None => cache.bytes + 14 * sixteenth - resident,
+            Some(excess) => cached.saturating_sub(excess / 8),
+            None => cached + (14 * sixteenth).saturating_sub(resident).max(sixteenth / 100),
         };
         limit.max(sixteenth)
     }
@@ -128,19 +129,16 @@ mod tests {
     #[test]
     fn a_member_chooses_a_quarter_of_the_memory() {
         let chosen = |mebibytes: u64| Budget::chosen(Some(mebibytes << 20)).0 >> 20;
-        assert_eq!([16 << 10, 1 << 10, 100].map(chosen), [4 << 10, 512, 75]);
+        assert_eq!([16 << 10, 1 << 10, 100].map(chosen), [4 << 10, 512, 50]);
         assert_eq!(Budget::chosen(None), Budget(CHOSEN_MIN));
     }
 
     #[test]
     fn the_cache_gets_what_the_rest_leaves() {
-        let limit = |resident, bytes, limit| {
-            Budget(1600)
-                .cache_limit(resident, CacheCounts { bytes, limit, ..CacheCounts::default() })
-        };
-        assert_eq!(limit(500, 300, 800), 1200);
-        assert_eq!(limit(1450, 1000, 1010), 1010, "near the budget it stays");
-        assert_eq!(limit(1580, 1000, 1010), 990);
-        assert_eq!(limit(9000, 100, 100), 100, "law 2");
+        let limit = |resident, cached| Budget(1600).cache_limit(resident, cached);
+        assert_eq!(limit(500, 300), 1200);
+        assert_eq!(limit(1450, 1000), 1001, "near the budget it grows slowly");
+        assert_eq!(limit(1580, 1000), 990);
+        assert_eq!(limit(9000, 100), 100, "law 2");
     }
 }

@@ -40,10 +40,10 @@ pub(super) fn render(page: &mut Page<'_>, sources: &MemorySources, store: &Store
     }
     page.gauge("holdfast_cache_limit_bytes", "The part of the budget that is left for the cache.")
         .value(cache.limit);
-    page.counter("holdfast_cache_hits_total", "Look-ups that the cache of values has answered.")
+    page.counter("holdfast_cache_hits_total", "Successful look-ups in the cache of values.")
         .value(cache.hits);
     page.counter("holdfast_cache_disk_reads_total", "Blocks read for values that were not cached.")
         .value(cache.disk_reads);
-    let help = "Of these, about as many as a cache of twice the size would have avoided.";
+    let help = "Estimated disk reads that a cache of twice the size would have avoided.";
     page.counter("holdfast_cache_avoidable_reads_total", help).value(cache.avoidable_reads);
 }

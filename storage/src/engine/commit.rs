@@ -51,7 +51,7 @@ impl Engine {
             state: self.published.clone(),
             ids,
             earlier: self.earlier_index(ids[3]),
-            reclaim,
+            reclaim: self.unless_skipped(reclaim),
             rewrite_bytes: self.rewrite_bytes,
             formats: self.formats,
             sizes: self.sizes,
@@ -59,6 +59,17 @@ impl Engine {
         self.advance_checkpoint();
         self.pump(ops);
         true
+    }
+
+    /// Skips a merge soon after a failure. A damaged file would let every one fail, and each failure
+    /// makes the next checkpoint write all pages. A conversion for an older member is not skipped.
+    fn unless_skipped(&mut self, reclaim: Reclaim) -> Reclaim {
+        let converts = self.formats == Formats::First && self.durable.formats() == Formats::Newest;
+        if reclaim != Reclaim::SmallFiles || converts || self.merges_skipped == 0 {
+            return reclaim;
+        }
+        self.merges_skipped -= 1;
+        Reclaim::Nothing
     }
 
     /// The durable key tree and the changes since, if checkpoint `id` need not write all pages.
@@ -100,6 +111,7 @@ impl Engine {
             }
             Err(error) => {
                 let place = writing.place();
+                self.merges_skipped = MERGES_SKIPPED;
                 self.abandon_checkpoint(Fault::new(CHECKPOINT, place, error));
             }
         }
@@ -195,5 +207,8 @@ impl Engine {
         }
     }
 }
+
+/// The checkpoints after a failed one that merge no files.
+const MERGES_SKIPPED: u32 = 32;
 
 pub(super) const CHECKPOINT: &str = "cannot write a checkpoint";

@@ -128,6 +128,7 @@ impl Engine {
             sequence: durable.superblock.sequence,
             rewrite_bytes: options.rewrite_bytes,
             formats: durable.formats(),
+            merges_skipped: 0,
             sizes: options.sizes,
             durable,
             writing: None,

@@ -168,8 +168,11 @@ impl View for State {
     }
 
     fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
-        // The rows of the other tables are all live.
-        let mut visit = |key: &[u8], value: &[u8]| visit(&key[1..], &row::decode(value));
+        // The live flags of a tree from a file are not compared with its rows.
+        let mut visit = |key: &[u8], value: &[u8]| {
+            let row = (key[0] == KEYS).then(|| row::decode(value));
+            row.filter(Row::is_tombstone).inspect(|row| visit(&key[1..], row));
+        };
         let next = self.tree.scan_dead(&TreeKey::new(KEYS, from), steps, &mut visit)?;
         (next[0] == KEYS).then(|| Bytes::copy_from_slice(&next[1..]))
     }

@@ -39,7 +39,8 @@ pub(crate) fn choose(
     Some(first..first + 1 + more.count())
 }
 
-/// The newest neighbours that have fewer than `small_bytes` each, and keep the law.
+/// The newest neighbours that have fewer than `small_bytes` each, and together at least four times
+/// as many as the largest.
 fn small_group(sizes: &[u64], small_bytes: u64) -> Option<Range<usize>> {
     let start = sizes.windows(TOGETHER).rposition(|group| {
         let largest = *group.iter().max().expect("a window is not empty");

@@ -177,6 +177,17 @@ impl ValueCache {
         }
     }
 
+    /// Caches one more large record of a block that was just read, because it is wanted, too.
+    pub(crate) fn insert_neighbour(&self, history: History, block: &Block, wanted: RevSub) {
+        let raw =
+            block.has_large_records().then(|| block.raw_records().find(|raw| raw.at == wanted));
+        if let Some(raw) = raw.flatten() {
+            self.insert_record(history.record(wanted), raw.kv.len(), Admission::Likely, || {
+                raw.copy()
+            });
+        }
+    }
+
     /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
     pub(crate) fn insert_ahead(
         &self,
@@ -221,7 +232,7 @@ impl ValueCache {
             if let Some(prev) = raw.prev.map(|prev| history.record(prev)) {
                 self.shard(prev).make_spare(prev, self.shard_limit());
             }
-            let admission = if raw.tombstone { Admission::Spare } else { Admission::Written };
+            let admission = if raw.tombstone { Admission::Spare } else { Admission::Likely };
             self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
         }
     }

@@ -156,7 +156,9 @@ impl Sealed {
         }
         let (start, all) = (self.footer.blocks[first].offset, &self.footer.blocks[first..]);
         let end = |block: &BlockRef| (block.offset - start) as usize + block.len as usize;
-        let count = all.partition_point(|block| end(block) <= bytes).max(1);
+        // The rest of a read is wasted if its first blocks expand to `bytes`.
+        let stored = if self.footer.is_compressed { bytes / 4 } else { bytes };
+        let count = all.partition_point(|block| end(block) <= stored).max(1);
         let mut read = vec![0; end(&all[count - 1])];
         match source.disk.read(&self.file.name, start, &mut read) {
             Err(_) if count > 1 => return self.blocks(source, first, 0),
@@ -169,7 +171,13 @@ impl Sealed {
         };
         let mut blocks = vec![self.verify(first, own(&all[0]))?];
         let behind = all[1..count].iter().zip(first + 1..);
-        blocks.extend(behind.map_while(|(block, number)| self.verify(number, own(block)).ok()));
+        // Compressed blocks count with their expanded size.
+        let mut expanded = blocks[0].bytes().len();
+        blocks.extend(behind.map_while(|(block, number)| {
+            let block = (expanded < bytes).then(|| self.verify(number, own(block)))?.ok()?;
+            expanded += block.bytes().len();
+            Some(block)
+        }));
         Ok(blocks)
     }
 

@@ -79,8 +79,8 @@ impl Item {
 pub(super) enum Admission {
     /// A reader has needed it.
     Missed,
-    /// It is the newest value of its key.
-    Written,
+    /// It will probably be read, and has cost no read of its own.
+    Likely,
     /// It was written, and probably nobody reads it.
     Spare,
     /// It was read together with another one, and must not push anything out.
@@ -125,7 +125,7 @@ impl Shard {
     /// Whether the shard takes an item with content of `len` bytes.
     pub(super) fn admits(&self, key: Key, len: usize, admission: Admission, limit: usize) -> bool {
         let room = match admission {
-            Admission::Missed | Admission::Written => limit,
+            Admission::Missed | Admission::Likely => limit,
             Admission::Spare => limit / 8,
             Admission::IfRoom => limit.saturating_sub(self.bytes),
         };
@@ -225,7 +225,7 @@ mod tests {
             steps in vec((0..7usize, 0..40u64, 0..20_000usize), 1..400),
         ) {
             let (mut shard, mut limit) = (Shard::default(), 10_000);
-            let ways = [Admission::Missed, Admission::Written, Admission::Spare, Admission::IfRoom];
+            let ways = [Admission::Missed, Admission::Likely, Admission::Spare, Admission::IfRoom];
             for (step, number, bytes) in steps {
                 let (key, at) = (Key(number, 0, 0), RevSub::new(number as i64, 0));
                 let kv = vec![0; bytes / 20].into();
