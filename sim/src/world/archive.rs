@@ -99,6 +99,7 @@ impl ArchiveChecks {
             due: Moment::NEVER,
             missed: None,
             needless: None,
+            unreadable: None,
         };
         ArchiveChecks {
             place: Rc::new(RefCell::new(place)),
@@ -149,6 +150,8 @@ struct Place {
     /// A timeline that a cluster has begun although the archive named its members as owners of an
     /// earlier one.
     needless: Option<Timeline>,
+    /// The first snapshot whose values its member could not read from its own disk.
+    unreadable: Option<Name>,
 }
 
 impl Place {
@@ -223,7 +226,10 @@ impl Place {
                 Done::Written(written)
             }
             Order::Save(name) => {
-                let content = made(state.expect("a snapshot has a content"));
+                let Some(content) = made(state.expect("a snapshot has a content")) else {
+                    self.unreadable.get_or_insert(name);
+                    return Done::Saved(Err(()));
+                };
                 Done::Saved(self.put(name, content, fails))
             }
         }
@@ -245,16 +251,16 @@ impl Place {
     }
 }
 
-/// The file of a snapshot.
-fn made(state: Snapshot) -> Bytes {
+/// The file of a snapshot, or `None` if a value cannot be read.
+fn made(state: Snapshot) -> Option<Bytes> {
     let mut making = Making::new(state).expect("the state fits into the format");
     let mut content = Vec::new();
     loop {
-        let piece = making.next(&mut Budget::unbounded()).expect("the disk can be read");
+        let piece = making.next(&mut Budget::unbounded()).ok()?;
         let Some(piece) = piece else { continue };
         content.extend_from_slice(&piece.blob);
         if piece.is_last {
-            return content.into();
+            return Some(content.into());
         }
     }
 }
@@ -342,6 +348,10 @@ impl World {
         });
         if let Some(lag) = lags.max().filter(|lag| *lag > LAG_MAX) {
             return self.broke("B3", format!("the archive has lacked something for {lag:?}"));
+        }
+        let unreadable = self.shelf.place.borrow().unreadable;
+        if let Some(name) = unreadable {
+            return self.broke("B3", format!("the values for {name} could not be read"));
         }
         let missed = self.shelf.place.borrow().missed;
         if let Some(name) = missed {
