@@ -459,7 +459,7 @@ impl World {
             // enough.
             return self.after(Duration::from_secs(1), Happening::Phase(phase));
         }
-        if phase == Phase::Parting && self.brings_snapshot() {
+        if phase == Phase::Parting && (self.brings_snapshot() || self.brings_events()) {
             return self.after(SNAPSHOT_PAUSE, Happening::Phase(phase));
         }
         self.phase = phase;
@@ -520,7 +520,7 @@ impl World {
 const SETTLE: Duration = Duration::from_secs(16);
 
 /// A snapshot in many small chunks may take longer than [`SETTLE`]. So that phase continues while
-/// the last chunk is not older than this.
+/// the last chunk is not older than this. The same holds for the events of a slow watcher.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The most time by which snapshots extend that phase.

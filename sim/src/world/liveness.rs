@@ -61,9 +61,22 @@ impl Liveness {
 impl World {
     /// Whether a member is still receiving a snapshot.
     pub(super) fn brings_snapshot(&self) -> bool {
-        let Liveness { healed, brought, .. } = self.liveness;
+        self.is_recent(self.liveness.brought)
+    }
+
+    /// Whether a watching client is behind, and still receives events. A connection with a small
+    /// window can need longer than [`SETTLE`] for a long history.
+    pub(super) fn brings_events(&self) -> bool {
+        (0..self.watchers.len()).filter(|client| !self.is_deaf(*client)).any(|client| {
+            self.is_recent(self.streams[client].last_events) && self.watch_debt(client).is_some()
+        })
+    }
+
+    /// Whether a transfer that last advanced at this time may delay the end of the run.
+    fn is_recent(&self, advanced: Option<Moment>) -> bool {
+        let healed = self.liveness.healed;
         let is_late = healed.is_none_or(|healed| self.now.since(healed) > SETTLE + SNAPSHOT_MAX);
-        !is_late && brought.is_some_and(|brought| self.now.since(brought) < SNAPSHOT_PAUSE)
+        !is_late && advanced.is_some_and(|advanced| self.now.since(advanced) < SNAPSHOT_PAUSE)
     }
 
     /// Checks V1 and V2.
@@ -172,26 +185,26 @@ impl World {
         }
         let listening = (0..self.watchers.len()).filter(|client| !self.is_deaf(*client));
         for client in listening.collect::<Vec<_>>() {
-            self.check_watchers(client);
+            if let Some(what) = self.watch_debt(client) {
+                self.broke("V5", what);
+            }
         }
     }
 
-    fn check_watchers(&mut self, client: usize) {
+    /// What a watching client still waits for.
+    fn watch_debt(&self, client: usize) -> Option<String> {
         let owed = self.watchers[client].watchers().find_map(|(spec, next)| {
             let mut changes = self.model.changes_from(next).iter();
             let missed = changes.find(|change| spec.wants(&change.key, change.delete))?;
             (next.0 > 0).then(|| (spec.id, next, missed.at, missed.key.clone()))
         });
         if let Some((id, next, at, key)) = owed {
-            let what = format!("watcher {id:?} waits at {next} for {key:?} at {at}");
-            self.broke("V5", what);
+            return Some(format!("watcher {id:?} waits at {next} for {key:?} at {at}"));
         }
         let watching = &self.watchers[client];
-        if watching.unheard > UNHEARD_MAX && watching.is_current(self.model.revision()) {
-            let times = watching.unheard;
-            let what = format!("watching client {client} has asked {times} times how far it is");
-            self.broke("V5", what);
-        }
+        let times = watching.unheard;
+        (times > UNHEARD_MAX && watching.is_current(self.model.revision()))
+            .then(|| format!("watching client {client} has asked {times} times how far it is"))
     }
 }
 

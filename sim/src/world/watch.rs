@@ -26,6 +26,8 @@ pub(super) struct StreamState {
     latest_up: Moment,
     /// The number of the stream, if it has lost a message.
     dead: Option<u64>,
+    /// When the client last received events.
+    pub(super) last_events: Option<Moment>,
 }
 
 impl World {
@@ -230,6 +232,9 @@ impl World {
     pub(super) fn watch_heard(&mut self, client: usize, stream: u64, response: &WatchResponse) {
         if self.watchers[client].stream != Some(stream) {
             return;
+        }
+        if !response.events.is_empty() {
+            self.streams[client].last_events = Some(self.now);
         }
         let mut notices = Vec::new();
         if let Err(breach) = self.watchers[client].receive(response, &mut notices) {
