@@ -5,7 +5,7 @@
 //! each, for longer while the edge's thread has too little idle time. Without the kernel's
 //! scheduler statistics it never rests.
 //!
-//! Law: a rest is at most [`REST_MAX`], so streams of pieces of 1.5 MiB keep about 70 MB a second.
+//! Law: a rest is at most [`REST_MAX`], so streams always advance.
 //!
 //! Worked example: the edge's thread is busy for 95 % of the time. The rest grows from one to two,
 //! three, four and a half times the reading time of a piece, until the thread is below 75 %.

@@ -50,8 +50,8 @@ impl Budget {
     }
 
     /// A quarter of the memory that this process may use. On a small machine [`CHOSEN_MIN`], but at
-    /// most half, because answers can exceed the budget for a moment. If the system does not say how much there is, a small machine is
-    /// assumed.
+    /// most half, because answers can exceed the budget for a moment. If the system does not say
+    /// how much there is, a small machine is assumed.
     fn chosen(memory: Option<u64>) -> Budget {
         let Some(bytes) = memory else { return Budget(CHOSEN_MIN) };
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
