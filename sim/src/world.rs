@@ -459,7 +459,7 @@ impl World {
             // enough.
             return self.after(Duration::from_secs(1), Happening::Phase(phase));
         }
-        if phase == Phase::Parting && (self.brings_snapshot() || self.brings_events()) {
+        if phase == Phase::Parting && (self.brings_snapshot() || self.awaits_watcher()) {
             return self.after(SNAPSHOT_PAUSE, Happening::Phase(phase));
         }
         self.phase = phase;

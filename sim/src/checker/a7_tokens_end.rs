@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use holdfast_core::auth::{AuthOp, AuthQuery};
 use holdfast_core::fact::Fact;
-use holdfast_core::id::Index;
+use holdfast_core::id::{Index, Term};
 use holdfast_core::query::Query;
 use holdfast_core::rejection::Rejection;
 use holdfast_core::request::Op;
@@ -97,6 +97,8 @@ pub(super) struct TokensEnd {
     /// The commands that have issued or ended tokens, in order.
     changes: Vec<usize>,
     memories: BTreeMap<usize, Memory>,
+    /// The terms of the entries at which members have published a state.
+    published: BTreeMap<Index, Term>,
     lately: BTreeMap<(usize, TokenId), Lately>,
     calls: BTreeMap<OpId, Use>,
     watches: BTreeMap<WatcherId, Use>,
@@ -210,12 +212,13 @@ impl TokensEnd {
         match seen {
             Seen::Booted { member, terms, .. } => {
                 let had = self.newest.of(*member);
-                self.forget(*member, held(*terms, had));
+                self.forget(*member, held(*terms, had, self.published.get(&had).copied()));
             }
             Seen::Fact { member, fact: Fact::SnapshotInstalled { at } } => {
                 self.forget(*member, at.index);
             }
             Seen::Published { member, view, .. } => {
+                self.published.insert(view.mark().applied.index, view.mark().applied.term);
                 let before = Newest::steps(scene, self.newest.of(*member));
                 let now = Newest::steps(scene, view.mark().applied.index);
                 for (token, _) in self.tokens.range(before.min(now)..now) {
@@ -336,10 +339,11 @@ impl TokensEnd {
 }
 
 /// The last of the entries that the member had applied, if its log and checkpoint still have it,
-/// else the checkpoint's.
-fn held(terms: &dyn Terms, had: Index) -> Index {
+/// else the checkpoint's. An older copy of a disk can have an entry of another term at that index.
+fn held(terms: &dyn Terms, had: Index, term: Option<Term>) -> Index {
     let checkpoint = terms.checkpoint();
-    if had <= checkpoint || terms.term_at(had).is_some() { had } else { checkpoint }
+    let is_in_log = terms.term_at(had).is_some_and(|found| term.is_none_or(|term| term == found));
+    if had <= checkpoint || is_in_log { had } else { checkpoint }
 }
 
 /// The time to live on the slowest clock.

@@ -64,11 +64,15 @@ impl World {
         self.is_recent(self.liveness.brought)
     }
 
-    /// Whether a watching client is behind, and still receives events. A connection with a small
-    /// window can need longer than [`SETTLE`] for a long history.
-    pub(super) fn brings_events(&self) -> bool {
+    /// Whether a watching client is behind for a reason of its own. A connection with a small
+    /// window can need longer than [`SETTLE`] for a long history. A client that picks members at
+    /// random can pick a learner again and again.
+    pub(super) fn awaits_watcher(&self) -> bool {
         (0..self.watchers.len()).filter(|client| !self.is_deaf(*client)).any(|client| {
-            self.is_recent(self.streams[client].last_events) && self.watch_debt(client).is_some()
+            let life = self.members[self.watchers[client].member].life.as_ref();
+            let refused = life.is_some_and(|life| life.is_learner()).then_some(self.now);
+            self.is_recent(refused.or(self.streams[client].last_events))
+                && self.watch_debt(client).is_some()
         })
     }
 
