@@ -42,7 +42,7 @@ impl World {
         for (at, peer) in [(a, b), (b, a)] {
             let life = self.members[peer].life.as_ref().expect("it is up");
             let mut hello = life.driver.hello();
-            // Some runs of a process pose as an older release, so that the others change formats.
+            // One start in 16 claims to be an older release, so the others write older formats.
             hello.reads_changes = hello.incarnation.0 % 16 != 1;
             let [arrival, _] = self.network.link(peer, at).send(self.now, 64);
             let when = arrival.unwrap_or(self.now.after(Duration::from_millis(3)));

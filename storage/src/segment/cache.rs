@@ -150,7 +150,7 @@ impl ValueCache {
         self.wanted.store(self.limit.load(Relaxed) / 4, Relaxed);
     }
 
-    /// The record at a revision, if it is cached alone.
+    /// The record at a revision, if the cache has an entry for this record apart from its block.
     pub(crate) fn record(&self, history: History, at: RevSub) -> Option<Item> {
         self.has_records.load(Relaxed).then(|| self.get(history.record(at)))?
     }
