@@ -119,6 +119,9 @@ pub enum Bug {
     ChangeNotSaved = 180,
     FileRemovedUnderReader = 181,
     BlockOfOtherFile = 182,
+    SegmentNotWitnessed = 190,
+    EndNotWitnessed = 191,
+    LostLogBegunAnew = 192,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

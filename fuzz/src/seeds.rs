@@ -211,7 +211,8 @@ fn make_log(batches: u64) -> Image {
         incarnation: Incarnation(7),
         boot: 1,
     };
-    let options = WalOptions { segment_bytes: 64 << 10, depth: 2, ..WalOptions::default() };
+    let options =
+        WalOptions { segment_bytes: 64 << 10, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
     let mut wal = Wal::create(&disk, identity, options).expect("an empty disk takes a log");
     let mut ops = Vec::new();
     for seq in 1..=batches {

@@ -70,29 +70,25 @@ pub struct Booted {
 /// fault says what is wrong, where it is, and what to do.
 pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Booted, Fault> {
     let identity = EngineIdentity { cluster: config.cluster, member: config.member };
-    let is_new = !Engine::exists(&*disk)?;
-    if is_new {
-        refuse_orphans(&*disk)?;
-    }
-    let mut engine = match is_new {
-        true => create(disk.clone(), identity, config)?,
-        false => Engine::open(disk.clone(), identity, config.engine.clone())?,
-    };
-    if machine::is_removed(&engine.snapshot(), config.member) {
-        return Err(node::removed(config.member));
-    }
-    let (checkpoint, _) = engine.checkpoint();
     let wal_identity = WalIdentity {
         cluster: config.cluster,
         member: config.member,
         incarnation: config.incarnation,
         boot: config.boot_id,
     };
-    let (wal, recovered) = match is_new {
-        true => (Wal::create(&*disk, wal_identity, config.wal)?, RecoveredLog::default()),
-        // There may be no log, if the first start was interrupted. Then this makes one.
-        false => Wal::recover(&*disk, wal_identity, config.wal, checkpoint.at)?,
+    let (mut engine, (wal, recovered)) = if Engine::exists(&*disk)? {
+        let engine = Engine::open(disk.clone(), identity, config.engine.clone())?;
+        if machine::is_removed(&engine.snapshot(), config.member) {
+            return Err(node::removed(config.member));
+        }
+        let log = Wal::reopen(&*disk, wal_identity, config.wal, engine.checkpoint().0.at)?;
+        (engine, log)
+    } else {
+        // The log comes first. So a superblock without a log always means that the log is lost.
+        let log = first_log(&*disk, wal_identity, config.wal)?;
+        (create(disk.clone(), identity, config)?, log)
     };
+    let (checkpoint, _) = engine.checkpoint();
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,
@@ -117,19 +113,26 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
 }
 
-/// Refuses a log without a superblock. The member is not new: it has lost its superblock, and a new
-/// one would make the log useless. A first start that was interrupted leaves no log.
-fn refuse_orphans(disk: &dyn Disk) -> Result<(), Fault> {
+/// The log of a member without a superblock: a new one, or that of an interrupted first start. If
+/// the log was used, the member has lost its superblock, and a new one would make the log useless.
+fn first_log(
+    disk: &dyn Disk,
+    identity: WalIdentity,
+    options: WalOptions,
+) -> Result<(Wal, RecoveredLog), Fault> {
     let files = disk.list("wal").map_err(|error| Fault::new("listing the log", "wal", error))?;
-    match files.iter().find(|(file, _)| file.name().ends_with(".seg")) {
-        None => Ok(()),
-        Some((file, _)) => Err(Fault::new(
+    let Some((file, _)) = files.iter().find(|(file, _)| file.name().ends_with(".seg")) else {
+        return Ok((Wal::create(disk, identity, options)?, RecoveredLog::default()));
+    };
+    if Wal::was_used(disk, identity)? {
+        return Err(Fault::new(
             "starting a new member",
             file.to_string(),
             "there is a log, but data/superblock is missing; restore it, or remove the data directory \
              to let the member start over",
-        )),
+        ));
     }
+    Wal::recover(disk, identity, options, Position::default())
 }
 
 fn create(

@@ -37,7 +37,8 @@ use fetches::Fetches;
 use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 
-/// The period in which snapshot transfers repeat lost pieces, and a full disk is tried again.
+/// The period in which snapshot transfers repeat lost pieces, a full disk is tried again, and the
+/// end of the log is noted.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// One member: its core, log and storage engine.
@@ -283,10 +284,11 @@ impl Driver {
         }
     }
 
-    /// Periodic work of the log: it tries again what a full disk has prevented, and seals its last
-    /// batch.
+    /// Periodic work of the log: it tries again what a full disk has prevented, and records the
+    /// proof that its last batches were durable.
     fn tend_log(&mut self) {
         self.wal.retry(&mut self.ops);
+        self.wal.witness(&mut self.ops);
         if self.installing.is_none() {
             // The seal of an idle log proves that its last batch was durable. There must be no seal
             // between a restart mark and its superblock, because recovery takes any batch after the

@@ -58,6 +58,7 @@
 //! | B3 | The archive is complete once faults have ended. |
 //! | B4 | The archive keeps all objects that a restore within the retention time needs. |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. |
+//! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. |
 //! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. |
 //! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. |
@@ -486,8 +487,9 @@ pub fn law_named(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 15] =
-    ["B1", "B2", "B3", "B4", "P0", "P1", "P2", "W0", "R13", "V1", "V2", "V3", "V4", "V5", "V6"];
+const LAWS_WITHOUT_CHECKER: [&str; 16] = [
+    "B1", "B2", "B3", "B4", "D2", "P0", "P1", "P2", "W0", "R13", "V1", "V2", "V3", "V4", "V5", "V6",
+];
 
 /// All checkers of a run.
 pub struct Checkers {

@@ -40,6 +40,8 @@ pub struct Counts {
     pub crashes_in_snapshot: u64,
     /// Recoveries that a power failure has interrupted.
     pub recoveries_cut: u64,
+    /// Starts on a copy of a disk that has lost a part of its log.
+    pub logs_damaged: u64,
     /// Disk operations that failed because the disk was full.
     pub refused: u64,
     /// Membership changes whose success the operator knows.
@@ -257,6 +259,7 @@ impl Counts {
             (&mut self.crashes_dirty, other.crashes_dirty),
             (&mut self.crashes_in_snapshot, other.crashes_in_snapshot),
             (&mut self.recoveries_cut, other.recoveries_cut),
+            (&mut self.logs_damaged, other.logs_damaged),
             (&mut self.refused, other.refused),
             (&mut self.members_changed, other.members_changed),
             (&mut self.members_stopped, other.members_stopped),

@@ -61,6 +61,7 @@ mod http2;
 mod lines;
 mod liveness;
 mod loss;
+mod lost_log;
 mod member;
 mod older_copy;
 pub(crate) mod operator;

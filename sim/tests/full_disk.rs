@@ -161,7 +161,17 @@ impl Alone {
 
 #[test]
 fn a_full_disk_that_overwrites_elsewhere_refuses_puts_and_nothing_else() {
-    let mut alone = Alone::new(Overwrites::Elsewhere);
+    refuses_puts_and_nothing_else(Overwrites::Elsewhere);
+}
+
+/// The disk does not report that it needs space to overwrite.
+#[test]
+fn a_full_thin_volume_refuses_puts_and_nothing_else() {
+    refuses_puts_and_nothing_else(Overwrites::ElsewhereUnseen);
+}
+
+fn refuses_puts_and_nothing_else(overwrites: Overwrites) {
+    let mut alone = Alone::new(overwrites);
     alone.fill();
     assert_eq!(alone.put("d"), Err(Rejection::NoSpace));
     alone.ask(Ask::ReadIndex).expect("reads go on");
@@ -205,9 +215,13 @@ fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room()
     alone.pass(Duration::from_secs(2));
     // There is no space for the superblock, and the log has no next segment. So the disk still
     // counts as full after the restart.
-    let spare = alone.disk.list("wal").expect("it is there").into_iter().map(|(file, _)| file);
-    let spare = spare.filter(|file| file.name().ends_with(".seg")).max().expect("there is one");
-    alone.disk.perform(DiskOp::Remove { file: spare }).expect("it is there");
+    for (file, _) in alone.disk.list("wal").expect("it is there") {
+        let mut header = [0; 8];
+        alone.disk.read(&file, 0, &mut header).expect("it is there");
+        if header == [0; 8] {
+            alone.disk.perform(DiskOp::Remove { file }).expect("it is there");
+        }
+    }
     alone.disk.set_capacity(alone.disk.used());
     alone.restart(false);
     assert_eq!(alone.put("d"), Err(Rejection::NoSpace));
@@ -218,11 +232,12 @@ fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room()
     assert_eq!(alone.keys(), ["a", "b", "d"]);
 }
 
-/// The disk does not report that it needs space to overwrite, so the log has no reserve. Writes
-/// must wait for space.
+/// Other users of the disk have taken the space of the reserve. Writes must wait for space.
 #[test]
 fn without_a_reserve_reads_go_on_and_the_rest_waits_for_room() {
     let mut alone = Alone::new(Overwrites::ElsewhereUnseen);
+    let reserve = FileName::new("wal", "reserve");
+    alone.disk.perform(DiskOp::Remove { file: reserve }).expect("it is there");
     alone.fill();
     let refused = alone.put("d").expect_err("there is no room");
     assert!(matches!(refused, Rejection::NoSpace | Rejection::Timeout), "{refused:?}");

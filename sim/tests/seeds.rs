@@ -59,6 +59,7 @@ fn seeds_break_no_law_and_do_enough() {
         assert!(totals.sum.watch_events > 10_000, "{} watch events", totals.sum.watch_events);
         assert!(totals.sum.leases_expired > 100, "{} leases expired", totals.sum.leases_expired);
         assert!(totals.sum.recoveries_cut > 0, "no recovery is cut off");
+        assert!(totals.sum.logs_damaged > 0, "no log loses a file or its end");
         assert!(totals.sum.refused > 100, "full disks refuse {} orders", totals.sum.refused);
         assert!(totals.sum.strangers_refused > 10, "{} strangers", totals.sum.strangers_refused);
         over_http2(&totals);

@@ -26,6 +26,8 @@
 //!  4. A full disk delays the next segment. Batches that fit into the current segment are still
 //!     written.
 //!  5. The segment with the newest durable batch, and so with the newest hard state, stays.
+//!  6. Recovery notices the loss of any file with an acknowledged batch that the log still needs
+//!     ([`witness`]).
 //!
 //! Worked example: the depth is 2, and the disk is slow. The appends w1 and w2 leave as batches 2
 //! and 3 (batch 1 was written when the log was created). w3 and w4 wait together. Batch 3 completes
@@ -61,6 +63,7 @@ mod tail;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use read::LogRead;
 pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
@@ -73,6 +76,7 @@ use spans::{Span, Spans};
 use spares::{Spare, Spares};
 use tail::Tail;
 use terms::Terms;
+use witness::Witness;
 
 /// The bytes of appends that may wait for a slow or a full disk. With more, the log stops.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -87,8 +91,8 @@ pub struct WalOptions {
     /// The largest size of appends that are joined into one batch, in bytes. A larger append gets a
     /// batch of its own.
     pub group_bytes: usize,
-    /// The size of the file that the log deletes to continue on a full disk, in bytes. It exists
-    /// only where overwriting needs free space.
+    /// The size of the file that the log deletes to continue on a full disk, in bytes. 0 means
+    /// that there is no such file.
     pub reserve_bytes: u64,
 }
 
@@ -197,6 +201,8 @@ struct Flight {
     order: u64,
     header: Header,
     sequence: u64,
+    /// The number of the first batch of its segment.
+    first_number: u64,
     done: bool,
 }
 
@@ -216,6 +222,8 @@ enum Purpose {
     Reserve,
     /// The removal of the reserve, complete or not.
     Release,
+    /// The creation or a write of the witness.
+    Witness,
 }
 
 /// The write-ahead log.
@@ -227,6 +235,7 @@ pub struct Wal {
     tail: Option<Tail>,
     spares: Spares,
     reserve: Reserve,
+    witness: Witness,
     /// Segments that the log does not need any more, oldest first, and whether the first one is
     /// being given up.
     purged: VecDeque<Spare>,
@@ -283,8 +292,15 @@ impl Wal {
             let cause = "there is a log already: recover it, or use an empty directory";
             return Err(Fault::new("create the log", file.to_string(), cause));
         }
+        // These files may be left of an earlier log.
+        for (file, _) in files {
+            if file == Witness::file() || file == Reserve::file() || file.name().ends_with(".new") {
+                let (place, done) = (file.to_string(), disk.perform(DiskOp::Remove { file }));
+                done.map_err(|error| Fault::new("create the log", place, error))?;
+            }
+        }
         let spares = Spares::new(options.geometry(), 1);
-        let reserve = Reserve::new(disk, options.reserve_bytes);
+        let reserve = Reserve::new(options.reserve_bytes);
         Wal::begin(disk, Wal::empty(identity, options, spares, reserve))
     }
 
@@ -333,6 +349,7 @@ impl Wal {
             tail: None,
             spares,
             reserve,
+            witness: Witness::default(),
             purged: VecDeque::new(),
             retiring: false,
             terms: Terms::new(Position::default()),
@@ -365,7 +382,7 @@ impl Wal {
     /// Recovers the log after a restart. `after` is the position of the checkpoint: entries up to
     /// it are not returned. It is a fault if the log ends before the checkpoint, begins after it or
     /// has a gap, or if durable data is damaged. Batches that the last crash left half written are
-    /// cut, with a note.
+    /// cut, with a note. Without a checkpoint, a folder without a batch gets a new log.
     pub fn recover(
         disk: &dyn Disk,
         identity: WalIdentity,
@@ -373,6 +390,22 @@ impl Wal {
         after: Position,
     ) -> Result<(Wal, RecoveredLog), Fault> {
         recover::recover(disk, identity, options, after)
+    }
+
+    /// As [`Wal::recover`], for a log whose creation is known to be complete. A folder without a
+    /// batch is a fault.
+    pub fn reopen(
+        disk: &dyn Disk,
+        identity: WalIdentity,
+        options: WalOptions,
+        after: Position,
+    ) -> Result<(Wal, RecoveredLog), Fault> {
+        recover::reopen(disk, identity, options, after)
+    }
+
+    /// Whether the folder shows that the log has ever had an entry or a vote. Changes nothing.
+    pub fn was_used(disk: &dyn Disk, identity: WalIdentity) -> Result<bool, Fault> {
+        recover::was_used(disk, identity)
     }
 
     /// Queues an append, and starts the writes that can start. Its number must be
@@ -442,7 +475,7 @@ impl Wal {
 
     fn ended(&mut self, number: u64, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {
         match self.orders.remove(&number) {
-            Some(Purpose::Batch) => self.batch_completed(number, result),
+            Some(Purpose::Batch) => self.batch_completed(number, result, ops),
             Some(Purpose::Clean) => self.cleaned(result),
             Some(Purpose::Describe) => self.described(result, ops),
             Some(Purpose::Make) => self.make_completed(result, ops),
@@ -450,6 +483,7 @@ impl Wal {
             Some(Purpose::Remove) => self.removed(result, ops),
             Some(Purpose::Reserve) => self.reserved(result, ops),
             Some(Purpose::Release) => self.released(result, ops),
+            Some(Purpose::Witness) => self.witnessed(number, result, ops),
             // A partly made file was to be removed. If that has failed, the next recovery removes
             // it.
             Some(Purpose::Discard) | None => {}

@@ -100,6 +100,30 @@ async fn a_truncated_log_is_refused() {
 }
 
 #[tokio::test]
+async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
+    let mut server = killed("lost").await;
+    let (segment, batches) = batches(&server);
+    let (place, whole) = (place(&server, &segment), fs::read(&segment).expect("is read"));
+    // The last batch is the seal. The one before it has the last put.
+    for kept in [0, batches[batches.len() - 2]] {
+        let mut bytes = whole.clone();
+        bytes[kept..].fill(0);
+        fs::write(&segment, bytes).expect("is written");
+        has_all(&server.refuses(), &[&place, "is missing now", "lost", "from a backup"]);
+    }
+    let folder = segment.parent().expect("it is in a folder");
+    fs::remove_file(&segment).expect("is removed");
+    has_all(&server.refuses(), &[&place, "is missing now", "Put the file back"]);
+    fs::remove_dir_all(folder).expect("is removed");
+    has_all(&server.refuses(), &["the log is missing", "put the files back"]);
+    fs::create_dir_all(folder).expect("is made");
+    fs::write(&segment, whole).expect("is written");
+    server.restart().await;
+    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
+    assert_eq!(answer.into_inner().count, 40, "refusing has changed nothing");
+}
+
+#[tokio::test]
 async fn a_torn_last_batch_is_cut_loudly() {
     let mut server = killed("torn").await;
     let (segment, batches) = batches(&server);
@@ -213,8 +237,8 @@ impl Drop for Small {
 #[tokio::test]
 async fn a_full_disk_refuses_puts_and_nothing_else() {
     let mut server = Server::prepare("full", &[]);
-    // Room for two segments of the log and a checkpoint, but not for a third segment.
-    let Some(_small) = Small::mount(&server.layout.data_dir(0), 150) else {
+    // Room for two segments of the log, its reserve and a checkpoint, but not for a third segment.
+    let Some(_small) = Small::mount(&server.layout.data_dir(0), 160) else {
         return skipped("this user may not mount a small file system");
     };
     server.restart().await;
@@ -227,7 +251,7 @@ async fn a_full_disk_refuses_puts_and_nothing_else() {
             Ok(_) => acknowledged += 1,
             Err(status) => break status,
         }
-        assert!(acknowledged < 150, "150 MiB do not fit");
+        assert!(acknowledged < 160, "160 MiB do not fit");
     };
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert_eq!(status.message(), "etcdserver: mvcc: database space exceeded");

@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 109] = [
+pub const MUTANTS: [Mutant; 112] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -116,6 +116,9 @@ pub const MUTANTS: [Mutant; 109] = [
     row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint of changes forgets the removed rows"),
     row(Bug::FileRemovedUnderReader, "B3", 46, "a reclaimed file is removed while it has readers"),
     row(Bug::BlockOfOtherFile, "A2", 0, "a cached block of another file is taken for the wanted one"),
+    row(Bug::SegmentNotWitnessed, "D2", 0, "batches in a new segment are acknowledged before the witness names it"),
+    row(Bug::EndNotWitnessed, "D2", 0, "the witness is written only for a new segment"),
+    row(Bug::LostLogBegunAnew, "D2", 0, "a member without a log and a checkpoint begins a new log"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

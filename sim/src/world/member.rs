@@ -31,7 +31,7 @@ use holdfast_server::boot::{BootConfig, boot};
 use holdfast_server::driver::{Driver, DriverInput, DriverOrder};
 use holdfast_server::edge::{Edge, EdgeConfig, HashChecks, Helpers, InlineReaders};
 use holdfast_server::router::MailboxBounds;
-use holdfast_storage::disk::{DiskOp, Token};
+use holdfast_storage::disk::{DiskOp, Owner, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import, ValueCache};
 use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
@@ -39,6 +39,7 @@ use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use super::debt::Debt;
 use super::edges::{Edges, SimMailbox};
 use super::front::{Direct, Front};
+use super::lost_log::Shown;
 use super::older_copy::OlderCopy;
 use super::peer::ReadRounds;
 use super::served::{Held, Served, ServedConfig};
@@ -128,6 +129,8 @@ pub(super) struct Slot {
     pub reads: ReadRounds,
     /// The number of snapshot chunks since the last installation.
     pub chunks: u64,
+    /// The entries that the running process has shown to clients.
+    pub shown: Shown,
     ticket: u64,
     turn_at: Moment,
     pub rng: Rng,
@@ -171,6 +174,7 @@ impl Slot {
             greeted: BTreeMap::new(),
             reads: ReadRounds::default(),
             chunks: 0,
+            shown: Shown::default(),
             ticket: 0,
             turn_at: Moment::NEVER,
             rng: RngPurpose::Members.rng(seed).fork(number as u64),
@@ -195,7 +199,7 @@ impl Slot {
         Some(sum)
     }
 
-    fn config(
+    pub(super) fn config(
         &mut self,
         swarm: &SeedConfig,
         genesis: &[holdfast_core::response::Member],
@@ -363,6 +367,7 @@ impl World {
     fn born(&mut self, member: usize, life: Box<Life>) {
         let slot = &mut self.members[member];
         slot.disk.cut_after(u64::MAX);
+        slot.shown = Shown::default();
         slot.turn_at = Moment::NEVER;
         let term = life.driver.node().status().term;
         let snapshot = life.driver.engine().snapshot();
@@ -454,6 +459,7 @@ impl World {
         self.counts.bytes_lost += loss.bytes_lost;
         self.counts.crashes_dirty += u64::from(loss.bytes_lost > 0 || loss.torn > 0);
         self.counts.crashes_in_snapshot += u64::from(receiving);
+        self.start_with_lost_log(member);
         self.schedule_boot(member, lasts);
     }
 
@@ -573,6 +579,7 @@ impl World {
         if let Some(term) = self.members[member].ordered.take() {
             self.check_order(member, (life, term), &facts);
         }
+        self.members[member].shown.turned(self.now, now, !life.driver.wal().is_full());
         let Life { driver: Driver { output, .. }, edges, debt, .. } = life;
         for order in output.orders.drain(..) {
             match order {
@@ -588,6 +595,7 @@ impl World {
         for publication in output.publications.drain(..) {
             let (view, restored) = (publication.snapshot.clone(), publication.restored);
             first.with_edge(|edge| router.published(now, publication, edge));
+            self.members[member].shown.published(&view);
             self.see(&Seen::Published { member, view: &view, restored });
         }
         for reply in output.replies.drain(..) {
@@ -618,7 +626,11 @@ impl World {
     fn submit(&mut self, member: usize, token: Token, op: DiskOp) {
         let slot = &mut self.members[member];
         let writes = !matches!(op, DiskOp::Read { .. });
+        let file = op.file().cloned();
         let takes = slot.disk.begin(token, op);
+        if token.owner == Owner::Wal {
+            slot.shown.began(self.now, file, takes);
+        }
         let life = slot.life_number;
         self.inspect_disk(member);
         let slot = &mut self.members[member];
@@ -648,7 +660,10 @@ impl World {
         }
         let Some(completion) = slot.disk.finish(token) else { return };
         let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
-        self.counts.refused += u64::from(completion.result.as_ref().is_err_and(is_full));
+        if completion.result.as_ref().is_err_and(is_full) {
+            self.counts.refused += 1;
+            slot.shown.refused(self.now);
+        }
         let living = slot.life.as_mut().expect("it lives");
         living.inbox.push(DriverInput::Completed(completion));
         self.poke(member);

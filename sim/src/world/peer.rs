@@ -240,6 +240,7 @@ impl World {
     pub(super) fn pause(&mut self, member: usize, until: Moment) {
         let slot = &mut self.members[member];
         slot.paused_until = slot.paused_until.max(until);
+        slot.shown.hindered(until);
         self.wake(member, until);
     }
 }

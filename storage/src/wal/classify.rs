@@ -5,16 +5,16 @@
 //! *rotted*: its bytes were durable and have changed since. Cutting it could lose an acknowledged
 //! write, so the member refuses to start.
 //!
-//! The difference is *proof*: a batch was durable if any watermark is at or above its number.
-//! Nothing else proves that:
+//! The difference is *proof*: a batch was durable if any watermark is at or above its number, or
+//! if the [`witness`](super::witness) names it or a later batch. Nothing else proves that:
 //!  - a good descriptor, because it may be written at the same time as the body;
 //!  - a later batch that is complete, because several are in flight at once;
 //!  - the kernel's boot id, because a killed process leaves torn batches, too;
 //!  - `commit`.
 //!
 //! The price: if the last batches before a crash rot, they have no proof. They look like torn
-//! batches, and are cut with a note. Storage engines that flush twice do not pay this price. Seals
-//! keep the number of such batches small.
+//! batches, and are cut with a note. Storage engines that flush twice do not pay this price. Only
+//! the batches of the last second can lack a proof.
 //!
 //! Laws:
 //!  1. Every combination of [`Seen`] has exactly one verdict (a test enumerates them).
@@ -56,7 +56,7 @@ pub struct Seen {
     pub descriptor: Descriptor,
     /// Whether its chain is the checksum of the header of the batch before it.
     pub chained: bool,
-    /// Whether a watermark proves that it was durable.
+    /// Whether a watermark or the witness proves that it was durable.
     pub proven: bool,
     /// Whether there is any trace of a later batch.
     pub later: bool,

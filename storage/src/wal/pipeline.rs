@@ -6,7 +6,8 @@
 //!
 //! Laws:
 //!  1. At most `depth` batches are in flight.
-//!  2. A batch settles when it and all batches before it are written and synced.
+//!  2. A batch settles when it and all batches before it are written and synced, and when the
+//!     [`witness`](super::witness) names a batch of its segment.
 //!  3. A header's watermark is the newest batch that had settled when this one was issued. So batch
 //!     `n` is issued only after `n - depth` has settled.
 //!
@@ -24,6 +25,7 @@ use super::pending::Pending;
 use super::segment::{self, SegmentHeader, file_name};
 use super::spares::Spare;
 use super::tail::Tail;
+use super::witness::Reached;
 use super::{Flight, Purpose, Segment, Wal, fold, span_of};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Owner, Token, is_full};
 
@@ -132,8 +134,8 @@ impl Wal {
         self.sealed = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
         let file = self.name_of(segment.sequence);
         let order = self.order(Purpose::Batch, DiskOp::Write { file, parts, sync: true }, ops);
-        let sequence = segment.sequence;
-        self.flights.push_back(Flight { order, header, sequence, done: false });
+        let Segment { sequence, first_number, .. } = segment;
+        self.flights.push_back(Flight { order, header, sequence, first_number, done: false });
     }
 
     fn name_of(&mut self, sequence: u64) -> FileName {
@@ -174,7 +176,12 @@ impl Wal {
         number
     }
 
-    pub(super) fn batch_completed(&mut self, number: u64, result: io::Result<Done>) {
+    pub(super) fn batch_completed(
+        &mut self,
+        number: u64,
+        result: io::Result<Done>,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
         let at = self.flights.iter().position(|flight| flight.order == number);
         let at = at.expect("a batch in flight has its order");
         match result {
@@ -190,7 +197,15 @@ impl Wal {
             }
         }
         self.flights[at].done = true;
-        while self.flights.front().is_some_and(|flight| flight.done) {
+        self.settle_flights(ops);
+    }
+
+    /// Settles the batches that can settle (law 2).
+    pub(super) fn settle_flights(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        while let Some(flight) = self.flights.front().filter(|flight| flight.done) {
+            if !self.witness.covers(flight.first_number) {
+                return self.name(Reached::of(&flight.header, flight.sequence), ops);
+            }
             let flight = self.flights.pop_front().expect("there is one");
             self.settle(&flight);
         }
@@ -199,6 +214,9 @@ impl Wal {
     /// Handles a batch that is durable, like all batches before it (law 2).
     fn settle(&mut self, flight: &Flight) {
         let header = &flight.header;
+        if header.seq != self.synced || header.flags != 0 {
+            self.witness.newest = Reached::of(header, flight.sequence);
+        }
         self.durable = header.number;
         self.synced = header.seq;
         if header.flags & batch::RESTART != 0 {

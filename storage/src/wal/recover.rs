@@ -6,7 +6,7 @@
 //! meaning of the batches ([`replay`](super::replay)).
 //!
 //! Laws:
-//!  1. No batch that a durable watermark covers is lost without a fault.
+//!  1. No batch that a durable watermark or the witness covers is lost without a fault.
 //!  2. Cut batches are gone from the disk when recovery returns. If the disk has no room even for
 //!     that, they are gone before anything is appended ([`room`](super::room)).
 //!  3. Recovering twice gives the same log as recovering once, except for the seal that each
@@ -32,6 +32,7 @@ use super::segment::{self, sequence_of};
 use super::settled::settled;
 use super::spares::{Spare, Spares};
 use super::tail::Tail;
+use super::witness::{Reached, Witness};
 use super::{Segment, Wal, WalIdentity, WalOptions};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, MemoryDisk, NoRoom};
 
@@ -82,6 +83,8 @@ pub enum RecoveryNote {
     /// The folder has no batch, because the first start was not completed. This start begins with
     /// an empty log.
     Empty,
+    /// The file that names the end of the log is missing or damaged, and is made anew.
+    Unwitnessed,
 }
 
 impl fmt::Display for RecoveryNote {
@@ -109,6 +112,12 @@ impl fmt::Display for RecoveryNote {
             RecoveryNote::Empty => {
                 write!(f, "the log is empty: the first start did not finish, this one begins anew")
             }
+            RecoveryNote::Unwitnessed => write!(
+                f,
+                "{} is missing or damaged, so this start cannot check that the log is complete; \
+                 that is normal at the first start after an upgrade from a release without this file",
+                Witness::file()
+            ),
         }
     }
 }
@@ -120,19 +129,41 @@ pub fn recover(
     options: WalOptions,
     after: Position,
 ) -> Result<(Wal, RecoveredLog), Fault> {
-    options.check()?;
-    let mut recovery = Recovery::read(disk, identity, options, after)?;
-    let judgement = recovery.judge()?;
-    recovery.note_cut(&judgement);
+    let (mut recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
     if judgement.end == judgement.start && judgement.start <= 1 && after.index.0 == 0 {
         recovery.clean(&judgement)?;
         return recovery.begin_anew();
     }
-    // Change nothing on the disk before the log is known to be good.
-    let history = recovery.replay(&judgement)?;
-    recovery.check(&history.replay)?;
-    recovery.clean(&judgement)?;
-    recovery.hand_out(history)
+    recovery.resume(&judgement)
+}
+
+/// See [`Wal::reopen`].
+pub fn reopen(
+    disk: &dyn Disk,
+    identity: WalIdentity,
+    options: WalOptions,
+    after: Position,
+) -> Result<(Wal, RecoveredLog), Fault> {
+    let (recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
+    recovery.resume(&judgement)
+}
+
+/// See [`Wal::was_used`].
+pub fn was_used(disk: &dyn Disk, identity: WalIdentity) -> Result<bool, Fault> {
+    let files = list(disk)?;
+    let (_, witnessed) = Witness::read(disk, &files, &identity)?;
+    let mut used = witnessed.is_some_and(|reached| reached.seq.0 > 0);
+    let mut bytes = Vec::new();
+    for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
+        let is_used = |header: &Header| header.seq.0 > 0 || header.first.0 > 1;
+        used =
+            used || scan(disk, file, &identity, Index(0), &mut bytes)?.headers.iter().any(is_used);
+    }
+    Ok(used)
+}
+
+fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
+    disk.list(segment::FOLDER).map_err(|error| Fault::new("list the log's files", "wal", error))
 }
 
 /// A recovery in progress.
@@ -148,6 +179,9 @@ struct Recovery<'a> {
     notes: Vec<RecoveryNote>,
     next_sequence: u64,
     reserve: Reserve,
+    witness: Witness,
+    /// The batch that the witness names.
+    witnessed: Option<Reached>,
     /// Cleaning writes that the disk had no room for.
     refused: Vec<DiskOp>,
 }
@@ -175,21 +209,44 @@ struct History {
 }
 
 impl<'a> Recovery<'a> {
+    /// Reads the files, and finds the end of the log.
+    fn judged(
+        disk: &'a dyn Disk,
+        identity: WalIdentity,
+        options: WalOptions,
+        after: Position,
+    ) -> Result<(Recovery<'a>, LogRange), Fault> {
+        options.check()?;
+        let mut recovery = Recovery::read(disk, identity, options, after)?;
+        let judgement = recovery.judge()?;
+        recovery.note_cut(&judgement);
+        Ok((recovery, judgement))
+    }
+
+    /// Continues the log. Changes no batch before the log is known to be good.
+    fn resume(mut self, judgement: &LogRange) -> Result<(Wal, RecoveredLog), Fault> {
+        let history = self.replay(judgement)?;
+        self.check(&history.replay)?;
+        self.clean(judgement)?;
+        self.notes.extend(self.witnessed.is_none().then_some(RecoveryNote::Unwitnessed));
+        self.hand_out(history)
+    }
+
     fn read(
         disk: &'a dyn Disk,
         identity: WalIdentity,
         options: WalOptions,
         after: Position,
     ) -> Result<Recovery<'a>, Fault> {
-        let files = disk.list(segment::FOLDER);
-        let files = files.map_err(|error| Fault::new("list the log's files", "wal", error))?;
+        let files = list(disk)?;
+        let (witness, witnessed) = Witness::read(disk, &files, &identity)?;
         let (mut live, mut bare, mut notes, mut next_sequence) = (vec![], vec![], vec![], 1);
         let mut surveys = Vec::new();
         for file in files.iter().filter(|(file, _)| sequence_of(file).is_some()) {
             surveys.extend(survey(disk, file.clone(), &identity)?);
         }
         let mut settled = settled(surveys, after.index);
-        let mut reserve = Reserve::new(disk, options.reserve_bytes);
+        let mut reserve = Reserve::new(options.reserve_bytes);
         let mut bytes = Vec::new();
         for (file, len) in files {
             if let Some(sequence) = sequence_of(&file) {
@@ -217,6 +274,8 @@ impl<'a> Recovery<'a> {
             notes,
             next_sequence,
             reserve,
+            witness,
+            witnessed,
             refused: Vec::new(),
         })
     }
@@ -264,7 +323,7 @@ impl<'a> Recovery<'a> {
         let own = self.live.iter().flat_map(|scan| scan.found.values());
         let own = own.map(|found| &found.header);
         let proven = own.chain(strays.iter().copied()).map(|header| header.watermark);
-        let proven = proven.fold(0, u64::max);
+        let proven = proven.fold(self.witnessed.map_or(0, |reached| reached.number), u64::max);
         let newest = newest.into_iter().chain(strays).map(|header| header.number);
         let newest = newest.fold(0, u64::max);
         let start = self.live.first().map_or(1, first_number);
@@ -317,6 +376,9 @@ impl<'a> Recovery<'a> {
                 (Some(header.first.0), Some(header.last().index.0), place)
             }
             None => {
+                if let Some(fault) = self.lost_file().filter(|_| after.is_none()) {
+                    return fault;
+                }
                 (last.map(|last| last + 1), next.map(|next| next - 1), self.place_behind(number))
             }
         };
@@ -339,6 +401,24 @@ impl<'a> Recovery<'a> {
              member that is alone is restored from a backup"
         );
         Fault::new("recover the log", place, cause)
+    }
+
+    /// The fault if the segment that the witness names is not part of the log.
+    fn lost_file(&self) -> Option<Fault> {
+        let Reached { number, sequence, last, .. } = self.witnessed?;
+        let is_later = |scan: &Scan| scan.sequence == sequence || first_number(scan) > number;
+        if self.live.iter().any(is_later) {
+            return None;
+        }
+        let exists = self.bare.iter().any(|scan| scan.sequence == sequence);
+        let what = if exists { "its content" } else { "the file" };
+        let cause = format!(
+            "{what} was durable and is missing now, so acknowledged writes are lost; the log went \
+             at least up to entry {last}. Put the file back if it was moved. Otherwise restore this \
+             member from the others: remove its data and add it again as a new member; a member \
+             that is alone is restored from a backup"
+        );
+        Some(Fault::new("recover the log", segment::file_name(sequence).to_string(), cause))
     }
 
     /// Refuses a log that seems to end before batch `number` if the file there was truncated: more
@@ -458,6 +538,7 @@ impl<'a> Recovery<'a> {
         self.notes.push(RecoveryNote::Empty);
         let spares = self.spares()?;
         let mut wal = Wal::empty(self.identity, self.options, spares, self.reserve);
+        wal.witness = self.witness;
         self.refused.into_iter().for_each(|op| wal.clean_later(op));
         let wal = Wal::begin(self.disk, wal)?;
         let (hard_state, last_seq) = (HardState::default(), WalSeq(0));
@@ -474,6 +555,7 @@ impl<'a> Recovery<'a> {
         let mut wal = Wal {
             segments,
             tail,
+            witness: self.witness,
             terms: replay.terms,
             spans: replay.spans,
             next_number: newest.number + 1,
@@ -495,8 +577,9 @@ impl<'a> Recovery<'a> {
         let found = self.live.iter().flat_map(|scan| scan.found.range(range.clone()));
         let headers: Vec<Header> = found.map(|(_, found)| found.header.clone()).collect();
         let (Some(first), Some(newest)) = (headers.first(), headers.last().cloned()) else {
-            let cause = "the log is missing or holds no batch, and there is a checkpoint: restore \
-                         the files, or remove this member's data and add it again as a new member";
+            let cause = "the log is missing or holds no batch, and there is a checkpoint: put the \
+                         files back, or remove this member's data and add it again as a new \
+                         member; a member that is alone is restored from a backup";
             return Err(Fault::new("recover the log", segment::FOLDER, cause));
         };
         let undone: Vec<bool> =
@@ -651,7 +734,8 @@ pub fn fuzz_recover(segments: &[Vec<u8>]) {
         incarnation: Incarnation(incarnation),
         boot: 1,
     };
-    let options = WalOptions { segment_bytes: 64 << 10, depth: 2, ..WalOptions::default() };
+    let options =
+        WalOptions { segment_bytes: 64 << 10, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
     let Ok((_, log)) = recover(&disk, identity(100), options, Position::default()) else { return };
     let (_, again) = recover(&disk, identity(101), options, Position::default())
         .expect("a log that was recovered can be recovered again");

@@ -11,7 +11,7 @@
 //!
 //! Laws:
 //!  1. The file gets its name only when it is complete.
-//!  2. It is made only on disks that do not overwrite in place.
+//!  2. It is made on every disk, because a thin volume cannot be seen below its file system.
 //!
 //! Worked example: `Create reserve.new → Write noise → Rename reserve.new reserve → ready`. When a
 //! write is refused: `Remove reserve → missing`.
@@ -19,7 +19,7 @@
 use holdfast_core::rng::Rng;
 
 use super::segment::FOLDER;
-use crate::disk::{Buffer, Disk, DiskOp, FileName, Job};
+use crate::disk::{Buffer, DiskOp, FileName, Job};
 
 /// The size of each part of the write that fills the file, in bytes.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -27,7 +27,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// The reserve of one log.
 #[derive(Debug)]
 pub struct Reserve {
-    /// The size of the file, in bytes; 0 if the disk overwrites in place.
+    /// The size of the file, in bytes; 0 if there is to be none.
     bytes: u64,
     state: State,
 }
@@ -46,9 +46,8 @@ enum State {
 }
 
 impl Reserve {
-    /// The reserve of a log on this disk, with a size of `bytes`. The file does not exist yet.
-    pub fn new(disk: &dyn Disk, bytes: u64) -> Reserve {
-        let bytes = if disk.overwrites_need_room() { bytes } else { 0 };
+    /// The reserve of a log, with a size of `bytes`. The file does not exist yet.
+    pub fn new(bytes: u64) -> Reserve {
         Reserve { bytes, state: State::Missing }
     }
 

@@ -45,11 +45,8 @@ impl Wal {
         };
         let cause = refused.to_string();
         match self.orders.get(&number) {
-            Some(Purpose::Batch | Purpose::Clean) => {
-                self.refused.push((number, refused.into_order()));
-                if let Some(op) = self.reserve.release() {
-                    self.order(Purpose::Release, op, ops);
-                }
+            Some(Purpose::Batch | Purpose::Clean | Purpose::Witness) => {
+                self.wait_for_room(number, refused.into_order(), ops);
             }
             // Recovery writes the missing descriptors.
             Some(Purpose::Describe) => {
@@ -68,6 +65,19 @@ impl Wal {
         }
         self.report_full(cause);
         None
+    }
+
+    /// Keeps a refused operation for another attempt, and gives up the reserve for it.
+    pub(super) fn wait_for_room(
+        &mut self,
+        number: u64,
+        op: DiskOp,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
+        self.refused.push((number, op));
+        if let Some(op) = self.reserve.release() {
+            self.order(Purpose::Release, op, ops);
+        }
     }
 
     /// Reports that the disk is full, unless that was reported already.

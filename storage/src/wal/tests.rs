@@ -1,11 +1,12 @@
 //! Tests of the log's laws, on a disk in memory whose content can be torn and damaged.
 //!
 //! `world` has the tools and a simple model of the log. `crash` makes random histories with
-//! crashes, `scenes` has single situations, `damage` has damage that must be detected, and `room`
-//! has full disks.
+//! crashes, `scenes` has single situations, `damage` has damage that must be detected, `loss` has
+//! lost files and lost ends, and `room` has full disks.
 
 mod crash;
 mod damage;
+mod loss;
 mod room;
 mod scenes;
 mod world;

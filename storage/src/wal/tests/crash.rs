@@ -46,6 +46,7 @@ impl Life {
                 }
             }
             85..87 => {
+                self.world.wal.witness(&mut self.world.waiting);
                 self.world.wal.seal(&mut self.world.waiting);
             }
             87 | 96 => self.change_room(),

@@ -12,6 +12,7 @@ use super::world::{World, entry, hard_state, identity};
 use crate::disk::{BLOCK, Disk, DiskOp, MemoryDisk, Token};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::Geometry;
+use crate::wal::witness::Witness;
 use crate::wal::{RecoveryNote, Wal, WalEvent, WalOptions};
 
 const SMALL: u64 = 64 << 10;
@@ -290,7 +291,8 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
 
 #[test]
 fn an_empty_folder_is_a_new_log_unless_there_is_a_checkpoint() {
-    let options = WalOptions { segment_bytes: SMALL, depth: 2, ..WalOptions::default() };
+    let options =
+        WalOptions { segment_bytes: SMALL, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
     let disk = MemoryDisk::new();
     let (wal, log) = Wal::recover(&disk, identity(1), options, Position::default()).expect("new");
     assert_eq!((wal.next_seq(), log.notes), (WalSeq(1), vec![RecoveryNote::Empty]));
@@ -307,11 +309,14 @@ fn an_empty_folder_is_a_new_log_unless_there_is_a_checkpoint() {
 #[test]
 fn a_crash_while_the_log_is_created_begins_anew() {
     let mut rng = Rng::new(1);
-    let options = WalOptions { segment_bytes: SMALL, depth: 2, ..WalOptions::default() };
+    let options =
+        WalOptions { segment_bytes: SMALL, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
     let mut world = World::new(SMALL, 2);
     let whole = world.disk.image();
     for _ in 0..200 {
         let mut image = whole.clone();
+        // The witness is written when the first batch is durable.
+        image.remove(&Witness::file());
         for bytes in image.values_mut() {
             for sector in bytes.chunks_mut(512).filter(|_| rng.chance(50)) {
                 sector.fill(0);
@@ -332,7 +337,7 @@ fn sizes_may_change_between_runs() {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
     }
     world.settle();
-    world.options = WalOptions { segment_bytes: 4 * SMALL, depth: 4, ..WalOptions::default() };
+    world.options = WalOptions { segment_bytes: 4 * SMALL, depth: 4, ..world.options };
     world.restart_checked(world.disk.image());
     for index in 31..=90 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));

@@ -84,7 +84,7 @@ impl World {
     }
 
     pub fn on(disk: MemoryDisk, segment_bytes: u64, depth: usize) -> World {
-        let reserve_bytes = 16 << 10;
+        let reserve_bytes = if disk.overwrites_need_room() { 16 << 10 } else { 0 };
         let options = WalOptions { segment_bytes, depth, reserve_bytes, ..WalOptions::default() };
         let wal = Wal::create(&disk, identity(1), options).expect("an empty folder takes a log");
         let states = vec![State::default()];

@@ -1,0 +1,157 @@
+//! Tests that a log notices lost files and a lost end.
+//!
+//! Left out: damage within the log ([`damage`](super::damage)).
+
+use holdfast_core::id::{Index, Position, WalSeq};
+use holdfast_core::rng::Rng;
+use holdfast_core::store::Fault;
+
+use super::world::{World, entry, hard_state, identity};
+use crate::disk::{BLOCK, DiskOp, Image, MemoryDisk};
+use crate::wal::segment::file_name;
+use crate::wal::witness::Witness;
+use crate::wal::{RecoveredLog, RecoveryNote, Wal};
+
+const SMALL: u64 = 64 << 10;
+
+fn append(world: &mut World, index: u64) {
+    world.append(vec![entry(index, 1, 2_000)], hard_state(1, 1, index - 1));
+}
+
+fn with_entries(count: u64) -> World {
+    let mut world = World::new(SMALL, 2);
+    for index in 1..=count {
+        append(&mut world, index);
+        world.settle();
+    }
+    world
+}
+
+fn reopen(world: &World, image: Image) -> Result<RecoveredLog, Fault> {
+    let disk = MemoryDisk::from_image(image);
+    Wal::reopen(&disk, identity(99), world.options, world.after).map(|(_, log)| log)
+}
+
+/// Each file is removed or zeroed after each disk operation.
+#[test]
+fn no_lost_file_takes_an_acknowledged_entry_with_it() {
+    let (mut world, mut rng) = (World::new(SMALL, 2), Rng::new(1));
+    let (mut whole, mut refused) = (0, 0);
+    for index in 1..=60 {
+        append(&mut world, index);
+        if index == 35 {
+            world.after = Position::new(25, 1);
+            world.wal.purge(Index(25), &mut world.waiting);
+        }
+        while world.waiting.len() as u64 > index % 2 {
+            world.perform(rng.below(world.waiting.len() as u64) as usize);
+            let image = world.disk.image();
+            for (file, is_zeroed) in image.keys().flat_map(|file| [(file, false), (file, true)]) {
+                let mut image = image.clone();
+                image.get_mut(file).expect("it is there").fill(0);
+                image.retain(|name, _| is_zeroed || name != file);
+                let Ok(log) = reopen(&world, image) else {
+                    refused += 1;
+                    continue;
+                };
+                assert!(log.last_seq >= world.wal.synced(), "{file} at entry {index}");
+                whole += 1;
+            }
+        }
+    }
+    assert!(whole > 100 && refused > 100, "{whole} whole, {refused} refused");
+}
+
+#[test]
+fn the_fault_names_the_lost_file_and_says_what_to_do() {
+    let world = with_entries(12);
+    let mut image = world.disk.image();
+    image.remove(&file_name(2));
+    let fault = reopen(&world, image).expect_err("the newest file is gone");
+    assert_eq!(fault.place, file_name(2).to_string());
+    for part in ["the file was durable and is missing now", "Put the file back", "from a backup"] {
+        assert!(fault.cause.contains(part), "{fault}");
+    }
+}
+
+#[test]
+fn a_log_without_any_file_is_refused_although_there_is_no_checkpoint() {
+    let fault = reopen(&with_entries(3), Image::new()).expect_err("it is gone");
+    assert!(fault.cause.contains("the log is missing"), "{fault}");
+}
+
+#[test]
+fn a_zeroed_end_is_refused_once_the_end_was_noted() {
+    let mut world = with_entries(5);
+    world.wal.witness(&mut world.waiting);
+    world.wal.seal(&mut world.waiting);
+    world.settle();
+    // The data area begins at block 6, with the log's own first batch. The seal is in block 12.
+    for block in 6..=12 {
+        let mut image = world.disk.image();
+        image.get_mut(&file_name(1)).expect("it is there")[block * BLOCK..].fill(0);
+        match reopen(&world, image) {
+            Ok(log) => assert_eq!((block, log.entries.len()), (12, 5)),
+            Err(fault) => assert!(block < 12 && fault.cause.contains("is missing now"), "{fault}"),
+        }
+    }
+}
+
+#[test]
+fn the_witness_costs_one_write_for_each_segment_and_none_while_the_log_is_idle() {
+    let mut world = World::new(SMALL, 2);
+    let is_witness = |op: &DiskOp| op.file() == Some(&Witness::file());
+    let mut writes = 0;
+    for index in 1..=35 {
+        append(&mut world, index);
+        while let Some((_, op)) = world.waiting.first() {
+            writes += u64::from(is_witness(op));
+            world.perform(0);
+        }
+    }
+    assert_eq!((writes, world.wal.size_bytes() / SMALL), (3, 4));
+    for expected in [1, 0, 0] {
+        world.wal.witness(&mut world.waiting);
+        world.wal.seal(&mut world.waiting);
+        assert_eq!(world.waiting.iter().filter(|(_, op)| is_witness(op)).count(), expected);
+        world.settle();
+    }
+}
+
+/// Earlier releases wrote no witness.
+#[test]
+fn a_log_without_a_witness_opens_with_a_note_and_gets_one() {
+    let mut rng = Rng::new(2);
+    for round in 0..20 {
+        let mut world = with_entries(12);
+        let mut image = world.disk.image();
+        image.remove(&Witness::file());
+        if round > 0 {
+            let noise = (0..rng.below(3 * BLOCK as u64)).map(|_| rng.next() as u8);
+            image.insert(Witness::file(), noise.collect());
+        }
+        assert_eq!(world.restart_checked(image).notes, [RecoveryNote::Unwitnessed]);
+        assert_eq!(world.restart_checked(world.disk.image()).notes, []);
+        let mut image = world.disk.image();
+        image.remove(&file_name(2));
+        reopen(&world, image).expect_err("the newest file is gone");
+    }
+}
+
+#[test]
+fn a_new_log_forgets_the_witness_of_an_earlier_one() {
+    let mut image = with_entries(12).disk.image();
+    image.retain(|file, _| *file == Witness::file());
+    let mut world = World::on(MemoryDisk::from_image(image), SMALL, 2);
+    assert_eq!(world.restart_checked(world.disk.image()).last_seq, WalSeq(0));
+}
+
+#[test]
+fn only_entries_and_votes_make_a_log_used() {
+    let mut world = World::new(SMALL, 2);
+    world.restart_checked(world.disk.image());
+    assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(false));
+    world.append(Vec::new(), hard_state(1, 1, 0));
+    world.settle();
+    assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(true));
+}
