@@ -19,7 +19,7 @@ use holdfast_core::response::Event;
 use holdfast_core::status::Status;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
-use holdfast_storage::disk::{FileDisk, FileOptions};
+use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::WalOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -178,17 +178,20 @@ fn open_disk(config: &Config) -> Result<(DataDir, Arc<FileDisk>), Fault> {
     let place = config.data_dir.display().to_string();
     let refused = |cause: String| Fault::new("opening the data directory", place.clone(), cause);
     let directory = DataDir::prepare(&config.data_dir).map_err(refused)?;
-    let directory = directory.with_log(config.wal_dir.as_deref());
+    let directory = directory.with_log(config.wal_dir.as_deref()).served();
     for warning in &directory.warnings {
         warn!("{warning}");
     }
-    let etcd = takeover::find(config).map_err(refused)?;
+    // Data that cannot be taken over is refused before anything is changed.
+    takeover::find(config).map_err(refused)?;
     let disk = directory.open(FileOptions { no_fsync: config.unsafe_no_fsync }).map_err(refused)?;
     let disk = Arc::new(disk);
-    if let Some(etcd) = etcd {
+    // The directory may have changed while this process has waited for it.
+    if let Some(etcd) = takeover::find(config).map_err(refused)? {
         let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
         takeover::take_over(config, &disk, &etcd).map_err(refused)?;
     }
+    directory.tell_of_etcd();
     Ok((directory, disk))
 }
 
@@ -205,7 +208,7 @@ fn member_config(
         info!(member_id = %identity::Hex(member.0), "forcing restart member, if it has data to go on with");
     }
     let seed = identity::random().map_err(entropy)?;
-    let (quota_bytes, quota_shown) = quota(config)?;
+    let (quota_bytes, quota_shown) = quota(config, disk)?;
     let limits = Limits { quota_bytes, ..budget.limits(config) };
     let cache = budget.cache();
     let cache =
@@ -285,19 +288,19 @@ const OWN_DESCRIPTORS: usize = 1024;
 /// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
 /// of the file system to the log, to records that compaction has not removed yet, and to other
 /// files.
-fn quota(config: &Config) -> Result<(Option<u64>, i64), Fault> {
+fn quota(config: &Config, disk: &FileDisk) -> Result<(Option<u64>, i64), Fault> {
     let given = config.quota_backend_bytes;
     if given != 0 {
         return Ok((u64::try_from(given).ok(), given));
     }
-    let stat = rustix::fs::statvfs(&config.data_dir).map_err(|error| {
+    let space = disk.space().map_err(|error| {
         Fault::new(
             "asking for the size of the file system",
             config.data_dir.display().to_string(),
             error,
         )
     })?;
-    let quota = (stat.f_blocks.saturating_mul(stat.f_frsize) / 5).saturating_mul(4);
+    let quota = (space.total / 5).saturating_mul(4);
     Ok((Some(quota), i64::try_from(quota).unwrap_or(i64::MAX)))
 }
 

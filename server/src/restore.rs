@@ -1,4 +1,5 @@
-//! Makes a new member's data directory from a snapshot, an archive, or the data of a stopped etcd.
+//! Makes a new member's data directory from a snapshot, an archive, or the data of a stopped member
+//! of etcd or Holdfast.
 //!
 //! A snapshot is a database file of etcd 3.4 to 3.7 or of Holdfast, or a file in Holdfast's own
 //! older format ([`dump`]). An archive can restore the state at any moment ([`past`]). The new
@@ -42,6 +43,7 @@ use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use crate::config::Config;
 use crate::ctl::go;
 use crate::datadir::DataDir;
+use crate::datadir::layout::Layout;
 use crate::identity;
 
 pub mod archived;
@@ -52,17 +54,19 @@ pub mod etcd_dir;
 pub mod log;
 pub mod past;
 pub mod site;
+pub(crate) mod stopped;
 
 use archived::Archived;
 use etcd_dir::EtcdDir;
 use log::{MembersAfter, Replay};
 use past::{LogReplay, Until};
 use site::Site;
+use stopped::Stopped;
 
 /// The source of a restore.
 #[derive(Clone, Copy, Debug)]
 pub enum From<'a> {
-    /// A snapshot, or the data directory of a stopped etcd.
+    /// A snapshot, or the data directory of a stopped etcd or Holdfast.
     Path(&'a Path),
     /// An archive.
     Archive {
@@ -85,7 +89,8 @@ pub struct Order<'a> {
     /// The new member's configuration: `--data-dir`, `--wal-dir`, `--name`, the flags for the
     /// initial cluster, and limits.
     pub config: &'a Config,
-    /// Accept a file without a checksum, or with a wrong one.
+    /// Accept a file without a checksum, or with a wrong one. Of a Holdfast whose log cannot be
+    /// read, accept the checkpoint alone.
     pub skip_hash_check: bool,
     /// Raise the newest revision by this number, and compact the store there. Watchers then learn
     /// that they have to start over.
@@ -122,21 +127,21 @@ pub type Progress<'p> = dyn FnMut(u64, u64) + 'p;
 pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, String> {
     let source = Source::open(order)?;
     let data_dir = &order.config.data_dir;
-    for (flag, path) in [("data-dir", Some(data_dir)), ("wal-dir", order.config.wal_dir.as_ref())] {
-        if path.is_some_and(|path| !is_free(path)) {
-            let path = path.expect("it was looked at").display();
-            return Err(format!("{flag} \"{path}\" not empty or could not be read"));
-        }
+    let taken = |flag, path: &Path| {
+        Err(format!("{flag} \"{}\" not empty or could not be read", path.display()))
+    };
+    if !Layout::of(data_dir).is_free() {
+        return taken("data-dir", data_dir);
+    }
+    if let Some(wal_dir) = order.config.wal_dir.as_ref().filter(|path| !is_free(path)) {
+        return taken("wal-dir", wal_dir);
     }
     let directory = DataDir::prepare(data_dir)?.with_log(order.config.wal_dir.as_deref());
     let made = make(order, &source, &directory, progress);
     if made.is_err() {
         // The folders were empty before, so only files of this call are lost. If the removal fails,
         // too, the caller still gets the first error.
-        let wal_dir = order.config.wal_dir.iter().cloned();
-        for folder in wal_dir.chain([directory.holdfast()]) {
-            let _ = fs::remove_dir_all(folder);
-        }
+        let _ = directory.discard();
     }
     made
 }
@@ -147,6 +152,8 @@ enum Source {
     File(File),
     /// The data of a stopped etcd, with the entries that its database may lack.
     Etcd(Box<EtcdDir>),
+    /// The state of a stopped Holdfast.
+    Stopped(Stopped),
 }
 
 impl Source {
@@ -175,9 +182,13 @@ impl Source {
                 return Ok(Source::Archive(Box::new(archived), plan, until));
             }
         };
+        if let Some(stopped) = Stopped::open(place, order.skip_hash_check)? {
+            return Ok(Source::Stopped(stopped));
+        }
         if place.is_dir() {
-            let found = EtcdDir::open(place, None)?;
-            let found = found.ok_or_else(|| format!("{} has no data of etcd", place.display()))?;
+            let found = EtcdDir::open(stopped::data_dir_of(place).unwrap_or(place), None)?;
+            let found = found
+                .ok_or_else(|| format!("{} has no data of etcd or Holdfast", place.display()))?;
             return Ok(Source::Etcd(Box::new(found)));
         }
         let refused = |error| format!("open {}: {}", place.display(), go::io_error(&error));
@@ -240,6 +251,7 @@ fn make(
                 .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
             records
         }
+        Source::Stopped(stopped) => copy::import(&stopped.state, &target, &mut store, progress)?,
         Source::File(file) if dump::is_dump(file) => {
             dump::import(file, &target, &mut store, progress)?
         }

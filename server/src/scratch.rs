@@ -10,8 +10,19 @@ pub struct Scratch(PathBuf);
 impl Scratch {
     /// A new, empty directory that only this user may enter.
     pub fn new(name: &str) -> Scratch {
+        Scratch::below(&std::env::temp_dir(), name)
+    }
+
+    /// The same in memory if possible, for a test that syncs very often.
+    pub fn in_memory(name: &str) -> Scratch {
+        let memory = Path::new("/dev/shm");
+        let is_usable = rustix::fs::access(memory, rustix::fs::Access::WRITE_OK).is_ok();
+        if is_usable { Scratch::below(memory, name) } else { Scratch::new(name) }
+    }
+
+    fn below(folder: &Path, name: &str) -> Scratch {
         let unique = crate::identity::random().expect("the kernel gives random bytes");
-        let path = std::env::temp_dir().join(format!("holdfast-{name}-{unique:x}"));
+        let path = folder.join(format!("holdfast-{name}-{unique:x}"));
         DirBuilder::new().mode(0o700).create(&path).expect("a fresh name");
         Scratch(path)
     }

@@ -1,7 +1,8 @@
 //! Takes over the data of a stopped etcd if `--data-dir` names its directory.
 //!
 //! Ids, names, URLs, revisions, leases and users stay. Holdfast's files are made beside those of
-//! etcd, in `<data-dir>/holdfast`.
+//! etcd, in `<data-dir>/holdfast`. They move to `<data-dir>/member` at the first start after etcd's
+//! files were deleted ([`crate::datadir`]).
 //!
 //! ```text
 //! holdfast/taken-over    the last entry in etcd's database at that time, in decimal digits
@@ -14,14 +15,14 @@
 //!  2. The superblock is made last. Without it, the next start begins again.
 //!  3. Only the data of a member without others is taken over, because members of etcd and Holdfast
 //!     do not understand each other. If there are several members, the refusal contains the
-//!     commands that move them.
+//!     commands that move them. Members that etcd has restored but never run all have the same
+//!     data, so each of them is taken over.
 //!  4. If an etcd has changed its data afterwards, the start is refused.
 //!
 //! Worked example: `etcd --data-dir /var/lib/etcd` is stopped. `holdfast --data-dir /var/lib/etcd`
 //! reads `/var/lib/etcd/member`, makes `/var/lib/etcd/holdfast` and serves. Its next start reads
 //! only that.
 
-use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,23 +32,22 @@ use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
 use holdfast_core::machine;
 use holdfast_core::response::Member;
 use holdfast_core::store::View;
-use holdfast_etcdfile::Database;
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
 use holdfast_storage::engine::{Engine, EngineIdentity};
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::config::Config;
+use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::log::is_marked;
+use crate::datadir::origin::{self, NOTE};
 use crate::identity::Hex;
 use crate::logging::took;
-use crate::restore::etcd_dir::{EtcdDir, database_file};
+use crate::restore::etcd_dir::EtcdDir;
 use crate::restore::log::{MembersAfter, Replay};
 use crate::restore::{Target, begin, database, end};
 
 mod several;
-
-/// The note that etcd's data was taken over, or that this has begun.
-const NOTE: &str = "taken-over";
 
 /// The pause between two log lines about the progress.
 const TELL_AGAIN: Duration = Duration::from_secs(5);
@@ -57,18 +57,11 @@ const TELL_AGAIN: Duration = Duration::from_secs(5);
 /// # Errors
 /// There is data that cannot be taken over. The text says what to do.
 pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
-    let holdfast = config.data_dir.join("holdfast");
-    let note = holdfast.join(NOTE);
-    if holdfast.join("data/superblock").exists() {
-        return look_back(&config.data_dir, &note).map(|()| None);
-    }
-    if !note.exists() && has_own_log(&holdfast.join("wal")) {
-        // The start refuses this log, because its superblock is missing.
+    let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
+    if !is_due(&layout, wal_dir)? {
         return Ok(None);
     }
-    let Some(etcd) = EtcdDir::open(&config.data_dir, config.wal_dir.as_deref())? else {
-        return Ok(None);
-    };
+    let Some(etcd) = origin::open(&layout, wal_dir)? else { return Ok(None) };
     // If the log changes the members, they are checked after the log is applied.
     let may_change = etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE);
     if !may_change && !config.force_new_cluster {
@@ -88,7 +81,7 @@ pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Resul
     let (start, place) = (Instant::now(), config.data_dir.display());
     let (data_dir, entries) = (place.to_string(), etcd.log.count());
     info!(data_dir, entries_behind_database = entries, "taking over the data of etcd");
-    let note = config.data_dir.join("holdfast").join(NOTE);
+    let note = Layout::of(&config.data_dir).side.join(NOTE);
     write_file(&note, etcd.state.consistent_index.to_string().as_bytes())
         .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
     remove_unfinished(&**disk)?;
@@ -161,12 +154,12 @@ fn members_of(etcd: &EtcdDir) -> Vec<Member> {
 /// Refuses a member that has others, or was removed from its cluster (law 3).
 fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), String> {
     let own = MemberId(etcd.log.metadata().member);
-    if members.len() > 1 {
+    if members.len() > 1 && !origin::is_unused(etcd) {
         return Err(several::advice(&config.data_dir, members, etcd.log.last()));
     }
-    match members.first() {
-        Some(member) if member.id == own => Ok(()),
-        _ => Err(format!(
+    match members.iter().any(|member| member.id == own) {
+        true => Ok(()),
+        false => Err(format!(
             "the member {} was removed from its cluster. Remove {} to start a new member, or add \
              --force-new-cluster to go on with its data",
             Hex::from(own),
@@ -175,10 +168,20 @@ fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<
     }
 }
 
-/// Whether a folder has a segment of Holdfast's log.
-fn has_own_log(folder: &Path) -> bool {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    files.map(|file| file.path()).any(|file| is_segment(&file))
+/// Whether the directory may have data of etcd that Holdfast has not taken over.
+fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
+    let Layout { member, side, .. } = layout;
+    Ok(match layout.state(wal_dir)? {
+        State::Beside if side.join(SUPERBLOCK).exists() => false,
+        // Without the note, a log belongs to a member that has lost its superblock.
+        State::Beside => side.join(NOTE).exists() || !has_file(&side.join("wal"), &["seg"])?,
+        State::Replaced => layout.has_data_of_etcd()?,
+        // A log of etcd without its database must be refused, unless it was taken over before.
+        State::InMember => {
+            !member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
+        }
+        State::ToMigrate | State::Migrated => false,
+    })
 }
 
 fn is_segment(file: &Path) -> bool {
@@ -195,32 +198,4 @@ fn remove_unfinished(disk: &dyn Disk) -> Result<(), String> {
         disk.perform(DiskOp::Remove { file }).map_err(failed)?;
     }
     Ok(())
-}
-
-/// Checks the data of etcd beside that of Holdfast: it must be the data that was taken over (law
-/// 4).
-fn look_back(data_dir: &Path, note: &Path) -> Result<(), String> {
-    let file = database_file(data_dir);
-    let Ok(database) = File::open(&file) else { return Ok(()) };
-    let (place, old) = (data_dir.display(), data_dir.join("member"));
-    let old = old.display();
-    let choose = format!(
-        "To go on with Holdfast's data, move {old} away. To take etcd's data, move {place}/holdfast away"
-    );
-    let Ok(taken) = fs::read_to_string(note) else {
-        return Err(format!("{place} has data of Holdfast, and other data of etcd. {choose}"));
-    };
-    match Database::open(database).and_then(|database| database.consistent_index()) {
-        Ok(index) if index.to_string() != taken.trim() => {
-            Err(format!("an etcd has run in {place} since Holdfast took its data over. {choose}"))
-        }
-        Ok(_) => {
-            info!("{old} is not used any more: Holdfast has taken the data over");
-            Ok(())
-        }
-        Err(error) => {
-            warn!(%error, "{old} is not used any more, and cannot be read");
-            Ok(())
-        }
-    }
 }

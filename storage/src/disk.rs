@@ -44,7 +44,7 @@ mod uring;
 pub use buffer::Buffer;
 pub use conformance::conformance;
 pub use file::{FileDisk, FileOptions, room_beside};
-pub use folders::{make_folder, rename_file, write_file};
+pub use folders::{make_folder, rename_file, sync_name, write_file};
 pub use memory::{Image, MemoryDisk};
 pub use no_room::NoRoom;
 pub(crate) use no_room::is_full;

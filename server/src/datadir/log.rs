@@ -1,26 +1,35 @@
 //! `--wal-dir`: keeps the log in a directory of its own, for example on another disk.
 //!
-//! `<data-dir>/holdfast/wal` is then a symbolic link to it. So the data directory itself says where
+//! `<data-dir>/member/wal` is then a symbolic link to it. So the data directory itself says where
 //! its log is.
 //!
 //! Laws: (1) the flag and the data directory agree, or the start is refused; (2) a log that was
 //! moved while the member was stopped is used in the directory that the flag names; (3) a member
 //! writes the file [`MARK`] into its log directory. If there is neither that file nor a log, the
-//! start is refused: the disk is probably not mounted.
+//! start is refused: the disk is probably not mounted; (4) the log of a member that was reset or
+//! restored is set aside, and never read with the new data.
 //!
 //! Worked example: a member was started with `--wal-dir=/fast/wal`. Without the flag its start is
 //! refused, and the message says that its log is in `/fast/wal`. After `mv /fast/wal /faster/wal`
 //! it starts with `--wal-dir=/faster/wal`.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use holdfast_storage::disk::{make_folder, rename_file, write_file};
+use tracing::warn;
+
+use super::layout::{Layout, SUPERBLOCK, exists, has_extension, names};
+use super::steps::{self, REPLACED, Step};
+use super::{Obstacle, exclusive};
 
 /// The file that marks a log directory. It names the data directory that the log belongs to.
-const MARK: &str = "data-dir";
+pub(super) const MARK: &str = "data-dir";
+
+/// The extensions of the files in a log of etcd.
+pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
 /// The place of a data directory's log.
 enum Log {
@@ -30,6 +39,82 @@ enum Log {
     Inside,
     /// In this directory.
     Elsewhere(PathBuf),
+}
+
+/// The directory that the log of `folder` needs a link to. `--wal-dir=<data-dir>/member/wal` names
+/// the usual place, and so needs none.
+pub(super) fn wanted<'a>(
+    layout: &Layout,
+    folder: &Path,
+    wal_dir: Option<&'a Path>,
+) -> Option<&'a Path> {
+    let is_member = |path: &Path| {
+        are_same(path, &layout.member)
+            || (path.ends_with("member")
+                && path.parent().is_some_and(|above| are_same(above, &layout.data_dir)))
+    };
+    let is_usual = |path: &&Path| path.ends_with("wal") && path.parent().is_some_and(is_member);
+    wal_dir.filter(|path| folder.join("wal").is_symlink() || !is_usual(path))
+}
+
+/// Makes room for a new member's log, if `wal_dir` has the log of the member that was in this data
+/// directory before (law 4). `folder` has the new member's files.
+pub(super) fn succeed(folder: &Path, wal_dir: &Path) -> Result<(), Obstacle> {
+    let steps = succession(folder, wal_dir)?;
+    if steps.is_empty() {
+        return Ok(());
+    }
+    let _lock = exclusive(File::open(wal_dir), wal_dir)?;
+    steps::run(&steps)?;
+    warn!(
+        "this member was reset or restored. Its former log is in {}: delete it when you do not \
+         need it any more",
+        wal_dir.join(REPLACED).display()
+    );
+    Ok(())
+}
+
+/// The steps of [`succeed`]. A restored member may bring a log along, which moves to `wal_dir`.
+pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, String> {
+    let (link, moved) = (folder.join("wal"), folder.join("wal.moved"));
+    let is_ours = named_by(wal_dir).is_some_and(|named| are_same(&named, data_dir_of(folder)));
+    if !is_ours || link.is_symlink() || are_same(&link, wal_dir) {
+        return Ok(Vec::new());
+    }
+    let brings_log = !own_files(&link)?.is_empty();
+    if !brings_log && exists(&folder.join(SUPERBLOCK))? {
+        // The member's own log was moved to `wal_dir`, by the operator or by these steps.
+        return Ok(exists(&moved)?.then_some(Step::Remove(moved)).into_iter().collect());
+    }
+    let (retiring, replaced) = (wal_dir.join("replaced.new"), wal_dir.join(REPLACED));
+    let (former, mut steps) = (own_files(wal_dir)?, Vec::new());
+    if exists(&moved)? {
+        // The former log is set aside already, and these files are an incomplete copy.
+        steps.extend(former.into_iter().map(Step::Remove));
+    } else if !former.is_empty() || exists(&retiring)? {
+        steps.extend([Step::Remove(replaced.clone()), Step::Folder(retiring.clone())]);
+        let aside = |file: &PathBuf| Step::Rename(file.clone(), steps::inside(&retiring, file));
+        steps.extend(former.iter().map(aside));
+        steps.push(Step::Rename(retiring, replaced));
+    }
+    if brings_log {
+        steps.push(Step::Folder(moved.clone()));
+        steps.extend(steps::copying(&link, wal_dir)?);
+        steps.extend([Step::Rename(link, moved.clone()), Step::Remove(moved)]);
+    }
+    Ok(steps)
+}
+
+/// Whether a member has used this directory as its `--wal-dir`.
+pub(crate) fn is_marked(folder: &Path) -> bool {
+    folder.join(MARK).exists()
+}
+
+/// The files in a folder, without the mark and without those of etcd.
+pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    let mut files = names(folder)?;
+    files.retain(|file| file.is_file() && !file.ends_with(MARK) && !is_etcd_s(file));
+    Ok(files)
 }
 
 /// Makes sure that the log is where `--wal-dir` wants it. `holdfast` is the folder of Holdfast's
@@ -62,6 +147,9 @@ pub(super) fn settle(holdfast: &Path, wal_dir: Option<&Path>) -> Result<(), Stri
                 "the log of this data directory is in {}, but there is none: is its disk mounted?",
                 place.display()
             ));
+        }
+        _ if is_same && matches!(log, Log::Elsewhere(_)) => {
+            return claim(holdfast, wal_dir).map_err(|error| unusable(wal_dir, &error));
         }
         _ if is_same => return Ok(()),
         _ => {}
@@ -99,20 +187,21 @@ fn has_log(folder: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-fn are_same(one: &Path, other: &Path) -> bool {
+pub(super) fn are_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
 /// Links a directory that is empty, or has this member's log. Recovery checks later whether the log
 /// belongs to this member.
 fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), String>> {
-    let mark = wal_dir.join(MARK);
-    let is_moved = holdfast.join("data/superblock").exists() && has_log(wal_dir)?;
+    let is_moved = holdfast.join(SUPERBLOCK).exists() && has_log(wal_dir)?;
     for file in fs::read_dir(wal_dir)? {
         let name = file?.file_name();
         // The root of a file system may have the folder `lost+found`. A log of etcd stays here when
-        // its data is taken over.
-        if is_moved || name == MARK || name == "lost+found" || is_etcd_s(Path::new(&name)) {
+        // its data is taken over. `--wal-dir` may also be the data directory itself.
+        let known = [MARK, "lost+found", REPLACED, "member", "holdfast"];
+        let may_stay = known.iter().any(|known| name == *known);
+        if is_moved || may_stay || is_etcd_s(Path::new(&name)) {
             continue;
         }
         return Ok(Err(format!(
@@ -122,16 +211,14 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
         )));
     }
     make_folder(holdfast)?;
-    let owner = holdfast.canonicalize()?;
-    let owner = owner.parent().unwrap_or(&owner);
-    if let Some(other) = user_of(wal_dir).filter(|other| other != owner) {
+    if let Some(other) = user_of(wal_dir).filter(|other| !are_same(other, data_dir_of(holdfast))) {
         return Ok(Err(format!(
             "--wal-dir {} has the log of the data directory {}: choose another",
             wal_dir.display(),
             other.display()
         )));
     }
-    write_file(&mark, format!("{}\n", owner.display()).as_bytes())?;
+    claim(holdfast, wal_dir)?;
     // The old link stays until the new one replaces it.
     let new = holdfast.join("wal.new");
     match fs::remove_file(&new) {
@@ -144,21 +231,38 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
 
 /// Whether a file is part of a log of etcd. A log that cannot be taken over was refused before.
 fn is_etcd_s(name: &Path) -> bool {
-    name.extension()
-        .is_some_and(|extension| extension == "wal" || extension == "tmp" || extension == "broken")
+    has_extension(name, &EXTENSIONS_OF_ETCD)
 }
 
 /// The data directory that has its log in this directory, if its mark names one.
 fn user_of(wal_dir: &Path) -> Option<PathBuf> {
-    let named = fs::read_to_string(wal_dir.join(MARK)).ok()?;
-    let named = PathBuf::from(named.trim_end());
-    are_same(&named.join("holdfast/wal"), wal_dir).then_some(named)
+    let Layout { data_dir, member, side } = Layout::of(&named_by(wal_dir)?);
+    [member, side].iter().any(|folder| are_same(&folder.join("wal"), wal_dir)).then_some(data_dir)
+}
+
+/// The data directory in the mark.
+fn named_by(wal_dir: &Path) -> Option<PathBuf> {
+    fs::read_to_string(wal_dir.join(MARK)).ok().map(|named| PathBuf::from(named.trim_end()))
+}
+
+/// Lets the mark name this data directory, unless it names one that uses the log. A restored
+/// `member` may have been made in another data directory.
+fn claim(holdfast: &Path, wal_dir: &Path) -> io::Result<()> {
+    if user_of(wal_dir).is_some() {
+        return Ok(());
+    }
+    let owner = data_dir_of(holdfast).canonicalize()?;
+    write_file(&wal_dir.join(MARK), format!("{}\n", owner.display()).as_bytes())
+}
+
+fn data_dir_of(holdfast: &Path) -> &Path {
+    holdfast.parent().unwrap_or(holdfast)
 }
 
 fn moved(from: &Path, to: &Path) -> String {
     format!(
         "the log of this data directory is in {0}, and --wal-dir is {1}. Start with the log where it is, or stop the \
-         member, move all files of {0} to {1}, and start again",
+         member, move all files of {0} to {1}, which must be empty, and start again",
         from.display(),
         to.display()
     )

@@ -39,7 +39,7 @@ pub enum Command {
     },
     /// Shows the hash of the keys in a snapshot
     Hashkv {
-        /// The snapshot
+        /// The snapshot, or the data directory of a stopped Holdfast
         filename: Vec<OsString>,
         /// The last revision to include; 0 for all
         #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
@@ -63,7 +63,7 @@ pub enum Snapshot {
     Restore(Box<Restore>),
     /// Shows hash, revision, number of keys and size of a snapshot
     Status {
-        /// The snapshot
+        /// The snapshot, or the data directory of a stopped Holdfast
         filename: Vec<OsString>,
     },
     /// Checks an archive by restoring it into a temporary directory. No server is needed
@@ -97,7 +97,7 @@ pub struct Verify {
 /// `snapshot restore`
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// The snapshot, or the data directory of a stopped etcd
+    /// The snapshot, or the data directory of a stopped etcd or Holdfast
     pub filename: Vec<OsString>,
     /// Restores from an archive instead: the URL of the members' --experimental-archive-url
     #[arg(long, value_name = "URL", conflicts_with = "filename")]
@@ -132,7 +132,7 @@ pub struct Restore {
     /// The name of this member
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Takes a file without a checksum, such as a copy of member/snap/db
+    /// Takes a file without a checksum, such as a copy of member/snap/db, or the checkpoint of a Holdfast whose log is damaged
     #[arg(long)]
     pub skip_hash_check: bool,
     /// Has no effect: files are not mapped into memory

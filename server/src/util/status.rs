@@ -1,23 +1,27 @@
 //! The command `snapshot status`: hash, revision, keys, size and version of a snapshot.
 //!
-//! It also checks the whole file, as `bbolt check` does.
+//! It also checks the whole file, as `bbolt check` does, and the checksum at its end if there is
+//! one.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::Path;
 
 use holdfast_bolt::{Bucket, Entry};
-use holdfast_etcdfile::Database;
+use holdfast_etcdfile::{Database, check_sum};
 use sha2::{Digest, Sha256};
 
 use super::Failure;
 use super::print::{Field, Form, print};
 use crate::ctl::go;
+use crate::restore::stopped::Stopped;
 
 /// The output of the command.
 pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
     let file = open(filename)?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));
+    check_sum(&file, |_| {}).map_err(|error| damaged(error.to_string()))?;
     let database = Database::open(&file).map_err(|error| damaged(error.to_string()))?;
     let found = look(&database).map_err(damaged)?;
     let field = |title, name, key, text, value| Field { title, name, key, text, value };
@@ -37,8 +41,18 @@ pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
     print(&fields, form)
 }
 
-/// Opens a file for reading.
+/// Opens a snapshot, or makes a temporary one from the directory of a stopped Holdfast.
 pub fn open(filename: &OsString) -> Result<File, Failure> {
+    let path = Path::new(filename);
+    if let Some(stopped) = Stopped::open(path, false)? {
+        return Ok(stopped.snapshot_file()?);
+    }
+    if path.is_dir() {
+        let place = path.display();
+        let sentence =
+            format!("{place} has no data of Holdfast: name a snapshot, or etcd's member/snap/db");
+        return Err(sentence.into());
+    }
     let refused = |error: std::io::Error| {
         Failure::from(format!("open {}: {}", filename.display(), go::io_error(&error)))
     };

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::Failure;
 use super::command::Migrate;
+use crate::datadir::layout::{Layout, SUPERBLOCK};
 
 /// Explains that no defragmentation is needed.
 pub fn defrag(data_dir: &Path) -> Result<String, Failure> {
@@ -37,10 +38,11 @@ pub fn migrate(order: &Migrate) -> Result<String, Failure> {
 /// Checks that the directory holds a member of Holdfast.
 fn check(data_dir: &Path) -> Result<(), Failure> {
     let place = data_dir.display();
-    if data_dir.join("holdfast/data/superblock").exists() {
+    let layout = Layout::of(data_dir);
+    if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
         return Ok(());
     }
-    let sentence = match data_dir.join("member/snap/db").exists() {
+    let sentence = match layout.has_data_of_etcd()? {
         true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
         false => format!("{place} holds no data of a member: check --data-dir"),
     };

@@ -192,7 +192,7 @@ async fn a_directory_of_another_member_is_refused() {
         format!("--data-dir {data} holds the data of another member, m2, and this one is m1");
     let remedy = "start it with --name m2 or give m1 the --data-dir that is its own";
     has_all(&said, &[&wrong, remedy]);
-    assert!(layout.data_dir(0).join("holdfast/wal").exists(), "it is left as it was");
+    assert!(layout.files(0).join("wal").exists(), "it is left as it was");
 }
 
 #[tokio::test]

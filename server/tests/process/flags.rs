@@ -83,7 +83,7 @@ async fn variables_stand_for_flags_and_unknown_ones_are_told_of() {
     server.member = Some(member);
     let said = server.says("ready to serve client requests").await;
     bounds(&server, 1000, 3).await;
-    assert!(data.join("holdfast").exists());
+    assert!(data.join("member").exists());
     has_all(&said, &[r#""name":"m9""#, "unrecognized environment variable ETCD_NO_SUCH_FLAG"]);
 }
 

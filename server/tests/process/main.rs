@@ -34,6 +34,7 @@ mod gateway_twin;
 mod grpc_proxy;
 mod hostile;
 mod keys;
+mod member_folder;
 mod members;
 mod memory;
 mod metrics;

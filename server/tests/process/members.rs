@@ -216,6 +216,33 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     assert!(said.contains(unknown), "{said}");
 }
 
+/// No peer runs that could refuse the reset member before its start. With its vote, the member that
+/// lacks a write would win the election.
+#[tokio::test]
+async fn a_member_whose_folder_was_deleted_does_not_vote() {
+    let mut cluster = Cluster::new("reset", 3, 3);
+    for at in 0..3 {
+        says(&cluster.layout, at, "ready to serve client requests").await;
+        cluster.put(at, "a").await;
+    }
+    cluster.members[1].take().expect("it runs").kill();
+    cluster.put(0, "b").await;
+    for at in [0, 2] {
+        cluster.members[at].take().expect("it runs").kill();
+    }
+    std::fs::remove_dir_all(cluster.layout.files(2)).expect("its data can be removed");
+    std::fs::remove_file(cluster.layout.log(2)).expect("is there");
+    cluster.start(2, &[0, 1, 2], "new", &[]);
+    says(&cluster.layout, 2, "starting a holdfast member").await;
+    cluster.start(1, &[0, 1, 2], "new", &[]);
+    let put = tokio::time::timeout(Duration::from_secs(3), cluster.put(1, "c"));
+    assert!(put.await.is_err(), "the two members have made a majority");
+    cluster.start(0, &[0, 1, 2], "new", &[]);
+    has_all(&cluster.ends(2, 1), &["is not the one the cluster knows it by"]);
+    cluster.put(1, "c").await;
+    assert!(cluster.has(1, "b").await);
+}
+
 /// The flags of this member name no other member that it could ask.
 #[tokio::test]
 async fn who_founded_a_cluster_alone_does_not_go_on_without_its_data() {

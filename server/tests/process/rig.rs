@@ -82,6 +82,13 @@ pub fn ctl(server: &Server, args: &[&str]) -> String {
     text
 }
 
+impl Layout {
+    /// The folder with a member's `wal` and `data`, unless it has taken over the data of etcd.
+    pub fn files(&self, at: usize) -> PathBuf {
+        self.data_dir(at).join("member")
+    }
+}
+
 /// A member and its directory.
 pub struct Server {
     pub layout: Layout,
@@ -160,7 +167,7 @@ impl Server {
 
     /// The paths of the log's segments, in the order of their names.
     pub fn segments(&self) -> Vec<PathBuf> {
-        let folder = self.layout.data_dir(0).join("holdfast/wal");
+        let folder = self.layout.files(0).join("wal");
         let files = std::fs::read_dir(folder).expect("a member has a log");
         let mut files: Vec<PathBuf> = files.map(|file| file.expect("is read").path()).collect();
         files.retain(|file| file.extension().is_some_and(|extension| extension == "seg"));

@@ -80,7 +80,7 @@ async fn the_log_has_a_directory_of_its_own() {
 async fn a_log_can_be_moved_while_the_member_is_stopped() {
     let mut server = Server::start("wal-moved", &[]).await;
     server.kv().await.put(put("a", "1")).await.expect("is put");
-    let mut place = server.layout.data_dir(0).join("holdfast/wal");
+    let mut place = server.layout.files(0).join("wal");
     for name in ["fast", "faster"] {
         server.stop().await;
         let next = server.layout.dir.join(name);

@@ -105,6 +105,10 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
         server.kill();
         fs::write(data_dir.join("holdfast/taken-over"), "1").expect("is written");
         has_all(&server.refuses(), &["an etcd has run in", "holdfast away"]);
+
+        fs::remove_dir_all(data_dir.join("member")).expect("etcd's files may be deleted");
+        start(&mut server).await;
+        assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
     }
 }
 

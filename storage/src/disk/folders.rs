@@ -161,6 +161,14 @@ pub fn rename_file(from: &Path, to: &Path) -> io::Result<()> {
     Folders::new(FileOptions::default()).rename(from, to)
 }
 
+/// Makes the creation or the removal of a name durable.
+///
+/// # Errors
+/// The system refuses.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    Folders::new(FileOptions::default()).sync_name(path)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,268 @@
+//! Tests that stop each change of the layout after every step, and then start again.
+//!
+//! Opening a directory does not read the member's files, so short texts stand for them.
+
+use std::os::unix::fs::{MetadataExt, symlink};
+
+use super::steps::Step;
+use super::*;
+use crate::scratch::Scratch;
+
+const FILES: [&str; 4] = ["data/superblock", "data/1.values", "wal/1.seg", "wal/2.seg"];
+
+/// A data directory, and a place for its `--wal-dir`.
+struct Case {
+    scratch: Scratch,
+    layout: Layout,
+    wal_dir: Option<PathBuf>,
+}
+
+impl Case {
+    /// The directory of an earlier release, with its log in `wal_dir` if that is set.
+    fn released(wal_dir: Option<&str>) -> Case {
+        let scratch = Scratch::in_memory("layout");
+        let layout = Layout::of(&scratch.path().join("dir"));
+        let wal_dir = wal_dir.map(|name| scratch.path().join(name));
+        log::settle(&layout.side, wal_dir.as_deref()).expect("is linked");
+        let case = Case { scratch, layout, wal_dir };
+        case.fill("holdfast", "old");
+        case
+    }
+
+    fn fill(&self, folder: &str, text: &str) {
+        FILES.iter().for_each(|file| self.scratch.write(&format!("dir/{folder}/{file}"), text));
+    }
+
+    fn open(&self) -> Result<FileDisk, String> {
+        let directory = DataDir::prepare(&self.layout.data_dir)?;
+        directory.with_log(self.wal_dir.as_deref()).served().open(FileOptions::default())
+    }
+
+    /// Starts, and returns the texts of the files that the member gets.
+    fn served(&self) -> Vec<String> {
+        use holdfast_storage::disk::Disk;
+        let disk = self.open().expect("opens");
+        let files =
+            ["data", "wal"].into_iter().flat_map(|folder| disk.list(folder).expect("lists"));
+        let own = files.filter(|(file, _)| file.name() != log::MARK);
+        let texts = own.map(|(file, len)| {
+            let mut bytes = vec![0; len as usize];
+            disk.read(&file, 0, &mut bytes).expect("is read");
+            String::from_utf8(bytes).expect("is a text")
+        });
+        texts.collect()
+    }
+
+    fn delete_member(&self) {
+        Step::Remove(self.layout.member.clone()).run().expect("is removed");
+    }
+
+    fn move_in(&self) {
+        self.delete_member();
+        self.fill("member", "new");
+    }
+
+    fn migration(&self) -> Vec<Step> {
+        let mut all = steps::migration(&self.layout).expect("is possible");
+        all.push(steps::commit(&self.layout));
+        all
+    }
+
+    /// Whether an earlier release would refuse, or find all of its data.
+    fn is_safe_for_earlier_releases(&self) -> bool {
+        self.layout.is_fenced() || FILES.iter().all(|file| self.layout.side.join(file).exists())
+    }
+}
+
+type Plan = fn(&Case) -> Vec<Step>;
+
+/// Calls `check` with a new case after each number of the plans' steps.
+fn after_each_step(new: impl Fn() -> Case, plans: &[Plan], check: impl Fn(&Case, &str)) {
+    for count in 0.. {
+        let (case, mut left, mut last) = (new(), count, "nothing".to_owned());
+        for plan in plans {
+            if left == 0 {
+                break;
+            }
+            for step in plan(&case).iter().take(left) {
+                step.run().expect("succeeds");
+                (left, last) = (left - 1, format!("{step:?}"));
+            }
+        }
+        if left > 0 {
+            assert!(count > 3, "the plans have steps");
+            return;
+        }
+        check(&case, &last);
+    }
+}
+
+fn retirement(case: &Case) -> Vec<Step> {
+    steps::retirement(&case.layout).expect("is possible")
+}
+
+fn succession(case: &Case) -> Vec<Step> {
+    let of = |wal_dir| log::succession(&case.layout.member, wal_dir).expect("is possible");
+    case.wal_dir.as_deref().map_or_else(Vec::new, of)
+}
+
+const MIGRATION: [Plan; 2] = [Case::migration, retirement];
+
+#[test]
+fn an_interrupted_migration_is_finished() {
+    for wal_dir in [None, Some("fast")] {
+        let check = |case: &Case, after: &str| {
+            assert!(case.is_safe_for_earlier_releases(), "{after}");
+            assert_eq!(case.served(), ["old"; 4], "{after}");
+            let left = layout::names(&case.layout.side).expect("is read");
+            assert_eq!(left, [DISOWNED, "lock"].map(|name| case.layout.side.join(name)), "{after}");
+            case.delete_member();
+            assert_eq!(case.served(), [""; 0], "{after}");
+        };
+        after_each_step(|| Case::released(wal_dir), &MIGRATION, check);
+    }
+}
+
+#[test]
+fn a_restore_counts_after_an_interrupted_migration() {
+    for wal_dir in [None, Some("fast")] {
+        let check = |case: &Case, after: &str| {
+            case.move_in();
+            assert_eq!(case.served(), ["new"; 4], "{after}");
+        };
+        after_each_step(|| Case::released(wal_dir), &MIGRATION, check);
+    }
+}
+
+#[test]
+fn deleting_member_within_a_migration_never_leaves_a_part_of_the_data() {
+    for wal_dir in [None, Some("fast")] {
+        let check = |case: &Case, after: &str| {
+            let is_given_up = case.layout.side.join(layout::RETIRING).exists()
+                || !case.layout.side.join("data").exists();
+            case.delete_member();
+            assert_eq!(case.served(), vec!["old"; if is_given_up { 0 } else { 4 }], "{after}");
+        };
+        after_each_step(|| Case::released(wal_dir), &MIGRATION, check);
+    }
+}
+
+#[test]
+fn an_interrupted_replacement_is_finished_and_keeps_the_former_data() {
+    for wal_dir in [None, Some("fast")] {
+        let new = || {
+            let case = Case::released(wal_dir);
+            case.move_in();
+            case
+        };
+        after_each_step(new, &[retirement, succession], |case, after| {
+            assert!(case.is_safe_for_earlier_releases(), "{after}");
+            assert_eq!(case.served(), ["new"; 4], "{after}");
+            let former = case.layout.side.join(steps::REPLACED);
+            let log = case.wal_dir.as_ref().map_or(former.join("wal"), |log| log.join("replaced"));
+            for file in [former.join("data/superblock"), log.join("1.seg"), log.join("2.seg")] {
+                assert_eq!(fs::read_to_string(file).expect(after), "old", "{after}");
+            }
+        });
+    }
+}
+
+#[test]
+fn an_interrupted_reset_leaves_nothing_of_the_former_log() {
+    let new = || {
+        let case = Case::released(Some("fast"));
+        case.served();
+        case.delete_member();
+        case
+    };
+    after_each_step(new, &[succession], |case, after| {
+        assert_eq!(case.served(), [""; 0], "{after}")
+    });
+}
+
+#[test]
+fn a_log_is_not_given_up_if_the_whole_data_directory_is_missing() {
+    let case = Case::released(Some("fast"));
+    case.served();
+    fs::remove_dir_all(&case.layout.data_dir).expect("is removed");
+    for _ in 0..2 {
+        let refusal = case.open().err().expect("its disk may not be mounted");
+        assert!(refusal.contains("choose an empty directory"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_log_that_was_begun_in_member_is_taken_out_before_the_migration() {
+    let extraction: Plan = |case| steps::log_extraction(&case.layout).expect("is possible");
+    let check = |case: &Case, after: &str| {
+        assert_eq!(case.served(), ["old"; 4], "{after}");
+        assert!(case.layout.member.join(layout::SUPERBLOCK).exists(), "{after}");
+        assert_eq!(case.served(), ["old"; 4], "{after}");
+    };
+    let plans = [extraction, Case::migration, retirement];
+    after_each_step(|| Case::released(Some("dir/member/wal")), &plans, check);
+}
+
+#[test]
+fn any_file_of_etcd_keeps_the_data_out_of_member() {
+    for file in ["snap/db", "snap/1.snap", "wal/0-0.wal", "wal/0.tmp"] {
+        for wal_dir in [None, Some("fast"), Some("dir/member/wal")] {
+            let case = Case::released(wal_dir);
+            case.scratch.write("dir/holdfast/taken-over", "9");
+            case.scratch.write(&format!("dir/member/{file}"), "etcd");
+            assert_eq!(case.served(), ["old"; 4], "{file} {wal_dir:?}");
+            assert_eq!(fs::read(case.layout.member.join(file)).expect("stays"), b"etcd");
+            assert!(case.layout.is_fenced());
+            case.delete_member();
+            assert_eq!(case.served(), ["old"; 4], "{file} {wal_dir:?}");
+        }
+    }
+}
+
+#[test]
+fn member_may_be_a_link_to_another_file_system() {
+    let case = Case::released(None);
+    let disk = Scratch::new("layout-member");
+    let other = disk.path();
+    let device = |path: &Path| fs::metadata(path).expect("exists").dev();
+    if device(other) == device(case.scratch.path()) {
+        return holdfast_storage::disk::skipped("there is no second file system");
+    }
+    symlink(other, &case.layout.member).expect("is made");
+    assert_eq!(case.served(), ["old"; 4]);
+    assert!(other.join(layout::SUPERBLOCK).exists());
+    fs::remove_dir_all(other).expect("is removed");
+    let refusal = case.open().err().expect("the link leads nowhere");
+    assert!(refusal.contains("mount the disk that it leads to"), "{refusal}");
+    fs::create_dir(other).expect("is made");
+    assert_eq!(case.served(), [""; 0]);
+}
+
+#[test]
+fn nothing_moves_while_an_earlier_release_runs() {
+    let case = Case::released(None);
+    let running = FileDisk::open(&case.layout.side).expect("opens");
+    let directory = DataDir::prepare(&case.layout.data_dir).expect("is usable");
+    assert!(matches!(directory.try_open(FileOptions::default()), Err(Obstacle::Busy(_))));
+    assert!(!case.layout.member.exists() && !case.layout.is_fenced());
+    drop(running);
+    assert_eq!(case.served(), ["old"; 4]);
+}
+
+#[test]
+fn unclear_directories_are_refused() {
+    let refused = |file: &str, wanted: &str| {
+        let case = Case::released(None);
+        case.served();
+        case.scratch.write(file, "x");
+        let refusal = case.open().err().expect("is refused");
+        assert!(refusal.contains(wanted), "{refusal}");
+    };
+    refused("dir/member/migrating", "is an incomplete copy");
+    refused("dir/member/wal/0-0.wal", "both Holdfast and etcd");
+    let case = Case::released(None);
+    case.scratch.write("dir/holdfast/disowned", "it has lost its data");
+    assert!(case.open().err().expect("is refused").contains("it has lost its data"));
+    case.move_in();
+    assert_eq!(case.served(), ["new"; 4]);
+}

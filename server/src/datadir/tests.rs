@@ -1,0 +1,74 @@
+//! Tests of preparing and opening a data directory.
+
+use super::*;
+use crate::scratch::Scratch;
+
+#[test]
+fn a_new_directory_is_private() {
+    let scratch = Scratch::new("new");
+    let path = scratch.path().join("deep/default.etcd");
+    let dir = DataDir::prepare(&path).expect("is made");
+    assert!(dir.warnings.is_empty());
+    assert_eq!(fs::metadata(&path).expect("exists").permissions().mode() & 0o777, 0o700);
+    assert_eq!(fs::read_dir(&path).expect("reads").count(), 0, "nothing is left behind");
+    dir.open(FileOptions::default()).expect("opens");
+    assert!(path.join("member/lock").exists());
+    assert_eq!(DataDir::prepare(&path), Ok(dir), "a second start finds it as it was");
+}
+
+#[test]
+fn one_in_use_is_waited_for() {
+    let scratch = Scratch::new("busy");
+    let dir = DataDir::prepare(scratch.path()).expect("is usable");
+    let first = dir.open(FileOptions::default()).expect("opens");
+    let (tries, tried) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| {
+            tries.send(()).expect("the test waits for it");
+            dir.open(FileOptions::default()).map(drop)
+        });
+        tried.recv().expect("it starts");
+        // If the second start did not wait, it would fail within this time.
+        std::thread::sleep(LOOK_AGAIN * 3);
+        drop(first);
+        assert_eq!(second.join().expect("does not panic"), Ok(()));
+    });
+}
+
+#[test]
+fn one_that_was_disowned_is_not_used_again() {
+    let scratch = Scratch::new("disowned");
+    let dir = DataDir::prepare(scratch.path()).expect("is usable");
+    drop(dir.open(FileOptions::default()).expect("opens"));
+    dir.mark_unusable(&Fault::new("it is", "here", "no good")).expect("is ours");
+    let error = dir.open(FileOptions::default()).err().expect("is refused");
+    assert!(error.contains("may not be used again") && error.contains("no good"), "{error}");
+}
+
+#[test]
+fn loose_permissions_are_warned_of() {
+    let scratch = Scratch::new("loose");
+    fs::set_permissions(scratch.path(), fs::Permissions::from_mode(0o755)).expect("is ours");
+    let dir = DataDir::prepare(scratch.path()).expect("is usable");
+    let wanted = format!(
+        "others may look into --data-dir {} (mode 0755): chmod 0700 it",
+        scratch.path().display()
+    );
+    assert_eq!(dir.warnings, [wanted]);
+}
+
+#[test]
+fn what_is_no_directory_is_refused() {
+    let scratch = Scratch::new("file");
+    scratch.write("data", "x");
+    let path = scratch.path().join("data");
+    let error = DataDir::prepare(&path).expect_err("is a file");
+    assert!(error.ends_with("data is not a directory: remove it or choose another"), "{error}");
+    let error = DataDir::prepare(&path.join("below")).expect_err("is below a file");
+    assert!(error.starts_with("cannot look at --data-dir"), "{error}");
+    // These cases fail for root, too, who may ignore permissions.
+    let error = DataDir::prepare(Path::new("/proc/holdfast")).expect_err("cannot be made");
+    assert!(error.starts_with("cannot make --data-dir /proc/holdfast"), "{error}");
+    let error = DataDir::prepare(Path::new("/proc")).expect_err("cannot be written");
+    assert!(error.starts_with("cannot write to --data-dir /proc: "), "{error}");
+}

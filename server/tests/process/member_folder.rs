@@ -1,0 +1,240 @@
+//! Tests of runbooks that delete or replace `<data-dir>/member`, and of the tools on the directory
+//! of a stopped member.
+//!
+//! `fixtures/side-folder` is `<data-dir>/holdfast` of the last release that kept its files there.
+//! The member `m1` was stopped after `put saved checkpoint`, and killed after `put state old`.
+//! `fixtures/restored-by-etcd` is what etcdutl 3.7 has restored from a snapshot with `state` =
+//! `good`: for `m1` alone, and as one of three members. The log's trailing zeros are cut.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use holdfast_storage::disk::rename_file;
+
+use crate::member::Member;
+use crate::rig::{Server, ctl, has_all, run, util};
+
+/// The files below a folder, and their bytes.
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(folder).expect("is read").map(|entry| entry.expect("is read").path());
+    let below = paths.flat_map(|path| match path.is_dir() {
+        true => files(&path),
+        false => [(path.clone(), fs::read(&path).expect("is read"))].into(),
+    });
+    below.collect()
+}
+
+fn unpack(fixture: &str, into: &Path) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
+    for (packed, bytes) in files(&folder) {
+        let file = into.join(packed.strip_prefix(&folder).expect("is below")).with_extension("");
+        fs::create_dir_all(file.parent().expect("is in a folder")).expect("is made");
+        let mut unpacked = flate2::read::GzDecoder::new(&bytes[..]);
+        std::io::copy(&mut unpacked, &mut File::create(file).expect("is made")).expect("is whole");
+    }
+}
+
+fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}
+
+/// Starts the member, and returns the value of the key `state`. Then changes it, and kills the
+/// member.
+async fn state(server: &mut Server) -> String {
+    server.restart().await;
+    let value = ctl(server, &["get", "state", "--print-value-only"]);
+    ctl(server, &["put", "state", "changed"]);
+    server.kill();
+    value.trim().to_owned()
+}
+
+fn delete_member(server: &Server) {
+    drop(fs::remove_dir_all(server.layout.files(0)));
+}
+
+/// Saves a snapshot in which `state` is `good`, and changes the key afterwards.
+async fn backup(server: &mut Server) -> String {
+    let file = text(&server.layout.dir.join("backup.db"));
+    server.restart().await;
+    ctl(server, &["put", "state", "good"]);
+    ctl(server, &["snapshot", "save", &file]);
+    ctl(server, &["put", "state", "broken"]);
+    server.kill();
+    file
+}
+
+/// Restores beside the data directory, and moves `member` in.
+fn move_in(server: &Server, source: &str, flags: &[&str]) {
+    let staging = server.layout.dir.join("staging");
+    util(&[&["snapshot", "restore", source, "--data-dir", &text(&staging)], flags].concat());
+    delete_member(server);
+    rename_file(&staging.join("member"), &server.layout.files(0)).expect("is moved");
+    fs::remove_dir(staging).expect("everything is in member");
+}
+
+fn with_wal_dir(name: &str) -> Server {
+    let mut server = Server::prepare(name, &[]);
+    server.layout.flags = vec![format!("--wal-dir={}", server.layout.dir.join("fast").display())];
+    server
+}
+
+#[tokio::test]
+async fn moving_member_in_restores_and_deleting_it_resets() {
+    for mut server in [Server::prepare("runbook", &[]), with_wal_dir("runbook-wal-dir")] {
+        let snapshot = backup(&mut server).await;
+        move_in(&server, &snapshot, &[]);
+        assert_eq!(state(&mut server).await, "good");
+        assert_eq!(state(&mut server).await, "changed");
+        delete_member(&server);
+        assert_eq!(state(&mut server).await, "");
+        delete_member(&server);
+        let data_dir = text(&server.layout.data_dir(0));
+        util(&["snapshot", "restore", &snapshot, "--data-dir", &data_dir]);
+        assert_eq!(state(&mut server).await, "good");
+    }
+}
+
+#[tokio::test]
+async fn a_restored_log_directory_may_replace_the_former_one() {
+    let mut server = with_wal_dir("runbook-two-folders");
+    let snapshot = backup(&mut server).await;
+    let [fast, restored] = ["fast", "fast.restored"].map(|name| server.layout.dir.join(name));
+    move_in(&server, &snapshot, &["--wal-dir", &text(&restored)]);
+    has_all(&server.refuses(), &["the log of this data directory is in", "fast.restored"]);
+    fs::remove_dir_all(&fast).expect("is removed");
+    rename_file(&restored, &fast).expect("is moved");
+    assert_eq!(state(&mut server).await, "good");
+    delete_member(&server);
+    assert_eq!(state(&mut server).await, "");
+}
+
+#[tokio::test]
+async fn the_directory_of_an_earlier_release_is_migrated() {
+    let mut server = Server::prepare("earlier", &[]);
+    let side = server.layout.data_dir(0).join("holdfast");
+    unpack("side-folder", &side);
+    let database = text(&server.layout.files(0).join("snap/db"));
+    has_all(&util(&["snapshot", "status", &database]), &[", 3, 2, "]);
+    assert_eq!(state(&mut server).await, "old");
+    has_all(&server.said(), &["moved the data from"]);
+    // These two names make earlier releases refuse the directory.
+    assert!(side.join("disowned").is_file() && Path::new(&database).is_dir());
+    assert_eq!(state(&mut server).await, "changed");
+    delete_member(&server);
+    assert_eq!(state(&mut server).await, "");
+}
+
+#[tokio::test]
+async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
+    let snapshot = &mut Server::prepare("earlier-source", &[]);
+    let snapshot = backup(snapshot).await;
+    for is_by_etcd in [false, true] {
+        let mut server = Server::prepare("earlier-restored", &[]);
+        let side = server.layout.data_dir(0).join("holdfast");
+        unpack("side-folder", &side);
+        match is_by_etcd {
+            true => unpack("restored-by-etcd/alone", &server.layout.files(0)),
+            false => move_in(&server, &snapshot, &[]),
+        }
+        assert_eq!(state(&mut server).await, "good");
+        assert_eq!(state(&mut server).await, "changed");
+        has_all(&util(&["snapshot", "status", &text(&side.join("replaced"))]), &[", 3, 2, "]);
+    }
+}
+
+#[tokio::test]
+async fn each_restore_of_etcd_counts_once_and_its_files_may_be_deleted() {
+    for mut server in [Server::prepare("by-etcd", &[]), with_wal_dir("by-etcd-wal-dir")] {
+        let member = server.layout.files(0);
+        assert_eq!(state(&mut server).await, "");
+        for _ in 0..2 {
+            delete_member(&server);
+            unpack("restored-by-etcd/alone", &member);
+            let before = files(&member);
+            assert_eq!(state(&mut server).await, "good");
+            // A copy of the data directory may give the files new times.
+            unpack("restored-by-etcd/alone", &member);
+            assert_eq!(state(&mut server).await, "changed");
+            let after = files(&member);
+            assert!(before.iter().all(|(file, bytes)| after.get(file) == Some(bytes)));
+        }
+        delete_member(&server);
+        assert_eq!(state(&mut server).await, "changed");
+        delete_member(&server);
+        assert_eq!(state(&mut server).await, "");
+    }
+}
+
+#[tokio::test]
+async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
+    let mut server = Server::prepare("by-etcd-several", &[]);
+    unpack("restored-by-etcd/one-of-three", &server.layout.files(0));
+    server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
+    server.says("starting a holdfast member").await;
+    server.kill();
+    has_all(&util(&["snapshot", "status", &text(&server.layout.data_dir(0))]), &[", 2, 1, "]);
+}
+
+#[tokio::test]
+async fn the_tools_read_a_stopped_member_and_change_nothing() {
+    let mut server = Server::start("rescue", &["--snapshot-count=1"]).await;
+    let (data_dir, member) = (server.layout.data_dir(0), server.layout.files(0));
+    ctl(&server, &["put", "state", "in the checkpoint"]);
+    ctl(&server, &["lease", "grant", "5000"]);
+    server.says("saved snapshot").await;
+    server.stop().await;
+    server.layout.flags.clear();
+    server.restart().await;
+    ctl(&server, &["put", "other", "1"]);
+    ctl(&server, &["compaction", "3"]);
+    ctl(&server, &["user", "add", "ann:word"]);
+    ctl(&server, &["put", "state", "in the log"]);
+    let saved = text(&server.layout.dir.join("saved.db"));
+    ctl(&server, &["snapshot", "save", &saved]);
+    let mut rescued = Server::prepare("rescued", &[]);
+    let target = text(&rescued.layout.data_dir(0));
+    let paths = [text(&data_dir), text(&member), text(&member.join("snap/db"))];
+    for path in &paths {
+        let restore = ["snapshot", "restore", path, "--data-dir", &target];
+        for args in [&["snapshot", "status", path][..], &["hashkv", path], &restore] {
+            let (succeeded, said) = run("util", args);
+            assert!(!succeeded && said.contains("a member is still running"), "{said}");
+        }
+    }
+    server.kill();
+    let before = files(&data_dir);
+    // The hash of `status` covers the last entry's index, which the member raises by itself.
+    let status = |path: &str| {
+        util(&["snapshot", "status", path]).split_once(',').map(|(_, rest)| rest.to_owned())
+    };
+    for path in &paths {
+        assert_eq!(status(path), status(&saved));
+        assert_eq!(util(&["hashkv", path]), util(&["hashkv", &saved]));
+    }
+    util(&["snapshot", "restore", &paths[2], "--data-dir", &target]);
+    assert!(files(&data_dir) == before, "a file has changed");
+    rescued.restart().await;
+    assert_eq!(ctl(&rescued, &["get", "state"]), "state\nin the log\n");
+    assert_eq!(ctl(&rescued, &["user", "list"]), "ann\n");
+    has_all(&ctl(&rescued, &["lease", "list"]), &["found 1 leases"]);
+
+    fs::remove_dir_all(member.join("wal")).expect("is removed");
+    let other = text(&server.layout.dir.join("without-log"));
+    let restore = ["snapshot", "restore", &paths[0], "--data-dir", &other, "--skip-hash-check"];
+    let (succeeded, said) = run("util", &restore[..5]);
+    assert!(!succeeded && said.contains("With --skip-hash-check"), "{said}");
+    has_all(&util(&restore), &["Warning: ", "All changes after revision", "restored "]);
+}
+
+#[tokio::test]
+async fn status_refuses_a_snapshot_with_a_wrong_checksum() {
+    let mut server = Server::prepare("status-checksum", &[]);
+    let snapshot = backup(&mut server).await;
+    let mut bytes = fs::read(&snapshot).expect("is read");
+    let value = bytes.windows(4).position(|part| part == b"good").expect("the value is there");
+    bytes[value] = b'f';
+    fs::write(&snapshot, bytes).expect("is written");
+    let (succeeded, said) = run("util", &["snapshot", "status", &snapshot]);
+    assert!(!succeeded && said.contains("the snapshot is damaged: its checksum is"), "{said}");
+}
