@@ -39,7 +39,7 @@ use crate::member::{
     Accepted, MemberConfig, RuntimeTimer, STREAM_BYTES_MAX, edge_config, sessions_config,
 };
 use crate::reception;
-use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent};
+use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
 use crate::runtime::Runtime;
 use crate::session::{SessionCounts, Sessions};
 use crate::spans::{Spans, Traced};
@@ -51,9 +51,7 @@ const RETRY: Duration = Duration::from_millis(10);
 /// counters.
 pub struct EdgeMailboxes {
     /// The driver's results for the edge.
-    results: Mutex<Mailbox>,
-    /// Whether there are results. Reading this flag takes no lock.
-    has_results: AtomicBool,
+    results: SharedMailbox,
     /// The edge's requests to the driver.
     requests: Mutex<Vec<DriverInput>>,
     requests_max: usize,
@@ -69,8 +67,7 @@ impl EdgeMailboxes {
     /// Empty mailboxes for an edge. `driver` is notified when there are requests.
     pub fn new(config: &EdgeConfig, driver: Arc<Notify>) -> EdgeMailboxes {
         EdgeMailboxes {
-            results: Mutex::new(Mailbox::new(MailboxBounds::of(config))),
-            has_results: AtomicBool::new(false),
+            results: SharedMailbox::new(MailboxBounds::of(config)),
             requests: Mutex::default(),
             requests_max: config.limits.pending_commands_max,
             bell: Notify::new(),
@@ -125,26 +122,14 @@ impl EdgeMailboxes {
         }
     }
 
-    fn take(&self, content: &mut MailboxContent) {
-        let mut mailbox = self.results.lock().unwrap_or_else(PoisonError::into_inner);
-        self.has_results.store(false, Ordering::Release);
-        mailbox.take(content);
-    }
-
     fn rest(&self, attentive: bool) -> bool {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner).rest(attentive)
+        self.results.with(|mailbox| mailbox.rest(attentive))
     }
 }
 
-/// Poisoned locks are ignored. A panic in a thread that holds a lock ends the process, and no
-/// mailbox is left half filled before.
 impl MailboxAccess for Arc<EdgeMailboxes> {
     fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool) {
-        let mut mailbox = self.results.lock().unwrap_or_else(PoisonError::into_inner);
-        let wake = fill(&mut mailbox);
-        self.has_results.store(true, Ordering::Release);
-        drop(mailbox);
-        if wake {
+        if self.results.with(fill) {
             self.ring();
         }
     }
@@ -283,9 +268,8 @@ impl<R: Runtime> EdgeWorker<R> {
 
     /// Passes the results of the driver to the edge.
     fn take_up(&self) {
-        if self.mailboxes.has_results.load(Ordering::Acquire) {
-            let mut content = self.results.borrow_mut();
-            self.mailboxes.take(&mut content);
+        let mut content = self.results.borrow_mut();
+        if self.mailboxes.results.take(&mut content) {
             content.deliver(self.runtime.now(), self.sessions.borrow_mut().edge());
         }
     }

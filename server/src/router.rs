@@ -10,22 +10,26 @@
 //!  1. An edge gets a state before any answer of the turn that published the state, and gets
 //!     answers in the order in which the driver gave them. So the data that an answer refers to are
 //!     read from the answer's own state, never from a later one, where they may be gone.
-//!  2. Every edge gets a state before any edge gets an answer of that turn. So after one client has
-//!     its answer, every other client can read that write, whichever thread serves it.
+//!  2. All edges get a state, and a new term, at the same instant, and before any answer of that
+//!     turn. The router first *stages* them in every mailbox, where no edge can take them. Then it
+//!     releases them with one flag that all mailboxes share. So whatever one client has seen in an
+//!     answer or an event, every other client can read, whichever thread serves it.
 //!  3. A mailbox is bounded, however long its edge does not look. Answers are bounded by the edge's
 //!     own requests, states by the answers between them, and events and token changes by
 //!     [`MailboxBounds`]. If events are left out, the edge reads them from the store. If token
 //!     changes are left out, the edge forgets all tokens that it knew.
 //!  4. An edge is woken at most once until it looks. It is not woken for results that can wait,
 //!     such as a state while nobody watches. Token changes cannot wait, because a token's time to
-//!     live starts when the edge learns of the token.
+//!     live starts when the edge learns of the token. A state with other files cannot wait either,
+//!     because the edge's old state keeps the old files on the disk.
 //!
 //! Worked example: a client of edge 1 puts a key, and nobody watches at edge 2. The turn that
-//! applies the put adds the state to both mailboxes and the answer to mailbox 1, and wakes edge 1.
-//! Edge 2 finds the state at its next request.
+//! applies the put stages the state in both mailboxes, and releases it. Then it adds the answer to
+//! mailbox 1, and wakes edge 1. Edge 2 finds the state at its next request.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_core::auth::TokenChange;
 use holdfast_core::fact::Fact;
@@ -70,6 +74,17 @@ enum Item {
     Reply(Reply),
 }
 
+/// A result of the driver's present turn that the edge may not have yet (law 2).
+enum Staged {
+    /// A state with its events, and the bytes of these.
+    State(Arc<Publication>, usize),
+    /// A state without its events, because nobody watches at the edge.
+    Bare(Publication),
+    /// A staged state reads from other files than the state before it.
+    OtherFiles,
+    Status(Status),
+}
+
 /// The content of a mailbox, taken out as a whole.
 #[derive(Default)]
 pub struct MailboxContent {
@@ -79,6 +94,10 @@ pub struct MailboxContent {
 }
 
 impl MailboxContent {
+    fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.status.is_none()
+    }
+
     /// Passes the content to the edge.
     pub fn deliver(&mut self, now: Instant, edge: &mut Edge) {
         for item in self.items.drain(..) {
@@ -100,6 +119,9 @@ impl MailboxContent {
 pub struct Mailbox {
     bounds: MailboxBounds,
     content: MailboxContent,
+    staged: Vec<Staged>,
+    /// Whether the router is still staging. All mailboxes of a member share this flag.
+    is_staging: Arc<AtomicBool>,
     /// Bytes of the waiting states that have events, number of token changes, and number of states
     /// since the edge last looked.
     events_bytes: usize,
@@ -119,6 +141,8 @@ impl Mailbox {
         Mailbox {
             bounds,
             content: MailboxContent::default(),
+            staged: Vec::new(),
+            is_staging: Arc::default(),
             events_bytes: 0,
             tokens: 0,
             states: 0,
@@ -129,8 +153,10 @@ impl Mailbox {
         }
     }
 
-    /// Moves the content to `into`, which must be empty and lends its memory.
+    /// Moves the content to `into`, which must be empty and lends its memory. What the router has
+    /// not released yet stays.
     pub fn take(&mut self, into: &mut MailboxContent) {
+        self.admit();
         std::mem::swap(&mut self.content, into);
         (self.events_bytes, self.tokens, self.states) = (0, 0, 0);
         (self.due, self.woken) = (false, false);
@@ -138,7 +164,7 @@ impl Mailbox {
 
     /// Whether the mailbox is empty.
     pub fn is_empty(&self) -> bool {
-        self.content.items.is_empty() && self.content.status.is_none()
+        self.content.is_empty() && self.staged.is_empty()
     }
 
     /// Called when the edge is about to wait. With `attentive` it wants to be woken for states,
@@ -155,25 +181,64 @@ impl Mailbox {
         wake
     }
 
-    fn publish(&mut self, publication: &Arc<Publication>, events_bytes: usize) {
+    fn stage(&mut self, publication: &Arc<Publication>, events_bytes: usize) {
+        self.staged.push(match self.attentive {
+            true => Staged::State(publication.clone(), events_bytes),
+            false => Staged::Bare(bare(publication)),
+        });
+    }
+
+    /// Moves what is staged to the content, if the router has released it. Both threads call this,
+    /// because an edge can get a request before the router has come back to its mailbox.
+    fn admit(&mut self) {
+        if self.staged.is_empty() || self.is_staging.load(Ordering::Acquire) {
+            return;
+        }
+        let mut staged = std::mem::take(&mut self.staged);
+        for result in staged.drain(..) {
+            match result {
+                Staged::State(publication, events_bytes) => self.publish(publication, events_bytes),
+                Staged::Bare(state) => {
+                    self.count(&state);
+                    self.publish_bare(state);
+                }
+                Staged::OtherFiles => self.due = true,
+                Staged::Status(status) => self.turned(status, None),
+            }
+        }
+        self.staged = staged;
+    }
+
+    /// Notes a new state.
+    fn count(&mut self, state: &Publication) {
         self.states += 1;
-        let tokens = !publication.tokens.is_empty();
-        self.due |= self.attentive || tokens || self.states >= STATES_UNSEEN_MAX;
-        self.tokens += publication.tokens.len();
-        if self.attentive {
-            self.events_bytes += events_bytes + STATE_BYTES;
+        self.tokens += state.tokens.len();
+        self.due |= self.attentive || !state.tokens.is_empty() || self.states >= STATES_UNSEEN_MAX;
+        if state.restored {
+            // A finished compaction says nothing about a state from another member.
+            self.content.compacted = None;
         }
-        let (many, lost) = (
-            self.events_bytes > self.bounds.events_bytes_max,
-            self.tokens > self.bounds.tokens_max,
-        );
-        if self.attentive && !many && !lost {
-            return self.content.items.push(Item::State(publication.clone()));
+    }
+
+    /// Whether there are too many events, and whether there are too many token changes (law 3).
+    fn excess(&self) -> (bool, bool) {
+        (self.events_bytes > self.bounds.events_bytes_max, self.tokens > self.bounds.tokens_max)
+    }
+
+    fn publish(&mut self, publication: Arc<Publication>, events_bytes: usize) {
+        self.count(&publication);
+        self.events_bytes += events_bytes + STATE_BYTES;
+        match self.excess() {
+            (false, false) => self.content.items.push(Item::State(publication)),
+            _ => self.publish_bare(bare(&publication)),
         }
+    }
+
+    fn publish_bare(&mut self, mut state: Publication) {
+        let (many, lost) = self.excess();
         if many || lost {
             self.strip(lost);
         }
-        let mut state = bare(publication);
         if lost {
             // The edge forgets its tokens, as after a peer's snapshot. Their users log in again,
             // except for those of the last changes.
@@ -247,29 +312,79 @@ pub trait MailboxAccess {
     fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool);
 }
 
+/// A mailbox that two threads share.
+///
+/// Poisoned locks are ignored. A panic in a thread that holds the lock ends the process, and no
+/// mailbox is left half filled before.
+pub struct SharedMailbox {
+    mailbox: Mutex<Mailbox>,
+    /// Whether the mailbox has anything, staged or not. An edge reads this flag for each request,
+    /// which takes no lock.
+    is_filled: AtomicBool,
+}
+
+impl SharedMailbox {
+    /// An empty mailbox.
+    pub fn new(bounds: MailboxBounds) -> SharedMailbox {
+        SharedMailbox { mailbox: Mutex::new(Mailbox::new(bounds)), is_filled: false.into() }
+    }
+
+    /// Gives `change` exclusive access to the mailbox.
+    pub fn with<T>(&self, change: impl FnOnce(&mut Mailbox) -> T) -> T {
+        let mut mailbox = self.mailbox.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut mailbox);
+        self.is_filled.store(!mailbox.is_empty(), Ordering::Release);
+        result
+    }
+
+    /// Moves the content to `into`, like [`Mailbox::take`]. Returns whether there was any.
+    pub fn take(&self, into: &mut MailboxContent) -> bool {
+        if !self.is_filled.load(Ordering::Acquire) {
+            return false;
+        }
+        self.with(|mailbox| mailbox.take(into));
+        !into.is_empty()
+    }
+}
+
 /// See the module. In each turn the caller uses `published` for each new state (two if a checkpoint
-/// has become durable), then `replied` for each answer, then `turned`.
+/// has become durable), then `replied` for each answer, then `turned`. The first edge must send
+/// nothing to its clients before `turned` has returned.
 pub struct Router {
     further: Vec<Further>,
+    /// Set from the first staged result of a turn until all mailboxes have all of them.
+    is_staging: Arc<AtomicBool>,
+    /// The status at the end of the present turn if it is known, and otherwise the last one.
+    status: Status,
+    /// The last status that was staged, and that of the last turn.
+    staged: Status,
     told: Status,
 }
 
 struct Further {
     mailbox: Rc<dyn MailboxAccess>,
     replies: Vec<Reply>,
-    /// Whether it got a state in this turn.
-    published: bool,
 }
 
 impl Router {
     /// A router for a member whose further edges, from number 1 on, have these mailboxes.
     pub fn new(mailboxes: Vec<Rc<dyn MailboxAccess>>) -> Router {
-        let further = mailboxes.into_iter().map(|mailbox| Further {
-            mailbox,
-            replies: Vec::new(),
-            published: false,
+        let is_staging = Arc::new(AtomicBool::new(false));
+        let further = mailboxes.into_iter().map(|mailbox| {
+            mailbox.fill(&mut |mailbox| {
+                mailbox.is_staging = is_staging.clone();
+                false
+            });
+            Further { mailbox, replies: Vec::new() }
         });
-        Router { further: further.collect(), told: Status::default() }
+        let (further, status) = (further.collect(), Status::default());
+        Router { further, is_staging, status, staged: status, told: status }
+    }
+
+    /// Tells in advance the status that [`Router::turned`] will get. It is then staged together with
+    /// the turn's state, which saves a lock of each mailbox.
+    pub fn begin_turn(&mut self, status: Status) {
+        self.status = status;
     }
 
     /// Distributes a new state. `first` is the edge on the driver's thread.
@@ -277,8 +392,13 @@ impl Router {
         if self.further.is_empty() {
             return first.published(now, publication);
         }
+        let has_other_files = !publication.snapshot.has_files_of(first.snapshot());
+        let events_bytes = publication.events.iter().map(Event::size).sum();
         let publication = Arc::new(publication);
-        self.add_to_mailboxes(&publication);
+        self.stage(|mailbox| {
+            mailbox.stage(&publication, events_bytes);
+            mailbox.staged.extend(has_other_files.then_some(Staged::OtherFiles));
+        });
         first.published(now, Arc::unwrap_or_clone(publication));
     }
 
@@ -302,29 +422,46 @@ impl Router {
             Fact::CompactionFinished { revision } => Some(*revision),
             _ => None,
         });
+        self.status = status;
+        if seen_by_clients(status) != seen_by_clients(self.staged) {
+            self.stage(|_| {});
+        }
+        // Only this thread writes the flag.
+        let has_staged = self.is_staging.load(Ordering::Relaxed);
+        if has_staged {
+            self.is_staging.store(false, Ordering::Release);
+        }
         let news = std::mem::replace(&mut self.told, status) != status || compacted.is_some();
-        for Further { mailbox, replies, published } in &mut self.further {
-            if news || *published || !replies.is_empty() {
+        for Further { mailbox, replies } in &mut self.further {
+            if news || has_staged || !replies.is_empty() {
                 mailbox.fill(&mut |mailbox| {
+                    mailbox.admit();
                     mailbox.reply(replies);
                     mailbox.turned(status, compacted);
                     mailbox.must_wake()
                 });
             }
-            *published = false;
         }
     }
 
-    fn add_to_mailboxes(&mut self, publication: &Arc<Publication>) {
-        let events_bytes = publication.events.iter().map(Event::size).sum();
-        for Further { mailbox, published, .. } in &mut self.further {
-            *published = true;
+    /// Stages the status in every mailbox, behind what `add` stages. Nobody is woken yet.
+    fn stage(&mut self, add: impl Fn(&mut Mailbox)) {
+        // The lock of a mailbox makes this visible to an edge that finds something staged.
+        self.is_staging.store(true, Ordering::Relaxed);
+        self.staged = self.status;
+        for Further { mailbox, .. } in &self.further {
             mailbox.fill(&mut |mailbox| {
-                mailbox.publish(publication, events_bytes);
+                add(mailbox);
+                mailbox.staged.push(Staged::Status(self.status));
                 false
             });
         }
     }
+}
+
+/// The parts of a status that response headers and the call Status show.
+fn seen_by_clients(status: Status) -> impl PartialEq {
+    (status.term, status.leader, status.role, status.commit, status.applied)
 }
 
 /// The edge that gets a new connection: the one with the fewest connections, and among equals the

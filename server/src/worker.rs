@@ -127,6 +127,7 @@ impl<R: Runtime> Worker<R> {
         let output = &mut driver.output;
         let (now, status) = (times.ended, output.status);
         let mut sessions = self.sessions.borrow_mut();
+        router.begin_turn(status);
         for publication in output.publications.drain(..) {
             let revision = publication.snapshot.mark().revision;
             self.observer.published(now, revision, &publication.events);

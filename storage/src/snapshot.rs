@@ -15,6 +15,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, VisitTable};
 
+use crate::disk::FileName;
 use crate::row::{self, KEYS, TreeKey};
 use crate::segment::{Reach, Values};
 use crate::tree::Root;
@@ -49,6 +50,17 @@ impl Snapshot {
     /// About the bytes of memory of the records that are in no value file yet.
     pub fn unsaved_bytes(&self) -> u64 {
         self.0.values.active.kept_bytes()
+    }
+
+    /// Whether no checkpoint and no snapshot of another member lies between the two states. Then
+    /// both keep the same files on the disk, and the later one has all records of the earlier one.
+    pub fn has_files_of(&self, other: &Snapshot) -> bool {
+        Arc::ptr_eq(&self.0.values.sealed, &other.0.values.sealed)
+    }
+
+    /// The value files that this state keeps on the disk.
+    pub fn value_files(&self) -> impl Iterator<Item = &FileName> {
+        self.0.values.sealed.iter().map(|segment| &segment.file.name)
     }
 
     pub(crate) fn root(&self) -> &Root {

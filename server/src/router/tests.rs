@@ -15,13 +15,15 @@ use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::output::Reclaim;
 use holdfast_core::query::{AnswerBody, Query, Write};
 use holdfast_core::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
 use holdfast_core::response::{Body, Member, Response};
 use holdfast_core::status::Role;
+use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;
-use holdfast_storage::disk::MemoryDisk;
+use holdfast_storage::disk::{Disk, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
@@ -49,6 +51,7 @@ impl MailboxAccess for LocalMailbox {
 
 /// A member with two edges. The tests play the driver.
 struct Rig {
+    disk: Arc<MemoryDisk>,
     engine: Engine,
     machine: Machine,
     edges: [Edge; 2],
@@ -84,7 +87,7 @@ impl Rig {
         let at = Position::default();
         let meta = SnapshotMeta { at, voters: vec![MEMBER], learners: Vec::new() };
         let (disk, options) = (Arc::new(MemoryDisk::new()), EngineOptions::default());
-        let mut engine = Engine::create(disk, identity, options, genesis, meta)
+        let mut engine = Engine::create(disk.clone(), identity, options, genesis, meta)
             .expect("an empty disk takes an engine");
         let machine = Machine::load(&Limits::default(), &engine);
         let edges = [0, 1].map(|number| {
@@ -94,7 +97,7 @@ impl Rig {
         let further = Rc::new(LocalMailbox { mailbox: RefCell::new(mailbox), wakes: Cell::new(0) });
         let router = Router::new(vec![further.clone()]);
         let (inbox, status) = (Vec::new(), Status::default());
-        Rig { engine, machine, edges, further, router, inbox, index: 0, status }
+        Rig { disk, engine, machine, edges, further, router, inbox, index: 0, status }
     }
 
     fn roomy() -> Rig {
@@ -286,6 +289,79 @@ fn an_edge_is_woken_once_and_only_for_what_concerns_it() {
     rig.look();
     rig.turn(Vec::new(), vec![TokenChange::Cleared]);
     assert_eq!(wakes(&rig), 6, "the time of tokens runs");
+}
+
+#[test]
+fn an_idle_edge_is_woken_for_a_checkpoint_and_lets_go_of_the_old_files() {
+    let mut rig = Rig::roomy();
+    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+    let at = rig.engine.mark().applied;
+    let (meta, mut ops) = (SnapshotMeta { at, voters: vec![MEMBER], learners: vec![] }, vec![]);
+    assert!(rig.engine.begin_checkpoint(meta, Reclaim::Nothing, &mut ops));
+    assert_eq!(rig.further.wakes.get(), 0);
+    while let Some((token, op)) = ops.pop() {
+        rig.engine.completed(token.number, rig.disk.perform(op), &mut ops);
+    }
+    rig.turn(Vec::new(), Vec::new());
+    assert_eq!(rig.further.wakes.get(), 1);
+    rig.look();
+    assert!(rig.edges[1].snapshot().has_files_of(&rig.engine.snapshot()));
+    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+    assert_eq!(rig.further.wakes.get(), 1, "this state has the same files");
+}
+
+/// Edges that all look into their mailboxes before and after each step of the router.
+#[derive(Default)]
+struct Eager {
+    edges: RefCell<Vec<(SharedMailbox, Edge)>>,
+    /// The revision and the term of each look, in the order of time.
+    served: RefCell<Vec<(Revision, Term)>>,
+}
+
+impl Eager {
+    fn look(&self) {
+        for (mailbox, edge) in self.edges.borrow_mut().iter_mut() {
+            let mut content = MailboxContent::default();
+            mailbox.take(&mut content);
+            content.deliver(NOW, edge);
+            self.served.borrow_mut().push((edge.snapshot().mark().revision, edge.status().term));
+        }
+    }
+}
+
+impl MailboxAccess for (Rc<Eager>, usize) {
+    fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool) {
+        self.0.look();
+        self.0.edges.borrow()[self.1].0.with(fill);
+        self.0.look();
+    }
+}
+
+#[test]
+fn between_any_two_steps_of_the_router_no_edge_is_behind_another() {
+    let (mut rig, eager) = (Rig::roomy(), Rc::new(Eager::default()));
+    let bounds = MailboxBounds { events_bytes_max: 1 << 20, tokens_max: 100 };
+    for number in 1..=3 {
+        let edge = Edge::new(config(number, bounds), rig.engine.snapshot(), Helpers::inline(1));
+        eager.edges.borrow_mut().push((SharedMailbox::new(bounds), edge));
+    }
+    let access = |place| -> Rc<dyn MailboxAccess> { Rc::new((eager.clone(), place)) };
+    rig.router = Router::new((0..3).map(access).collect());
+    for round in 1..=6 {
+        rig.status.term = Term(round);
+        if round > 3 {
+            rig.router.begin_turn(rig.status);
+        }
+        match round % 3 {
+            0 => rig.end_turn(&[]),
+            _ => rig.turn(vec![(RequestId::default(), put(1))], Vec::new()),
+        }
+        let newest = (rig.engine.mark().revision, Term(round));
+        assert_eq!(eager.served.borrow().last(), Some(&newest));
+    }
+    for pair in eager.served.borrow().windows(2) {
+        assert!(pair[0].0 <= pair[1].0 && pair[0].1 <= pair[1].1, "{pair:?}");
+    }
 }
 
 /// Waiting states are merged, but never across an answer.
