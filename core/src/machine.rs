@@ -54,7 +54,7 @@ mod txn;
 pub use alarm::{ActiveAlarm, alarms};
 pub use auth::{auth_state, role, user};
 pub use cluster::{genesis, initial_members, members};
-pub use compact::compaction_cursor;
+pub use compact::{compaction_cursor, finished_compaction};
 pub use lease::{
     LeaseRow, attached_from, lease_granted, lease_keys, lease_keys_from, lease_rows, lease_ttl,
     leases, leases_from,

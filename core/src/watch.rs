@@ -13,6 +13,7 @@
 
 mod catchup;
 mod few;
+mod history;
 pub mod hub;
 mod index;
 mod interval;

@@ -43,9 +43,6 @@ use naive::{NaiveStore, Write};
 
 struct Runner {
     store: NaiveStore,
-    /// The store from before a compaction that came during an announcement. Edges keep such a
-    /// snapshot, too.
-    uncompacted: Option<NaiveStore>,
     hub: Hub,
     /// Budget of each poll.
     budget: Budget,
@@ -67,14 +64,7 @@ impl Runner {
             hub.open(WatchStreamId(stream), Instant(0));
         }
         ready(&mut hub);
-        Runner {
-            store,
-            hub,
-            budget: Budget::unbounded(),
-            now: Instant(0),
-            held: None,
-            uncompacted: None,
-        }
+        Runner { store, hub, budget: Budget::unbounded(), now: Instant(0), held: None }
     }
 
     fn run(&mut self, command: &str) -> String {
@@ -96,16 +86,7 @@ impl Runner {
                 let events = self.held.take().expect("the script holds something");
                 self.publish(events)
             }
-            "compact" => {
-                if self.hub.is_announcing() {
-                    self.uncompacted.get_or_insert_with(|| self.store.clone());
-                }
-                self.store.compact(Revision(words[0].parse().expect("a revision")));
-                match self.held {
-                    Some(_) => String::new(),
-                    None => self.publish(Vec::new()),
-                }
-            }
+            "compact" => self.compact(Revision(words[0].parse().expect("a revision"))),
             "install" => {
                 self.held = None;
                 self.hub.restored(&self.store);
@@ -141,6 +122,18 @@ impl Runner {
         }
     }
 
+    /// Compacts the store. The hub gets the state from before, as it does from an edge.
+    fn compact(&mut self, revision: Revision) -> String {
+        let (before, first) = (self.store.clone(), self.store.mark().compacted);
+        self.store.compact(revision);
+        if self.held.is_some() {
+            return String::new();
+        }
+        let said = self.publish(Vec::new());
+        self.hub.keep(before, first, self.now);
+        said
+    }
+
     fn write(&mut self, writes: Vec<Write>) -> String {
         let events = self.store.write(&writes);
         match &mut self.held {
@@ -163,9 +156,7 @@ impl Runner {
     /// Finds watchers for a part of the changes that were published without their events.
     fn announce(&mut self) -> String {
         let mut budget = self.budget;
-        let view = self.uncompacted.as_ref().unwrap_or(&self.store);
-        self.hub.announce(view, &mut budget).expect("the store is healthy");
-        self.uncompacted.take_if(|view| self.hub.is_past(view.mark().revision));
+        self.hub.announce(&self.store, &mut budget).expect("the store is healthy");
         let more = if self.hub.is_announcing() { "announcing\n" } else { "" };
         more.to_owned() + &self.ready()
     }

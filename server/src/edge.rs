@@ -101,9 +101,6 @@ pub struct Edge {
     source: Source,
     status: Status,
     hub: Hub,
-    /// The state before a compaction, as long as the hub has to read changes that the compaction
-    /// may have removed.
-    uncompacted: Option<Snapshot>,
     next_sequence: u64,
     /// The calls that wait. Reads under way and work on passwords have lists of their own.
     calls: Calls,
@@ -136,7 +133,6 @@ impl Edge {
         Edge {
             rng: Rng::new(config.seed),
             hub: Hub::new(config.hub.clone(), snapshot.mark()),
-            uncompacted: None,
             status: Status::default(),
             next_sequence: config.sequence_base,
             calls: Calls::default(),
@@ -147,7 +143,7 @@ impl Edge {
             now: Instant(0),
             indexes: IndexCounts::default(),
             reads: Reads::new(Slice::new(slice), readers, (answers, lists), patience),
-            compacted: snapshot.mark().compacted,
+            compacted: machine::finished_compaction(&snapshot),
             compactor: None,
             inspection: Inspection::new(&config),
             source: Source { header, snapshot },
@@ -317,15 +313,12 @@ impl Edge {
         self.forget_cancelled();
         self.reads.answer_points(&self.source);
         let mark = publication.snapshot.mark();
-        let compacts = mark.compacted > self.source.snapshot.mark().compacted;
-        if compacts && self.hub.is_announcing() {
-            self.uncompacted.get_or_insert_with(|| self.source.snapshot.clone());
-        }
         let Publication { snapshot, tokens, restored, .. } = &publication;
         self.access.published(snapshot, tokens, *restored);
         let before = std::mem::replace(&mut self.source.header.revision, mark.revision);
-        self.source.snapshot = publication.snapshot;
+        let previous = std::mem::replace(&mut self.source.snapshot, publication.snapshot);
         if publication.restored {
+            self.compacted = machine::finished_compaction(&self.source.snapshot);
             self.reads.restored();
             self.hub.restored(&self.source.snapshot);
         } else {
@@ -333,8 +326,8 @@ impl Edge {
             if let Some(preload) = self.hub.preload(before, &self.source.snapshot) {
                 self.reads.preload(preload, &self.source);
             }
+            self.keep_history(previous);
         }
-        self.let_go_of_history();
         self.continue_ready();
     }
 
@@ -353,7 +346,13 @@ impl Edge {
             }
             (RequestPurpose::Physical(call, revision), Ok(response)) => {
                 let header = Header { revision: response.revision, term: response.term };
-                self.wait(Instant::NEVER, Until::Compacted { revision, call, header });
+                self.wait(Instant::NEVER, Until::Compacted { revision, call, result: Ok(header) });
+            }
+            // As in etcd, the refusal waits for the compactions that were decided before.
+            (RequestPurpose::Physical(call, _), Err(Rejection::Compacted)) => {
+                let revision = self.source.snapshot.mark().compacted;
+                let result = Err(Rejection::Compacted);
+                self.wait(Instant::NEVER, Until::Compacted { revision, call, result });
             }
             (RequestPurpose::KeepAlive(call, id, revision), Ok(response)) => {
                 self.answer_renewal(call, id, Response { revision, ..response });
@@ -414,18 +413,22 @@ impl Edge {
             return None;
         }
         // The error is reported later, by the watchers that read the same state.
-        let view = self.uncompacted.as_ref().unwrap_or(&self.source.snapshot);
-        let announced = self.hub.announce(view, budget);
+        let announced = self.hub.announce(&self.source.snapshot, budget);
         if announced.is_err() {
             self.hub.restored(&self.source.snapshot);
         }
-        self.let_go_of_history();
         self.hub.next_ready()
     }
 
-    /// Drops the state before a compaction once the hub has read all its changes.
-    fn let_go_of_history(&mut self) {
-        self.uncompacted.take_if(|view| self.hub.is_past(view.mark().revision));
+    /// After a compaction, gives the hub a state that still has the compacted changes. Only a
+    /// checkpoint removes records. So that is the new state, unless the edge has skipped a
+    /// checkpoint since the `previous` one.
+    fn keep_history(&mut self, previous: Snapshot) {
+        let (newest, first) = (&self.source.snapshot, previous.mark().compacted);
+        if newest.mark().compacted > first {
+            let state = if newest.has_files_of(&previous) { newest.clone() } else { previous };
+            self.hub.keep(state, first, self.now);
+        }
     }
 
     /// Appends the next responses of a watch stream to `out`, within this turn's budget.

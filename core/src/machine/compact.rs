@@ -66,6 +66,15 @@ pub fn compaction_cursor(view: &dyn View) -> RevSub {
     row.as_deref().and_then(cursor_of).unwrap_or_default()
 }
 
+/// The revision of the last compaction whose physical work is done in this state.
+pub fn finished_compaction(view: &dyn View) -> Revision {
+    let compaction = Compaction::load(view);
+    match compaction.pending() {
+        true => Revision(compaction.cursor.main.0 - 1),
+        false => view.mark().compacted,
+    }
+}
+
 impl Compaction {
     pub(super) fn load(view: &dyn View) -> Compaction {
         let target = target_of(view.mark().compacted);

@@ -67,7 +67,7 @@ pub(super) fn read(
 ) -> Result<Stretch, Fault> {
     let mut pass = Pass::new(from, to, bounds);
     let (log, view) = source;
-    if from.sub == 0 && from.main >= log.floor() {
+    if log.has_all_from(from) {
         for seq in log.since(from.main) {
             let event = log.get(seq);
             if pass.current != Some(event.at.main) && !pass.admits(event.at) {

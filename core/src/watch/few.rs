@@ -60,6 +60,11 @@ impl<T> InlineQueue<T> {
         }
     }
 
+    /// The elements in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.first.iter().chain(&self.others)
+    }
+
     /// Number of elements.
     pub fn len(&self) -> usize {
         usize::from(self.first.is_some()) + self.others.len()

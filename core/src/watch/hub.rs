@@ -18,6 +18,8 @@
 //!     revision (W8, which only `core/tests/watch_properties.rs` has).
 //!  6. A watcher gets no event from before its start, and no progress before the store has reached
 //!     its start (W9).
+//!  7. A watcher that is behind only because events were left out of a publication is not cancelled
+//!     by a compaction, within the bounds of `history.rs`.
 //!
 //! Worked example: streams 1 and 2 watch `a` and `[b, c)`. After `published` with a put of `a` at
 //! r7, `next_ready` names only stream 1, and polling it gives one response with header r7. Nothing
@@ -27,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use super::history::History;
 use super::index::KeyIndex;
 use super::log::EventLog;
 use super::stream::{PollContext, Stream};
@@ -131,6 +134,8 @@ pub struct Hub {
     /// Changes published since the last call of [`Hub::announce`].
     arrived: usize,
     log: EventLog,
+    /// States with compacted changes that watchers may still read.
+    history: History,
     streams: BTreeMap<WatchStreamId, Stream>,
     /// Synced watchers by their keys.
     routes: KeyIndex<Target>,
@@ -163,6 +168,7 @@ impl Hub {
         };
         Hub {
             log: EventLog::new(at.revision.next(), options.log_bytes),
+            history: History::new(),
             announced: at,
             published: at,
             announcing: None,
@@ -258,6 +264,15 @@ impl Hub {
         self.announced = self.published;
     }
 
+    /// Call this after [`Hub::published`] if the compacted revision has risen. `view` must have the
+    /// records of all changes from revision `first` on. The hub keeps it while it is needed (law 7).
+    pub fn keep(&mut self, view: impl View + Send + Sync + 'static, first: Revision, now: Instant) {
+        if self.is_open() {
+            self.release_history(now);
+            self.history.keep(Box::new(view), first, now);
+        }
+    }
+
     /// Call this after [`Hub::published`], with the revision that was published before. Returns the
     /// previous pairs that watchers need for the new events and that are on the disk. These watchers
     /// get no new events until [`Hub::preloaded`] is called. Without this call, or if too many loads
@@ -290,18 +305,22 @@ impl Hub {
     /// examines twice as many as those, but at most eight times the half budget.
     ///
     /// `view` may be older than the last publication. If a compaction hid changes that were not
-    /// examined yet, all watchers would have to begin anew. So pass a view from before the
-    /// compaction until [`Hub::is_past`] is true for its revision.
+    /// examined yet, they are read from a state of [`Hub::keep`]. Without such a state, all watchers
+    /// begin anew.
     ///
     /// # Errors
     /// This member cannot read its own state.
     pub fn announce(&mut self, view: &impl View, budget: &mut Budget) -> Result<(), Fault> {
         let Some(from) = self.announcing else { return Ok(()) };
         self.learn(view.mark());
-        if from.main < view.mark().compacted || self.streams.is_empty() {
+        let view = match from.main < view.mark().compacted {
+            true => self.history.read(from.main),
+            false => Some(view as &dyn View),
+        };
+        let Some(view) = view.filter(|_| !self.streams.is_empty()) else {
             self.resynchronise(self.published);
             return Ok(());
-        }
+        };
         let (mut share, mut looked, mut next) = (budget.divided(2), 0, None);
         let least = (2 * std::mem::take(&mut self.arrived)).min(share.keys().saturating_mul(8));
         view.records(from, &mut |record| {
@@ -331,6 +350,7 @@ impl Hub {
         let end = view.mark().revision;
         self.announcing = next.or((end < self.published.revision).then_some(end.after()));
         if self.announcing.is_none() {
+            self.streams.values_mut().for_each(Stream::spare_queued);
             self.log.restart(self.published.revision.next());
             self.announced = self.published;
             self.name_those_behind();
@@ -372,6 +392,7 @@ impl Hub {
             announcing: self.announcing.is_some(),
             loading: self.loading.first().copied(),
             log: &self.log,
+            history: &mut self.history,
             options: &self.options,
             view,
             routes: &mut self.routes,
@@ -427,11 +448,15 @@ impl Hub {
         if !self.ready.is_empty() || self.announcing.is_some() {
             return Instant(0);
         }
-        self.ticks.first().map_or(Instant::NEVER, |(at, _)| *at)
+        self.ticks.first().map_or(Instant::NEVER, |(at, _)| *at).min(self.history.deadline())
     }
 
-    /// Reports progress on the streams whose period has passed.
+    /// Reports progress on the streams whose period has passed, and drops kept states that nobody
+    /// needs.
     pub fn tick(&mut self, now: Instant) {
+        if self.history.deadline() <= now {
+            self.release_history(now);
+        }
         while let Some(&(at, stream)) = self.ticks.first().filter(|(at, _)| *at <= now) {
             self.ticks.remove(&(at, stream));
             let state = self.streams.get_mut(&stream).expect("a tick belongs to an open stream");
@@ -490,6 +515,14 @@ impl Hub {
                 self.previous.extend(previous.take_if(|_| stream.wants_previous(target.watcher)));
             }
         }
+    }
+
+    fn release_history(&mut self, now: Instant) {
+        let at = self.announced.revision;
+        let spared = self.streams.values().filter_map(|stream| stream.oldest_spared(at));
+        // Any synced watcher may turn out to need the changes that are not announced yet.
+        let needed = spared.chain(self.announcing.map(|_| at.next())).min();
+        self.history.release(needed.filter(|needed| *needed < self.published.compacted), now);
     }
 
     fn resynchronise(&mut self, mark: Mark) {

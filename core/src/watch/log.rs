@@ -19,7 +19,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::id::Revision;
+use crate::id::{RevSub, Revision};
 use crate::response::Event;
 use crate::store::Fault;
 
@@ -85,6 +85,12 @@ impl EventLog {
     /// The first revision whose events the log has.
     pub fn floor(&self) -> Revision {
         self.floor
+    }
+
+    /// Whether a reader of the changes from `from` on can use the log. The log is read in whole
+    /// revisions.
+    pub fn has_all_from(&self, from: RevSub) -> bool {
+        from.sub == 0 && from.main >= self.floor()
     }
 
     /// Whether the log still has an event, and so all events after it.

@@ -27,6 +27,7 @@ use std::vec::IntoIter;
 
 use super::catchup::{self, Bounds, Stretch};
 use super::few::InlineQueue;
+use super::history::History;
 use super::hub::{HubOptions, Target};
 use super::index::KeyIndex;
 use super::log::EventLog;
@@ -41,6 +42,8 @@ use crate::response::Event;
 use crate::rng::Rng;
 use crate::store::{Fault, Mark, View};
 use crate::time::Instant;
+
+mod compacted;
 
 /// A stream's state.
 #[derive(Debug)]
@@ -61,6 +64,8 @@ pub(super) struct Stream {
     reading_keys: KeyIndex<i64>,
     /// Watchers that will read history later, by the revision that each needs next.
     waiting: BTreeSet<(Revision, i64)>,
+    /// Watchers that must read history because events were left out of a publication.
+    spared: BTreeSet<i64>,
     /// The large revision that the reading watchers are in, if there is one.
     torn: Option<Torn>,
     /// The events of a large revision that are being sent.
@@ -105,6 +110,8 @@ pub(super) struct PollContext<'a> {
     pub loading: Option<Revision>,
     /// Recent events.
     pub log: &'a EventLog,
+    /// States with compacted changes, for spared watchers.
+    pub history: &'a mut History,
     /// The bounds.
     pub options: &'a HubOptions,
     /// The store, for history and previous pairs.
@@ -156,6 +163,7 @@ impl Stream {
             reading: BTreeSet::new(),
             reading_keys: KeyIndex::new(rng),
             waiting: BTreeSet::new(),
+            spared: BTreeSet::new(),
             torn: None,
             leaving: VecDeque::new(),
             progress_wanted: false,
@@ -278,6 +286,7 @@ impl Stream {
             return false;
         }
         let next = watcher.next(Revision(main.0 - 1));
+        self.spared.insert(id);
         self.set_behind(id, next, routes);
         true
     }
@@ -379,35 +388,17 @@ impl Stream {
         if !self.control.is_empty() || turn.budget.is_spent() {
             return Ok(());
         }
-        self.drop_compacted(turn);
-        turn.halve(|turn| self.catch_up(turn))?;
+        let are_told = self.drop_compacted(turn);
+        turn.halve(|turn| self.catch_up(turn, are_told))?;
         self.drain(turn)?;
         self.answer_progress(turn);
         Ok(())
     }
 
-    /// Ends watchers whose history was compacted.
-    fn drop_compacted(&mut self, turn: &mut PollContext<'_>) {
-        let compacted = turn.mark.compacted;
-        while turn.room() > 0 {
-            let firsts = self.reading.first().into_iter().chain(self.waiting.first());
-            let Some(&(next, id)) = firsts.min().filter(|(next, _)| *next < compacted) else {
-                return;
-            };
-            self.leave_history(next, id);
-            self.watcher(id).phase = Phase::Compacted;
-            turn.out.push(send::compacted(compacted, id));
-            turn.budget.spend(1, 0);
-            if turn.budget.is_spent() {
-                return;
-            }
-        }
-    }
-
     /// Reads one stretch of history for the watchers that are behind. It may use half of the room
     /// and half of the budget that are left, so that it does not delay watchers that are up to
-    /// date.
-    fn catch_up(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
+    /// date. `are_told` says that no watcher waits for its cancellation.
+    fn catch_up(&mut self, turn: &mut PollContext<'_>, are_told: bool) -> Result<(), Fault> {
         // All watchers that were reading a large revision may be gone.
         let first = self.reading.first().map(|(next, _)| *next);
         self.torn.take_if(|torn| first.is_none_or(|next| next > torn.next.main));
@@ -417,7 +408,7 @@ impl Stream {
         let Some(&(from, _)) = self.reading.first() else { return Ok(()) };
         // Watchers whose history was compacted are told first, however many polls that takes.
         let is_to_come = from > turn.mark.revision;
-        if turn.room() == 0 || from < turn.mark.compacted || is_to_come {
+        if turn.room() == 0 || from < turn.mark.compacted && !are_told || is_to_come {
             return Ok(());
         }
         let half = turn.budget.divided(2);
@@ -432,18 +423,19 @@ impl Stream {
             Some(torn) => (torn.next, torn.next.main),
             None => (RevSub { main: from, sub: 0 }, turn.mark.revision),
         };
-        let stretch =
-            catchup::read(from, to, (turn.log, turn.view), bounds, &|key, at, delete, ids| {
-                let mut asked = 0;
-                keys.find(key, &mut |id| {
-                    asked += 1;
-                    let watcher = &watchers[id];
-                    if watcher.next(to) <= at && watcher.accepts(at, delete) {
-                        ids.push(id);
-                    }
-                });
-                asked
-            })?;
+        let log = turn.log;
+        let Some((view, to)) = turn.source(from, to) else { return Ok(()) };
+        let stretch = catchup::read(from, to, (log, view), bounds, &|key, at, delete, ids| {
+            let mut asked = 0;
+            keys.find(key, &mut |id| {
+                asked += 1;
+                let watcher = &watchers[id];
+                if watcher.next(to) <= at && watcher.accepts(at, delete) {
+                    ids.push(id);
+                }
+            });
+            asked
+        })?;
         turn.budget.spend(stretch.changes, stretch.bytes);
         if self.torn.is_some() || stretch.torn.is_some() {
             return self.tear(stretch, turn);
@@ -699,11 +691,13 @@ impl Stream {
         let watcher = self.watchers.get_mut(id).expect("named by this stream's own lists");
         routes.insert(&watcher.keys, target);
         watcher.phase = Phase::Synced(Queue::default());
+        self.spared.remove(&id);
     }
 
     /// Removes a watcher that is no longer in `watchers` from the lists of law 2.
     fn unplace(&mut self, id: i64, watcher: &Watcher, routes: &mut KeyIndex<Target>) {
         self.forget_made(id);
+        self.spared.remove(&id);
         match watcher.phase {
             Phase::Synced(_) => {
                 routes.remove(&watcher.keys, Target { stream: self.id, watcher: id });
@@ -724,15 +718,6 @@ impl Stream {
             torn.made.remove(&id);
         }
         self.leaving.retain(|leaving| leaving.watcher != id);
-    }
-
-    /// Removes a watcher from those behind.
-    fn leave_history(&mut self, next: Revision, id: i64) {
-        self.forget_made(id);
-        if self.reading.remove(&(next, id)) {
-            self.reading_keys.remove(&self.watchers[id].keys, id);
-        }
-        self.waiting.remove(&(next, id));
     }
 }
 

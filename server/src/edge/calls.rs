@@ -133,8 +133,8 @@ pub(super) enum Until {
     TokenAssigned(Index, Unidentified),
     /// This member has applied as much as the leader had when it answered about the lease.
     LeaseApplied { applied: Index, call: StreamId, by: Credential, lease: Lease },
-    /// This member has carried out the compaction to this revision.
-    Compacted { revision: Revision, call: StreamId, header: Header },
+    /// This member has carried out the compaction to this revision. Then the call gets `result`.
+    Compacted { revision: Revision, call: StreamId, result: Result<Header, Rejection> },
     /// The member `to` is the leader.
     Leads { to: MemberId, call: StreamId },
     /// This member has applied this entry. The call that waited for it was cancelled, and only its
@@ -364,14 +364,14 @@ impl Edge {
             Until::LeaseApplied { call, by, lease, .. } => {
                 return self.read(PendingRead { call, by, read: Read::LeaseKeys(lease) });
             }
-            Until::Compacted { call, header, .. } => {
-                (call, Answer { header, body: AnswerBody::Compact })
+            Until::Compacted { call, result, .. } => {
+                (call, result.map(|header| Answer { header, body: AnswerBody::Compact }))
             }
             Until::Leads { call, .. } => {
-                (call, Answer { header: Header::default(), body: AnswerBody::MoveLeader })
+                (call, Ok(Answer { header: Header::default(), body: AnswerBody::MoveLeader }))
             }
         };
-        self.reads.answers.push((call, Ok(answer)));
+        self.reads.answers.push((call, answer));
     }
 
     /// Ends the waits that have taken too long.

@@ -27,6 +27,7 @@ use super::*;
 use crate::auth::AuthOptions;
 
 mod cold;
+mod compactions;
 mod hashes;
 mod memory;
 mod states;

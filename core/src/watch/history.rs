@@ -1,0 +1,108 @@
+//! Keeps states that still have the changes which a compaction has made unreadable.
+//!
+//! A large log entry is published without its events, and its watchers read them from the store. A
+//! compaction can follow before they have done so. These watchers were not slow, so they are
+//! *spared*: they read from a kept state, and are not cancelled.
+//!
+//! Leaves out which watchers are spared (`stream.rs`).
+//!
+//! Laws:
+//!  1. A kept state keeps its files on the disk. So it is dropped soon after the last spared
+//!     watcher has passed it, and also if nobody has read it or an earlier one for [`PATIENCE`].
+//!  2. At most [`STATES_MAX`] states are kept. A watcher that needs another one is cancelled.
+//!
+//! Worked example: r8 deletes a million keys, r9 is a put, and a compaction to r9 follows. The hub
+//! keeps a state with r8 until the watcher of these keys has read all deletions.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use crate::id::Revision;
+use crate::store::View;
+use crate::time::Instant;
+
+/// The longest time for which a state is kept for watchers that do not read.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The period in which the hub looks for states that it can drop. Each look visits all streams.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Most kept states.
+const STATES_MAX: usize = 8;
+
+/// The kept states, oldest first.
+#[derive(Debug)]
+pub(super) struct History {
+    states: VecDeque<Kept>,
+    look_at: Instant,
+}
+
+struct Kept {
+    view: Box<dyn View + Send + Sync>,
+    /// The first and the last revision whose changes it has.
+    first: Revision,
+    last: Revision,
+    /// Whether it was read since the last look.
+    was_read: bool,
+    /// When it is dropped unless somebody reads.
+    until: Instant,
+}
+
+impl Kept {
+    fn has(&self, revision: Revision) -> bool {
+        (self.first..=self.last).contains(&revision)
+    }
+}
+
+impl fmt::Debug for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Kept({}..={})", self.first, self.last)
+    }
+}
+
+impl History {
+    /// No kept states.
+    pub fn new() -> History {
+        History { states: VecDeque::new(), look_at: Instant::NEVER }
+    }
+
+    /// Keeps a state that has all changes from `first` on, if there is room (law 2).
+    pub fn keep(&mut self, view: Box<dyn View + Send + Sync>, first: Revision, now: Instant) {
+        if self.states.len() < STATES_MAX {
+            let (last, was_read, until) = (view.mark().revision, false, now + PATIENCE);
+            self.states.push_back(Kept { view, first, last, was_read, until });
+            self.look_at = self.look_at.min(now + LOOK);
+        }
+    }
+
+    /// Whether a kept state has the changes of a revision.
+    pub fn has(&self, revision: Revision) -> bool {
+        self.states.iter().any(|kept| kept.has(revision))
+    }
+
+    /// A state from which the caller now reads the changes of a revision.
+    pub fn read(&mut self, revision: Revision) -> Option<&dyn View> {
+        let kept = self.states.iter_mut().find(|kept| kept.has(revision))?;
+        kept.was_read = true;
+        Some(&*kept.view)
+    }
+
+    /// When [`History::release`] is due.
+    pub fn deadline(&self) -> Instant {
+        self.look_at
+    }
+
+    /// Drops states by law 1. `needed` is the oldest compacted revision that somebody must read.
+    pub fn release(&mut self, needed: Option<Revision>, now: Instant) {
+        let mut is_approached = false;
+        self.states.retain_mut(|kept| {
+            is_approached |= std::mem::take(&mut kept.was_read);
+            if is_approached {
+                kept.until = now + PATIENCE;
+            }
+            now < kept.until && needed.is_some_and(|needed| needed <= kept.last)
+        });
+        self.look_at = if self.states.is_empty() { Instant::NEVER } else { now + LOOK };
+    }
+}
