@@ -122,6 +122,9 @@ pub enum Bug {
     SegmentNotWitnessed = 190,
     EndNotWitnessed = 191,
     LostLogBegunAnew = 192,
+    StateServedBeforeRelease = 210,
+    IdleEdgeKeepsFiles = 211,
+    TermNotStaged = 212,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

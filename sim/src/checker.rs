@@ -59,6 +59,8 @@
 //! | B4 | The archive keeps all objects that a restore within the retention time needs. |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. |
 //! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
+//! | E1 | No edge serves an older state or term than another edge of its member has served. |
+//! | E2 | An idle edge keeps no file that its member has given up. |
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. |
 //! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. |
 //! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. |
@@ -95,6 +97,7 @@ use holdfast_core::query::{Query, Write};
 use holdfast_core::rejection::Rejection;
 use holdfast_core::request::{Identity, Op};
 use holdfast_core::store::View;
+use holdfast_storage::disk::FileName;
 
 use crate::caller::Note;
 use crate::clock::Moment;
@@ -112,6 +115,8 @@ mod a6_logins;
 mod a7_tokens_end;
 mod config;
 mod d1_durable_first;
+mod e1_edges_in_step;
+mod e2_idle_edges;
 mod h1_one_answer;
 mod h2_protocol;
 mod h3_nothing_stuck;
@@ -374,6 +379,30 @@ pub enum Seen<'a> {
         /// Whether the state comes from another member's snapshot.
         restored: bool,
     },
+    /// An edge has looked into its mailbox, as it does before it handles a request.
+    EdgeLooked {
+        /// The member.
+        member: usize,
+        /// The number of the edge.
+        edge: usize,
+        /// The last entry of the state from which the edge would answer.
+        applied: Index,
+        /// The term that the answer would have.
+        term: Term,
+    },
+    /// An edge waits for its next turn, after its member has got a new checkpoint.
+    EdgeWaits {
+        /// The member.
+        member: usize,
+        /// The number of the edge.
+        edge: usize,
+        /// The time of that turn, unless a client or the driver wakes the edge before.
+        until: Moment,
+        /// The value files of the edge's state.
+        kept: &'a [FileName],
+        /// The value files of the member's newest state.
+        used: &'a [FileName],
+    },
     /// A member answers a write. The answer may not reach the client.
     Replied {
         /// The request.
@@ -381,6 +410,13 @@ pub enum Seen<'a> {
     },
     /// A member answers a physical compaction. The answer may not reach the client.
     CarriedOut {
+        /// The request.
+        op: OpId,
+        /// The state from which the member's edge reads.
+        view: &'a dyn View,
+    },
+    /// A member refuses a physical compaction, because its revision is already compacted.
+    CompactedBefore {
         /// The request.
         op: OpId,
         /// The state from which the member's edge reads.
@@ -561,6 +597,8 @@ impl Checkers {
             Box::new(h3_nothing_stuck::NothingStuck::default()),
             Box::new(k1b_register_search::Search),
             Box::new(d1_durable_first::DurableFirst),
+            Box::new(e1_edges_in_step::InStep::default()),
+            Box::new(e2_idle_edges::LetGo),
         ];
         let all = all.into_iter().filter(|checker| only.is_none_or(|id| id == checker.id()));
         let all = all.map(|checker| (checker, 0)).collect();

@@ -4,6 +4,8 @@
 //! compacted revision. Their records stay on the disk until a checkpoint frees them, but nobody can
 //! read them.
 //!
+//! The same holds for the refusal of a revision that is already compacted.
+//!
 //! The checker examines the state from which the member's edge reads when it sends the answer. It
 //! ignores seeds over HTTP/2, where the shipped sessions send the answer and hide that moment.
 
@@ -45,6 +47,16 @@ impl Checker for CarriedOut {
                 return is_carried_out(*view, revision).map_err(|what| {
                     format!("member {member} says that it has compacted to {revision}, and {what}")
                 });
+            }
+            Seen::CompactedBefore { op, view } => {
+                let record = scene.history.record(*op);
+                if let Query::Write(Write::Compact { revision, .. }) = record.query {
+                    let (member, revision) = (record.member, Revision(revision));
+                    scene.compared();
+                    return is_carried_out(*view, revision).map_err(|what| {
+                        format!("member {member} says that {revision} is compacted, and {what}")
+                    });
+                }
             }
             Seen::Settled => {
                 if let Some((op, (member, revision))) = self.0.first_key_value() {

@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 112] = [
+pub const MUTANTS: [Mutant; 115] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -119,6 +119,9 @@ pub const MUTANTS: [Mutant; 112] = [
     row(Bug::SegmentNotWitnessed, "D2", 0, "batches in a new segment are acknowledged before the witness names it"),
     row(Bug::EndNotWitnessed, "D2", 0, "the witness is written only for a new segment"),
     row(Bug::LostLogBegunAnew, "D2", 0, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::StateServedBeforeRelease, "E1", 0, "an edge takes a state that other edges lack"),
+    row(Bug::IdleEdgeKeepsFiles, "E2", 0, "a checkpoint does not wake an idle edge"),
+    row(Bug::TermNotStaged, "E1", 0, "the edges learn a new term one after the other"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

@@ -120,9 +120,15 @@ impl World {
     /// Shows the checkers the member's state when a physical compaction is answered.
     pub(super) fn show_compaction(&mut self, op: OpId, answered: &Answered, view: &Snapshot) {
         let asked = &self.history.record(op).query;
-        if answered.is_ok() && matches!(asked, Query::Write(Write::Compact { physical: true, .. }))
-        {
-            self.see(&Seen::CarriedOut { op, view });
+        if !matches!(asked, Query::Write(Write::Compact { physical: true, .. })) {
+            return;
+        }
+        match answered {
+            Ok(_) => self.see(&Seen::CarriedOut { op, view }),
+            Err(holdfast_core::rejection::Rejection::Compacted) => {
+                self.see(&Seen::CompactedBefore { op, view });
+            }
+            Err(_) => {}
         }
     }
 

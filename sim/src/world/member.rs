@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use holdfast_core::answer_memory::AnswerMemory;
 use holdfast_core::entry::HardState;
+use holdfast_core::fact::Fact;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
@@ -345,8 +346,8 @@ impl World {
             let own = (member, place, Some(mailbox.clone()));
             (self.front(own, now, edge(place)), mailbox)
         });
-        let further = further.collect();
-        (Edges::new(self.front((member, 0, None), now, first), further), inbox)
+        let (further, rng) = (further.collect(), Rng::new(config.seed ^ 7));
+        (Edges::new(self.front((member, 0, None), now, first), further, rng), inbox)
     }
 
     /// Creates the part of an edge that clients use.
@@ -527,7 +528,7 @@ impl World {
                 if life.edges.first.is_woken() || life.edges.has_offered() {
                     deadline = now;
                 }
-                let due = life.edges.next_due();
+                let due = life.edges.next_due(self.now);
                 self.members[member].life = Some(life);
                 if let Err(panic) = acted {
                     self.broke("P0", format!("member {member} panics: {}", text_of(&*panic)));
@@ -591,9 +592,13 @@ impl World {
                 }
             }
         }
-        let Edges { first, router, .. } = edges;
+        edges.begin_routing(now);
+        let Edges { first, router, has_checkpoint, .. } = edges;
+        *has_checkpoint = facts.iter().any(|fact| matches!(fact, Fact::CheckpointSaved { .. }));
+        router.begin_turn(output.status);
         for publication in output.publications.drain(..) {
             let (view, restored) = (publication.snapshot.clone(), publication.restored);
+            *has_checkpoint |= restored;
             first.with_edge(|edge| router.published(now, publication, edge));
             self.members[member].shown.published(&view);
             self.see(&Seen::Published { member, view: &view, restored });
@@ -609,10 +614,11 @@ impl World {
             router.turned(output.status, &facts, edge);
             warnings = edge.take_warnings();
         });
+        self.end_routing(member, edges);
         for text in warnings {
             self.see(&Seen::Warned { member, text: &text });
         }
-        self.deliver(member, first, now);
+        self.deliver(member, &mut edges.first, now);
     }
 
     fn replied(&mut self, id: RequestId, acknowledged: bool) {
