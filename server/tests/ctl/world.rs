@@ -37,7 +37,8 @@ impl Cluster {
         drop(std::fs::remove_dir_all(&dir));
         let binary = Path::new(env!("CARGO_BIN_EXE_holdfast"));
         let mut layout = Layout::local(binary, &dir, members).expect("ports are free");
-        layout.flags = vec!["--bcrypt-cost=4".to_owned()];
+        layout.flags =
+            ["--bcrypt-cost=4", "--experimental-edge-threads=1"].map(String::from).to_vec();
         let all = 0..members;
         let all = all.map(|at| Some(Member::start(&layout, at).expect("the binary runs")));
         let cluster = Cluster { members: all.collect(), layout, dir };

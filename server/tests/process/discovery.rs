@@ -11,7 +11,7 @@ use crate::client;
 use crate::member::{Layout, Member};
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, binary, has_all, put, says};
+use crate::rig::{Scratch, Server, has_all, layout_of, put, says};
 use pb::{ClusterClient, KvClient};
 
 #[tokio::test]
@@ -61,7 +61,7 @@ struct Cluster {
 impl Cluster {
     fn prepare(name: &str, count: usize) -> Cluster {
         let scratch = Scratch::new(name);
-        let layout = Layout::local(binary(), &scratch.0, count).expect("ports are free");
+        let layout = layout_of(&scratch, count);
         let members = (0..count).map(|_| None).collect();
         Cluster { layout, members, _scratch: scratch }
     }

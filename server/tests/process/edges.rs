@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
-use crate::rig::{Server, get, http_get, put, refused};
+use crate::rig::{Server, delete, get, http_get, put, refused};
 use crate::streams::{Watching, watch};
 use crate::users::{log_in, populate, with};
 use pb::{KvClient, LeaseClient};
@@ -99,6 +99,114 @@ async fn connections_are_spread_and_what_one_was_told_another_reads() {
         assert!(metrics.contains(&format!("etcd_debugging_mvcc_{line}\n")), "{line}: {metrics}");
     }
     assert!(http_get(server.layout.ports[0].0, "/health").contains(r#""health":"true""#));
+}
+
+/// The revision in the header of a serializable read.
+async fn revision_at(channel: &Channel) -> i64 {
+    let asked = pb::RangeRequest { serializable: true, ..get("a") };
+    let found = KvClient::new(channel.clone()).range(asked).await.expect("is read");
+    found.into_inner().header.unwrap_or_default().revision
+}
+
+/// The router's tests and the simulator reach the short moments between the threads' steps with
+/// certainty. This test runs the real threads, and a member with one edge for comparison.
+#[tokio::test]
+async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
+    for edges in [TWO_MORE, "--experimental-edge-threads=0"] {
+        let server = Server::start("edges-order", &[edges]).await;
+        let channels = channels(&server, 3).await;
+        let (mut watching, _) = Watching::open(channels[0].clone(), watch("a", 0)).await;
+        let mut kv = server.kv().await;
+        let writer = tokio::spawn(async move {
+            for _ in 0..300 {
+                kv.put(put("a", "1")).await.expect("is put");
+            }
+        });
+        let (mut events, mut seen) = (0, 0);
+        while events < 300 {
+            let response = watching.responses.message().await.expect("no error").expect("goes on");
+            events += response.events.len();
+            seen = seen.max(response.header.unwrap_or_default().revision);
+            for channel in channels.iter().rev() {
+                let revision = revision_at(channel).await;
+                assert!(revision >= seen, "{edges}: r{revision} after r{seen}");
+                seen = revision;
+            }
+        }
+        writer.await.expect("no panic");
+    }
+}
+
+#[tokio::test]
+async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
+    const KEYS: usize = 100 * 128;
+    let server = Server::start("edges-large", &[TWO_MORE]).await;
+    let channels = channels(&server, 3).await;
+    let mut kv = KvClient::new(channels[0].clone());
+    for first in (0..KEYS).step_by(128) {
+        let puts = (first..first + 128).map(|number| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put(&format!("k{number}"), ""))),
+        });
+        let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };
+        kv.txn(txn).await.expect("is put");
+    }
+    let mut watching = Vec::new();
+    for channel in &channels {
+        let all = pb::WatchCreateRequest { range_end: "l".into(), ..watch("k", 0) };
+        watching.push(Watching::open(channel.clone(), all).await.0);
+    }
+    let revision = revision_at(&channels[0]).await + 2;
+    let [mut deleter, mut putter] = [0, 0].map(|at| KvClient::new(channels[at].clone()));
+    let all = pb::DeleteRangeRequest { range_end: "l".into(), ..delete("k") };
+    // The three requests leave together. The compaction is refused if it overtakes another one.
+    let compaction = || pb::CompactionRequest { revision, physical: true };
+    let (deleted, written, compacted) = tokio::join!(
+        deleter.delete_range(all),
+        putter.put(put("a", "1")),
+        kv.compact(compaction())
+    );
+    deleted.expect("is deleted");
+    written.expect("is put");
+    if compacted.is_err() {
+        kv.compact(compaction()).await.expect("is compacted");
+    }
+    for watching in &mut watching {
+        assert_eq!(watching.events(KEYS).await.len(), KEYS);
+    }
+}
+
+/// The bytes of all value files below a folder.
+fn value_bytes(folder: &std::path::Path) -> u64 {
+    let bytes = |entry: std::fs::DirEntry| match entry.path().extension() {
+        Some(kind) if kind == "values" => entry.metadata().map_or(0, |file| file.len()),
+        _ => value_bytes(&entry.path()),
+    };
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(bytes).sum()
+}
+
+#[tokio::test]
+async fn edges_without_clients_keep_no_reclaimed_files() {
+    let server = Server::start("edges-idle", &[TWO_MORE, "--snapshot-count=50"]).await;
+    let (mut kv, folder) = (server.kv().await, server.layout.data_dir(0));
+    // Space is reclaimed when 256 MiB are unreadable. The value must not shrink when compressed.
+    let mut rng = holdfast_core::rng::Rng::new(1);
+    let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
+    let large = pb::PutRequest { value: value.into(), ..put("a", "") };
+    for _ in 0..270 {
+        kv.put(large.clone()).await.expect("is put");
+    }
+    let until = async |is_reached: fn(u64) -> bool| {
+        let start = Instant::now();
+        while !is_reached(value_bytes(&folder) >> 20) {
+            assert!(start.elapsed() < 3 * PATIENCE, "{} bytes", value_bytes(&folder));
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    until(|mib| mib >= 100).await;
+    let deleted = kv.delete_range(delete("a")).await.expect("is deleted").into_inner();
+    let revision = deleted.header.unwrap_or_default().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
+    until(|mib| mib < 20).await;
 }
 
 /// Renews a lease once. Returns its TTL. The stream stays open until the sender is dropped.

@@ -15,7 +15,7 @@ use crate::member::{Layout, Member};
 use crate::metrics;
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
-use crate::rig::{Scratch, binary, get, has_all, http_get, put, says};
+use crate::rig::{Scratch, get, has_all, http_get, layout_of, put, says};
 use crate::streams::{Watching, watch};
 use pb::{ClusterClient, KvClient, MaintenanceClient};
 
@@ -31,7 +31,7 @@ struct Cluster {
 impl Cluster {
     fn new(name: &str, places: usize, first: usize) -> Cluster {
         let scratch = Scratch::new(name);
-        let layout = Layout::local(binary(), &scratch.0, places).expect("ports are free");
+        let layout = layout_of(&scratch, places);
         let mut cluster =
             Cluster { layout, members: (0..places).map(|_| None).collect(), _scratch: scratch };
         let all: Vec<usize> = (0..first).collect();

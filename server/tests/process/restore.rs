@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::member::{Layout, Member};
-use crate::rig::{Scratch, Server, binary, ctl, run, util};
+use crate::member::Member;
+use crate::rig::{Scratch, Server, ctl, layout_of, run, util};
 
 /// A member's answer about its keys, without the member's id.
 fn keys(server: &Server, args: &[&str]) -> Value {
@@ -145,7 +145,7 @@ async fn three_restored_members_form_a_cluster() {
     ctl(&source, &["snapshot", "save", &snapshot]);
 
     let scratch = Scratch::new("restore-three");
-    let layout = Layout::local(binary(), &scratch.0, 3).expect("ports are free");
+    let layout = layout_of(&scratch, 3);
     let mut members = Vec::new();
     for at in 0..3 {
         let arguments = layout.arguments(at);

@@ -1,6 +1,10 @@
 //! Starts a member of the built binary in a directory of its own, and has the helpers that most
 //! tests use.
 //!
+//! Members have further edges, as on every machine with more than two cores, unless a test gives
+//! other flags. A [`Server`] keeps a connection to its first edge open, so that a test's first
+//! connection goes to another thread.
+//!
 //! Worked example: `Server::start("puts", &[]).await` makes an empty directory, starts a member on
 //! free ports, and waits until it answers. Dropping the server ends the process. It also removes
 //! the directory, unless the test has failed.
@@ -60,6 +64,13 @@ pub fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_holdfast"))
 }
 
+/// The layout of a cluster whose members have two further edges.
+pub fn layout_of(scratch: &Scratch, members: usize) -> Layout {
+    let mut layout = Layout::local(binary(), &scratch.0, members).expect("ports are free");
+    layout.flags.push("--experimental-edge-threads=2".to_owned());
+    layout
+}
+
 /// Runs a command. Returns whether it succeeded, and its output in both streams.
 pub fn run(tool: &str, args: &[&str]) -> (bool, String) {
     let output = Command::new(binary()).arg(tool).args(args).output().expect("the binary runs");
@@ -93,6 +104,8 @@ impl Layout {
 pub struct Server {
     pub layout: Layout,
     pub member: Option<Member>,
+    /// The member's first connection.
+    occupant: Option<Channel>,
     _scratch: Scratch,
 }
 
@@ -106,9 +119,9 @@ impl Server {
     /// The layout of a member that has not been started.
     pub fn prepare(name: &str, flags: &[&str]) -> Server {
         let scratch = Scratch::new(name);
-        let mut layout = Layout::local(binary(), &scratch.0, 1).expect("ports are free");
-        layout.flags = flags.iter().map(|flag| flag.to_string()).collect();
-        Server { layout, member: None, _scratch: scratch }
+        let mut layout = layout_of(&scratch, 1);
+        layout.flags.extend(flags.iter().map(|flag| flag.to_string()));
+        Server { layout, member: None, occupant: None, _scratch: scratch }
     }
 
     /// Starts the member again, and waits until it answers.
@@ -126,6 +139,7 @@ impl Server {
     /// Asks the member to stop, and waits for its end. Its clients must be able to run meanwhile,
     /// because it waits for them.
     pub async fn stop(&mut self) {
+        self.occupant = None;
         let mut member = self.member.take().expect("it runs");
         member.terminate();
         let start = Instant::now();
@@ -188,8 +202,9 @@ impl Server {
         let start = Instant::now();
         loop {
             if let Ok(channel) = client::channel(&self.layout.client_url(0)).await {
-                let mut kv = KvClient::new(channel);
+                let mut kv = KvClient::new(channel.clone());
                 if kv.range(get("ready")).await.is_ok() {
+                    self.occupant = Some(channel);
                     return;
                 }
             }

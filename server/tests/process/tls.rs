@@ -21,7 +21,7 @@ use crate::authority::{Authority, Issued};
 use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
-use crate::rig::{Scratch, binary, has_all, http_get, put, says, says_after};
+use crate::rig::{Scratch, has_all, http_get, layout_of, put, says, says_after};
 use crate::streams::Watching;
 use pb::KvClient;
 
@@ -43,7 +43,7 @@ impl Cluster {
     /// Makes certificates for `count` members. Starts none of them.
     fn prepare(name: &str, count: usize) -> Cluster {
         let scratch = Scratch::new(name);
-        let layout = Layout::local(binary(), &scratch.0, count).expect("ports are free");
+        let layout = layout_of(&scratch, count);
         let authority = Authority::new("ca");
         authority.write(&layout.dir.join("ca.crt"));
         let server = authority.issue(&layout.dir, "server", HERE);

@@ -7,9 +7,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::client;
-use crate::member::{Layout, Member};
+use crate::member::Member;
 use crate::proto::{authpb, etcdserverpb as pb};
-use crate::rig::{Scratch, Server, binary, get, http_get, put, refused};
+use crate::rig::{Scratch, Server, get, http_get, layout_of, put, refused};
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 
@@ -210,8 +210,8 @@ where
 #[tokio::test]
 async fn a_token_holds_on_every_member_and_ends_with_the_process() {
     let scratch = Scratch::new("users_three");
-    let mut layout = Layout::local(binary(), &scratch.0, 3).expect("ports are free");
-    layout.flags = CHEAP.iter().map(|flag| flag.to_string()).collect();
+    let mut layout = layout_of(&scratch, 3);
+    layout.flags.extend(CHEAP.iter().map(|flag| flag.to_string()));
     let mut members = Vec::new();
     for at in 0..3 {
         members.push(Some(Member::start(&layout, at).expect("the binary runs")));
