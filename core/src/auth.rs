@@ -54,6 +54,17 @@ impl PermissionType {
     pub fn writes(self) -> bool {
         self == PermissionType::WRITE || self == PermissionType::READ_WRITE
     }
+
+    /// The kind that allows what either of two kinds allows.
+    #[must_use]
+    pub fn union(self, other: PermissionType) -> PermissionType {
+        match (self.reads() || other.reads(), self.writes() || other.writes()) {
+            (true, true) => PermissionType::READ_WRITE,
+            (true, false) => PermissionType::READ,
+            (false, true) => PermissionType::WRITE,
+            (false, false) => self,
+        }
+    }
 }
 
 /// A range of keys and what may be done with them, as it was granted.

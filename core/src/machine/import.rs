@@ -155,12 +155,18 @@ impl Import {
         self.set(store, Table::Users, name, encode_user(&user));
     }
 
-    /// Adds a role.
+    /// Adds a role. etcd can have several permissions for one range, and grants their union. They
+    /// become one permission.
     pub fn role(&mut self, store: &mut dyn Store, name: &str, mut role: Role) {
         let range = |one: &crate::auth::Permission| (one.key.clone(), one.range_end.clone());
-        // Of several permissions for one range etcd uses the first.
         role.permissions.sort_by_key(range);
-        role.permissions.dedup_by_key(|one| range(one));
+        role.permissions.dedup_by(|later, kept| {
+            let is_same = range(later) == range(kept);
+            if is_same {
+                kept.kind = kept.kind.union(later.kind);
+            }
+            is_same
+        });
         let name = Bytes::copy_from_slice(name.as_bytes());
         self.set(store, Table::Roles, name, encode_role(&role));
     }
