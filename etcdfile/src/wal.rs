@@ -16,12 +16,15 @@
 //! 2. A torn write ends with a sector of 512 bytes or with the file, and its beginning states its
 //!    length. If more data follows, it cannot be told from damage, and the log is refused. Starting
 //!    etcd once repairs such a log.
-//! 3. An entry replaces an earlier one with the same index, and all entries after that.
-//! 4. The needed memory does not depend on the size of the entries: [`Log::entries`] reads each of
+//! 3. An entry replaces an earlier one with the same index, and all entries after that. Its term
+//!    may be lower than theirs (figure 8 of the Raft paper).
+//! 4. A snapshot from the leader replaces all entries, as soon as the log shows that the member has
+//!    accepted it. The database must then contain the snapshot.
+//! 5. The needed memory does not depend on the size of the entries: [`Log::entries`] reads each of
 //!    them again.
 //!
 //! Worked example: the database contains everything up to entry 90, and the log ends with entry 93.
-//! `Log::open(folder, 90)` reads the files from the one with entry 91 on, and returns the entries
+//! `Log::open(folder, 90)` reads the files from the one with entry 90 on, and returns the entries
 //! 91, 92 and 93.
 
 use std::fs::{self, File};
@@ -37,10 +40,25 @@ use crate::error::Error;
 /// The part of a log that a database does not have.
 pub struct Log<S> {
     files: Vec<(String, S)>,
+    content: Content,
+}
+
+/// What the records that were read so far add up to.
+#[derive(Default)]
+struct Content {
     metadata: Metadata,
     hard_state: HardState,
-    last: (u64, u64),
+    /// The index of the last entry.
+    last: u64,
+    /// The first index of each term, and the term. The terms of earlier entries are unknown.
+    terms: Vec<(u64, u64)>,
+    /// The indexes of all snapshots, the member's own and those from a leader.
+    snapshots: Vec<u64>,
+    /// A snapshot from the leader, while it is open whether the member has accepted it.
+    received: Option<SnapshotMark>,
+    /// The last entry of the database.
     after: u64,
+    /// The entries that follow it.
     entries: Vec<Place>,
 }
 
@@ -169,8 +187,9 @@ impl<S: ReadAt> Log<S> {
         let names: Result<Vec<(u64, u64)>, Error> =
             files.iter().map(|(name, _)| numbers(name)).collect();
         let names = names?;
-        let first = names.iter().rposition(|(_, index)| *index <= after.saturating_add(1));
-        let Some(first) = first else {
+        let file_with = |entry: u64| names.iter().rposition(|(_, index)| *index <= entry);
+        // The file with the entry `after` may have the record of a snapshot that ends there.
+        let Some(first) = file_with(after).or_else(|| file_with(after.saturating_add(1))) else {
             let why = format!(
                 "the log begins with this file, but the database ends with entry {after}. Entries between them \
                  are missing"
@@ -183,41 +202,42 @@ impl<S: ReadAt> Log<S> {
             }
         }
         files.drain(..first);
-        let mut log = Self {
-            files,
-            metadata: Metadata::default(),
-            hard_state: HardState::default(),
-            last: (names[first].1.saturating_sub(1), 0),
-            after,
-            entries: Vec::new(),
-        };
+        let last = names[first].1.saturating_sub(1);
+        let mut log = Self { files, content: Content { last, after, ..Content::default() } };
         log.scan()?;
         Ok(log)
     }
 
     /// The member that has written the log.
     pub fn metadata(&self) -> Metadata {
-        self.metadata
+        self.content.metadata
     }
 
     /// The state that Raft keeps durable besides the entries.
     pub fn hard_state(&self) -> HardState {
-        self.hard_state
+        self.content.hard_state
     }
 
     /// The index and term of the last entry, even if the database contains it.
     pub fn last(&self) -> (u64, u64) {
-        self.last
+        let last = self.content.last;
+        (last, self.content.term_at(last).unwrap_or(0))
+    }
+
+    /// Whether the log records a snapshot that ends with this entry, and the entry is committed.
+    /// etcd starts only from such a snapshot.
+    pub fn has_snapshot(&self, index: u64) -> bool {
+        index <= self.content.hard_state.commit && self.content.snapshots.contains(&index)
     }
 
     /// The number of entries that the database lacks.
     pub fn count(&self) -> usize {
-        self.entries.len()
+        self.content.entries.len()
     }
 
     /// The entries that the database lacks, in order.
     pub fn entries(&self) -> impl Iterator<Item = Result<Entry, Error>> {
-        self.entries.iter().map(|place| {
+        self.content.entries.iter().map(|place| {
             let (name, file) = &self.files[place.file as usize];
             let mut bytes = vec![0; place.length as usize];
             let read = file.fill(&mut bytes, place.offset);
@@ -230,120 +250,141 @@ impl<S: ReadAt> Log<S> {
 
     fn scan(&mut self) -> Result<(), Error> {
         let mut sum = 0;
-        for file in 0..self.files.len() {
-            let (name, source) = &self.files[file];
+        for (file, (name, source)) in self.files.iter().enumerate() {
             let size = source.size().map_err(|cause| Error::unreadable(name, cause))?;
             let window = Window { source, size, start: 0, bytes: Vec::new() };
             let is_last = file + 1 == self.files.len();
             let mut frames = Frames { name: name.clone(), window, offset: 0, sum, is_last };
-            let mut found = Vec::new();
-            let mut state = (self.metadata, self.hard_state, self.last);
             let mut number = 0;
             while let Some((offset, length, record)) = frames.next_record(number)? {
-                let damaged = |why: String| Error::log(&frames.name, offset, why);
-                let entry = take(&record, number, &mut state).map_err(damaged)?;
-                if let Some(index) = entry {
-                    let length =
-                        u32::try_from(length).map_err(|_| damaged("it is too long".into()))?;
-                    found.push((index, Place { file: file as u32, length, offset }));
-                }
+                let damaged = |why: String| Error::log(name, offset, why);
+                let length = u32::try_from(length).map_err(|_| damaged("it is too long".into()))?;
+                let place = Place { file: file as u32, length, offset };
+                self.content.take(record, number, place).map_err(damaged)?;
                 number += 1;
             }
             if number < 2 && !(is_last && file > 0) {
-                return Err(Error::log(&frames.name, frames.offset, "the file has no content"));
+                return Err(Error::log(name, frames.offset, "the file has no content"));
             }
             sum = frames.sum;
-            (self.metadata, self.hard_state, self.last) = state;
-            for (index, place) in found {
-                self.keep(index, place)?;
-            }
         }
-        self.check_end()
-    }
-
-    fn check_end(&self) -> Result<(), Error> {
-        let (last, after, commit) = (self.last.0, self.after, self.hard_state.commit);
-        let why = match (last < after, last < commit) {
-            (true, _) => {
-                format!("the log ends with entry {last}, but the database has entry {after}")
-            }
-            (_, true) => {
-                format!("the log ends with entry {last}, but entry {commit} was committed")
-            }
-            (false, false) => return Ok(()),
-        };
         let (name, _) = self.files.last().expect("a log has files");
-        Err(Error::log(name, 0, why))
+        self.content.end().map_err(|why| Error::log(name, 0, why))
+    }
+}
+
+impl Content {
+    /// Adds a record. `number` records of its file come before it.
+    fn take(&mut self, record: Record, number: u64, place: Place) -> Result<(), String> {
+        match (number, record.kind) {
+            (0, SUM) => {}
+            (1, METADATA) => {
+                let found: Metadata = decode(record.data)?;
+                if self.metadata != Metadata::default() && self.metadata != found {
+                    return Err("the file belongs to another member than the one before".into());
+                }
+                self.metadata = found;
+            }
+            (2.., ENTRY) => self.append(&decode(record.data)?, place)?,
+            (2.., STATE) => {
+                let (found, before) = (decode::<HardState>(record.data)?, self.hard_state.term);
+                if found.term < before.max(1) {
+                    return Err(format!("term {} cannot follow {before}", found.term));
+                }
+                self.hard_state = found;
+                self.accept_snapshot_if(|index| index <= found.commit)?;
+            }
+            (2.., SNAPSHOT) => {
+                let mark: SnapshotMark = decode(record.data)?;
+                self.snapshots.push(mark.index);
+                let conflicts = self.term_at(mark.index).is_some_and(|term| term != mark.term);
+                if mark.index > self.last || conflicts {
+                    self.received = Some(mark);
+                }
+            }
+            (_, kind) => return Err(format!("a record of type {kind} cannot be here")),
+        }
+        Ok(())
     }
 
-    fn keep(&mut self, index: u64, place: Place) -> Result<(), Error> {
-        let Some(at) = index.checked_sub(self.after + 1) else {
+    fn append(&mut self, entry: &Entry, place: Place) -> Result<(), String> {
+        let Entry { kind, term, index, .. } = *entry;
+        let Some(previous) = index.checked_sub(1) else {
+            return Err("an entry has no index".into());
+        };
+        self.accept_snapshot_if(|index| index == previous)?;
+        // Any other entry shows that the member was killed before it had accepted the snapshot.
+        self.received = None;
+        if previous > self.last {
+            return Err(format!("entry {index} cannot follow entry {}", self.last));
+        }
+        let before = self.term_at(previous).unwrap_or(0);
+        if term < before.max(1) {
+            return Err(format!("term {term} of entry {index} cannot follow term {before}"));
+        }
+        if !matches!((kind, entry.data.is_empty()), (0, _) | (CHANGE, false)) {
+            return Err(format!("entry {index} is of a kind that etcd does not write"));
+        }
+        self.terms.truncate(self.terms.partition_point(|(first, _)| *first < index));
+        if term != before {
+            self.terms.push((index, term));
+        }
+        self.last = index;
+        self.keep(previous, place)
+    }
+
+    /// Remembers the place of the entry after `previous`, if the database lacks it.
+    fn keep(&mut self, previous: u64, place: Place) -> Result<(), String> {
+        let Some(at) = previous.checked_sub(self.after) else {
             // This entry also removes all later ones, so none is left that the database lacks.
             self.entries.clear();
             return Ok(());
         };
-        let at = usize::try_from(at).unwrap_or(usize::MAX);
-        if at > self.entries.len() {
-            let (name, _) = &self.files[place.file as usize];
-            let missing = self.after + 1 + self.entries.len() as u64;
-            return Err(Error::log(name, place.offset, format!("entry {missing} is missing")));
+        let count = self.entries.len() as u64;
+        if at > count {
+            return Err(format!("entry {} is missing", self.after + count + 1));
         }
-        self.entries.truncate(at);
+        self.entries.truncate(at as usize);
         self.entries.push(place);
         Ok(())
     }
-}
 
-/// Updates the state with a record. Returns the index if the record is an entry.
-fn take(
-    record: &Record,
-    number: u64,
-    (metadata, hard_state, last): &mut (Metadata, HardState, (u64, u64)),
-) -> Result<Option<u64>, String> {
-    match (number, record.kind) {
-        (0, SUM) => {}
-        (1, METADATA) => {
-            let found: Metadata = decode(record.data.clone())?;
-            if *metadata != Metadata::default() && *metadata != found {
-                return Err("the file belongs to another member than the one before".into());
-            }
-            *metadata = found;
+    /// Continues the log from the received snapshot, if its index passes the test (law 4).
+    fn accept_snapshot_if(&mut self, test: impl Fn(u64) -> bool) -> Result<(), String> {
+        let Some(SnapshotMark { index, term }) = self.received.take_if(|mark| test(mark.index))
+        else {
+            return Ok(());
+        };
+        if index > self.after {
+            return Err(format!(
+                "the log continues from a snapshot up to entry {index}, but the database ends with entry {}, and \
+                 there is no file {index:016x}.snap.db beside it",
+                self.after
+            ));
         }
-        (2.., ENTRY) => {
-            let entry: Entry = decode(record.data.clone())?;
-            check(&entry, *last)?;
-            *last = (entry.index, entry.term);
-            return Ok(Some(entry.index));
-        }
-        (2.., STATE) => {
-            let found: HardState = decode(record.data.clone())?;
-            if found.term < hard_state.term.max(1) {
-                return Err(format!("term {} cannot follow {}", found.term, hard_state.term));
-            }
-            *hard_state = found;
-        }
-        (2.., SNAPSHOT) => {
-            let mark: SnapshotMark = decode(record.data.clone())?;
-            if mark.index > last.0 {
-                *last = (mark.index, mark.term);
-            }
-        }
-        (_, kind) => return Err(format!("a record of type {kind} cannot be here")),
+        (self.last, self.terms) = (index, vec![(index, term)]);
+        self.entries.clear();
+        Ok(())
     }
-    Ok(None)
-}
 
-fn check(entry: &Entry, last: (u64, u64)) -> Result<(), String> {
-    let Entry { kind, term, index, data } = entry;
-    if *index == 0 || *index > last.0 + 1 {
-        return Err(format!("entry {index} cannot follow entry {}", last.0));
+    fn term_at(&self, index: u64) -> Option<u64> {
+        let later = self.terms.partition_point(|(first, _)| *first <= index);
+        self.terms[..later].last().map(|(_, term)| *term)
     }
-    if *term < last.1.max(1) {
-        return Err(format!("term {term} of entry {index} cannot follow term {}", last.1));
-    }
-    match (*kind, data.is_empty()) {
-        (0, _) | (CHANGE, false) => Ok(()),
-        _ => Err(format!("entry {index} is of a kind that etcd does not write")),
+
+    /// Checks that the log reaches as far as the database and the commit index.
+    fn end(&mut self) -> Result<(), String> {
+        let (after, commit) = (self.after, self.hard_state.commit);
+        self.accept_snapshot_if(|index| index <= after)?;
+        match self.last {
+            last if last < after => {
+                Err(format!("the log ends with entry {last}, but the database has entry {after}"))
+            }
+            last if last < commit => {
+                Err(format!("the log ends with entry {last}, but entry {commit} was committed"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -118,3 +118,77 @@ fn missing_files_are_named() {
     assert!(short.contains("but the database has entry 1000000"), "{short}");
     assert!(open(&["wal/x.wal".into()], 0).contains("has another name"));
 }
+
+/// A record that a test puts into a log.
+#[derive(Clone, Copy)]
+enum Written {
+    /// An entry with an index and a term.
+    Entry(u8, u8),
+    /// A snapshot up to an index, of a term.
+    Snapshot(u8, u8),
+    /// The hard state with a commit index.
+    Commit(u8),
+}
+
+/// A log with these records. All numbers are below 128, so each takes one byte.
+fn log_of(written: &[Written]) -> Vec<u8> {
+    let records = written.iter().map(|record| match *record {
+        Written::Entry(index, term) => (2, vec![0x10, term, 0x18, index]),
+        Written::Commit(index) => (3, vec![0x08, 9, 0x18, index]),
+        Written::Snapshot(index, term) => (5, vec![0x08, index, 0x10, term]),
+    });
+    let (mut file, mut sum) = (Vec::new(), 0);
+    for (kind, data) in [(4, vec![]), (1, vec![0x08, 1])].into_iter().chain(records) {
+        sum = crc32c::crc32c_append(sum, &data);
+        let mut record = vec![0x08, kind];
+        prost::encoding::uint32::encode(2, &sum, &mut record);
+        prost::encoding::bytes::encode(3, &data, &mut record);
+        let padding = record.len().wrapping_neg() % 8;
+        let flags = if padding == 0 { 0 } else { 0x80 | padding as u64 };
+        file.extend((flags << 56 | record.len() as u64).to_le_bytes());
+        file.extend(record.into_iter().chain(std::iter::repeat_n(0, padding)));
+    }
+    file
+}
+
+/// The entries after `after` and the end of the log, as `2@1 3@1 to 3@1`, or the error.
+fn outcome(written: &[Written], after: u64) -> String {
+    match Log::new(vec![(NAME.to_owned(), &log_of(written)[..])], after) {
+        Ok(log) => {
+            let entries = log.entries().map(|entry| entry.expect("it is sound"));
+            let entries: Vec<String> =
+                entries.map(|one| format!("{}@{} ", one.index, one.term)).collect();
+            format!("{}to {}@{}", entries.concat(), log.last().0, log.last().1)
+        }
+        Err(error) => error.to_string(),
+    }
+}
+
+#[test]
+fn an_entry_may_replace_one_of_a_higher_term() {
+    use Written::Entry;
+    let replaced = [Entry(1, 2), Entry(2, 3), Entry(2, 2), Entry(3, 4)];
+    assert_eq!(outcome(&replaced, 0), "1@2 2@2 3@4 to 3@4");
+    let falling = outcome(&[Entry(1, 2), Entry(2, 3), Entry(2, 1)], 0);
+    assert!(falling.contains("term 1 of entry 2 cannot follow term 2"), "{falling}");
+}
+
+#[test]
+fn a_snapshot_from_the_leader_counts_once_it_is_accepted() {
+    use Written::{Commit, Entry, Snapshot};
+    let start = [Entry(1, 1), Entry(2, 1), Entry(3, 1), Commit(1)];
+    let after = |more: &[Written], database| outcome(&[&start, more].concat(), database);
+    // The member was killed before it had accepted the snapshot.
+    assert_eq!(after(&[Snapshot(8, 2)], 1), "2@1 3@1 to 3@1");
+    assert_eq!(after(&[Snapshot(8, 2), Entry(4, 1), Commit(4)], 2), "3@1 4@1 to 4@1");
+    assert_eq!(after(&[Snapshot(8, 2), Commit(8)], 8), "to 8@2");
+    assert_eq!(after(&[Snapshot(8, 2), Entry(9, 2)], 8), "9@2 to 9@2");
+    // The snapshot contradicts entry 2, so entry 3 was never committed.
+    assert_eq!(after(&[Snapshot(2, 2), Commit(2)], 2), "to 2@2");
+    // The member's own snapshot replaces nothing.
+    assert_eq!(after(&[Snapshot(2, 1), Commit(2)], 1), "2@1 3@1 to 3@1");
+    for accepted in [[Snapshot(8, 2), Commit(8)], [Snapshot(2, 2), Entry(3, 2)]] {
+        let error = after(&accepted, 1);
+        assert!(error.contains("the log continues from a snapshot"), "{error}");
+    }
+}
