@@ -5,7 +5,8 @@
 //! and a [`Writer`] make such a file from both. [`Summed`] adds the checksum that snapshots have at
 //! their end, and [`check_sum`] compares it.
 //!
-//! A [`Log`] reads the entries that a database does not have yet.
+//! A [`Log`] reads the entries that a database does not have yet. A [`V2Store`] has the members
+//! of etcd 3.4 and 3.5, and counts the keys of their v2 API.
 //!
 //! The crate does not decide what a record means for its key, nor what a request in the log does.
 //!
@@ -31,6 +32,7 @@ mod messages;
 mod record;
 mod snapshot;
 mod state;
+mod v2;
 pub mod wal;
 mod writer;
 
@@ -44,5 +46,6 @@ pub use messages::{
 pub use record::{Record, RecordKey};
 pub use snapshot::{Sum, Summed, check_sum, database_bytes};
 pub use state::{ConfState, Downgrade, Member, State};
+pub use v2::V2Store;
 pub use wal::Log;
 pub use writer::{Layout, Plan, Writer};

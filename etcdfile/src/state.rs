@@ -333,7 +333,7 @@ fn hex(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }
 
-fn member_id(key: &[u8]) -> Result<u64, String> {
+pub(crate) fn member_id(key: &[u8]) -> Result<u64, String> {
     let text = std::str::from_utf8(key).ok().filter(|text| !text.starts_with('+'));
     let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
     id.ok_or_else(|| "the key is no id of a member".to_owned())

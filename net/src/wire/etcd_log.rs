@@ -113,10 +113,11 @@ struct Attributes {
 struct OldRequest {
     #[prost(string, tag = "2")]
     method: String,
-    #[prost(string, tag = "3")]
-    path: String,
-    #[prost(string, tag = "4")]
-    value: String,
+    // Keys and values of that API need not be UTF-8.
+    #[prost(bytes = "vec", tag = "3")]
+    path: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    value: Vec<u8>,
 }
 
 /// Splits an entry into the request, with its field number, and the header.
@@ -253,12 +254,13 @@ fn stored(
 fn old_request(entry: &Bytes, field: Bytes) -> Result<Option<Op>, String> {
     let is_whole = field.first().is_some_and(u8::is_ascii_uppercase);
     let request: OldRequest = decode(if is_whole { entry.clone() } else { field })?;
-    let member = request.path.strip_prefix("/0/members/");
+    let member =
+        str::from_utf8(&request.path).ok().and_then(|path| path.strip_prefix("/0/members/"));
     let member = member.and_then(|path| path.strip_suffix("/attributes"));
     let (Some(member), "PUT") = (member, request.method.as_str()) else { return Ok(None) };
     let member = u64::from_str_radix(member, 16).map_err(|cause| cause.to_string())?;
     let published: Published =
-        serde_json::from_str(&request.value).map_err(|cause| cause.to_string())?;
+        serde_json::from_slice(&request.value).map_err(|cause| cause.to_string())?;
     let client_urls = published.client_urls.unwrap_or_default();
     Ok(Some(Op::Publish { member: MemberId(member), name: published.name, client_urls }))
 }
@@ -312,6 +314,8 @@ mod tests {
         assert_eq!(decoded(&bytes), Ok(Some((Identity::SYSTEM, wanted))));
         let sync = OldRequest { method: "SYNC".into(), ..OldRequest::default() };
         assert_eq!(decoded(&sync.encode_to_vec()), Ok(None));
+        let binary = OldRequest { path: b"/1/\xff".into(), value: vec![0xff], ..request };
+        assert_eq!(decoded(&binary.encode_to_vec()), Ok(None));
     }
 
     #[test]
