@@ -268,6 +268,7 @@ fn make(
                 database::import(&etcd.database, &etcd.state, &plain, &mut store, progress)?;
             Replay { config: order.config, at, fate: MembersAfter::New }.run(etcd, &mut store)?;
             raise(&target, &mut store)?;
+            etcd.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
             records
         }
     };

@@ -82,7 +82,7 @@ pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Resul
     let (data_dir, entries) = (place.to_string(), etcd.log.count());
     info!(data_dir, entries_behind_database = entries, "taking over the data of etcd");
     let note = Layout::of(&config.data_dir).side.join(NOTE);
-    write_file(&note, etcd.state.consistent_index.to_string().as_bytes())
+    write_file(&note, etcd.installed_index.to_string().as_bytes())
         .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
     remove_unfinished(&**disk)?;
     let made = make(config, disk, etcd);
@@ -91,6 +91,7 @@ pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Resul
         let _ = remove_unfinished(&**disk);
     }
     let Made { revision, records } = made?;
+    etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
     info!(
         revision,
         records,

@@ -73,14 +73,19 @@ fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Resu
         import.user(store, name(&user.name)?, User { password, no_password, roles });
     }
     for role in &state.roles {
-        let permissions = role.permissions.iter().map(|permission| Permission {
-            key: Bytes::copy_from_slice(&permission.key),
-            range_end: Bytes::copy_from_slice(&permission.range_end),
-            kind: PermissionType(permission.kind),
-        });
-        import.role(store, name(&role.name)?, Role { permissions: permissions.collect() });
+        import.role(store, name(&role.name)?, Role { permissions: permissions_of(role) });
     }
     fault_of(store)
+}
+
+/// The permissions of a role, in etcd's order.
+pub(super) fn permissions_of(role: &holdfast_etcdfile::Role) -> Vec<Permission> {
+    let permissions = role.permissions.iter().map(|permission| Permission {
+        key: Bytes::copy_from_slice(&permission.key),
+        range_end: Bytes::copy_from_slice(&permission.range_end),
+        kind: PermissionType(permission.kind),
+    });
+    permissions.collect()
 }
 
 fn name(bytes: &[u8]) -> Result<&str, String> {

@@ -1,36 +1,40 @@
 //! Applies the entries of etcd's log that its database lacks, to the state imported from the
 //! database.
 //!
-//! Holdfast's own state machine applies them. Its rules are etcd's, with three exceptions, which
+//! Holdfast's own state machine applies them. Its rules are etcd's, with five exceptions, which
 //! this file handles. Requests that etcd applies without checking permissions run with the
 //! permissions of the cluster itself. A lease's TTL is raised to the minimum here, because etcd
 //! does that when it applies the request. A list of remaining lease times is applied up to the
-//! first lease that does not exist.
+//! first lease that does not exist. A permission for a range may add to an earlier one, instead of
+//! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
+//! ([`was_permitted`]).
 //!
 //! Laws:
-//!  1. The only member of a cluster has committed all entries in its log. This includes the entries
+//!  1. The only voter of a cluster has committed all entries in its log. This includes the entries
 //!     after the stored commit index, because etcd stores that index later.
-//!  2. If there are other members, only entries up to the stored commit index are applied, unless
+//!  2. If there are other voters, only entries up to the stored commit index are applied, unless
 //!     these members are given up. Then all entries are applied, because a member that is given up
 //!     may have acknowledged them.
 //!
 //! Worked example: etcd answered a put and was killed 10 ms later. The put is entry 93 of the log.
 //! The database ends with entry 92, and so does the commit index. The put is applied.
 
-use std::fs::File;
+use std::collections::BTreeMap;
 
-use holdfast_core::auth::Secret;
-use holdfast_core::id::{MemberId, Position};
+use holdfast_core::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::id::{LeaseId, MemberId, Position};
 use holdfast_core::machine;
+use holdfast_core::machine::guard::{Act, Guard};
 use holdfast_core::membership;
-use holdfast_core::request::{Identity, LeaseNote, Op};
+use holdfast_core::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use holdfast_core::store::Store;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
-use holdfast_etcdfile::{Log, MemberChange};
+use holdfast_etcdfile::{MemberChange, State};
 use holdfast_net::wire::decode_logged;
 use sha2::{Digest, Sha256};
 
-use super::etcd_dir::EtcdDir;
+use super::database::permissions_of;
+use super::etcd_dir::{EtcdDir, may_be_before};
 use super::site::Site;
 use super::text;
 use crate::auth::vault;
@@ -66,30 +70,28 @@ impl Replay<'_> {
     pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), String> {
         let mut site = Site::new(&self.config.limits, self.at, store);
         site.raise_alarms(&etcd.state)?;
-        self.apply_log(&etcd.log, &mut site)?;
+        self.apply_log(etcd, &mut site)?;
         if self.fate == MembersAfter::New {
             site.clear_alarms()?;
         }
         site.end()
     }
 
-    fn apply_log(self, log: &Log<File>, site: &mut Site<'_, impl Store>) -> Result<(), String> {
+    fn apply_log(self, etcd: &EtcdDir, site: &mut Site<'_, impl Store>) -> Result<(), String> {
+        let (log, mut grants) = (&etcd.log, Grants::of(&etcd.state));
         let (whose, commit) = (log.metadata(), log.hard_state().commit);
-        let (own, cluster) = (whose.member, whose.cluster);
+        let own = whose.member;
         for entry in log.entries() {
             let entry = entry.map_err(text)?;
             let is_open = entry.index > commit;
-            if is_open
-                && self.fate == MembersAfter::Same
-                && machine::members(site.store()).len() > 1
-            {
+            if is_open && self.fate == MembersAfter::Same && has_other_voters(own, site.store()) {
                 return Ok(()); // law 2
             }
             let index = entry.index;
             let applied = match entry.kind {
                 CHANGE => self.change(&entry, is_open.then_some(own), site),
                 _ if entry.data.is_empty() => Ok(()),
-                _ => self.request(cluster, entry, site),
+                _ => self.request(etcd, entry, &mut grants, site),
             };
             applied
                 .map_err(|why| format!("entry {index} of etcd's log cannot be applied: {why}"))?;
@@ -99,15 +101,16 @@ impl Replay<'_> {
 
     fn request(
         self,
-        cluster: u64,
+        etcd: &EtcdDir,
         entry: Entry,
+        grants: &mut Grants,
         site: &mut Site<'_, impl Store>,
     ) -> Result<(), String> {
         let cost = self.config.auth.bcrypt_cost;
-        let salt = salt_of(cluster, &entry);
+        let salt = salt_of(etcd.log.metadata().cluster, &entry);
         let mut hash = |password: Secret| vault::hash(&password, cost, salt);
         let request = decode_logged(&entry.data, &mut hash)?;
-        let Some((who, mut op)) = request else { return Ok(()) };
+        let Some((mut who, mut op)) = request else { return Ok(()) };
         match &mut op {
             Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
             Op::LeaseCheckpoint(notes) => {
@@ -118,6 +121,12 @@ impl Replay<'_> {
                 *notes = granted.collect();
             }
             Op::Publish { .. } if self.fate == MembersAfter::New => return Ok(()),
+            Op::Txn(txn)
+                if may_be_before(7, &etcd.state) && was_permitted(txn, &who, site.store()) =>
+            {
+                who = Identity::SYSTEM;
+            }
+            Op::Auth(op) => return grants.apply(who, op.clone(), site),
             _ => {}
         }
         site.apply(who, op).map(drop)
@@ -158,6 +167,83 @@ impl Replay<'_> {
         };
         site.apply(Identity::SYSTEM, Op::Member(change)).map(drop)
     }
+}
+
+fn has_other_voters(own: u64, store: &impl Store) -> bool {
+    machine::members(store).iter().any(|member| !member.is_learner && member.id != MemberId(own))
+}
+
+/// Whether a user may run a transaction if each put needs only the permission to write its key.
+///
+/// Late releases of 3.5 and 3.6 also check the put's lease and previous value, and the files do not
+/// name the release. The price: a transaction that such a release has refused is applied. The other
+/// choice would lose writes that the earlier releases have acknowledged.
+fn was_permitted(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
+    fn simplify(txn: &mut Txn) {
+        for op in txn.success.iter_mut().chain(&mut txn.failure) {
+            match op {
+                TxnOp::Put(put) => (put.lease, put.prev_kv) = (LeaseId::NONE, false),
+                TxnOp::Txn(inner) => simplify(inner),
+                TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
+            }
+        }
+    }
+    let mut simple = txn.clone();
+    simplify(&mut simple);
+    Guard::load(store).permit(store, who, Act::Txn(&simple)).is_ok()
+}
+
+/// The permissions of each role as etcd lists them: sorted by key alone, and perhaps several for one
+/// range.
+///
+/// etcd compares a new permission only with the first one that has the same key. If their ranges
+/// differ, etcd adds the new permission, even if a later one has the same range. Holdfast has one
+/// permission for each range, so it is granted the union.
+struct Grants(BTreeMap<Vec<u8>, Vec<Permission>>);
+
+impl Grants {
+    fn of(state: &State) -> Grants {
+        Grants(state.roles.iter().map(|role| (role.name.clone(), permissions_of(role))).collect())
+    }
+
+    /// Applies a change of users or roles.
+    fn apply(
+        &mut self,
+        who: Identity,
+        mut op: AuthOp,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<(), String> {
+        let listed = |role: &str| self.0.get(role.as_bytes()).cloned().unwrap_or_default();
+        let changed = match &mut op {
+            AuthOp::RoleGrantPermission { role, permission: Some(permission) } => {
+                let mut list = listed(role);
+                permission.kind = grant(&mut list, permission);
+                Some((role.clone(), list))
+            }
+            AuthOp::RoleRevokePermission { role, key, range_end } => {
+                let mut list = listed(role);
+                list.retain(|one| one.key != *key || one.range_end != *range_end);
+                Some((role.clone(), list))
+            }
+            AuthOp::RoleDelete { name } => Some((name.clone(), Vec::new())),
+            _ => None,
+        };
+        if site.apply(who, Op::Auth(op))? {
+            self.0.extend(changed.map(|(role, list)| (role.into_bytes(), list)));
+        }
+        Ok(())
+    }
+}
+
+/// Adds a permission to a role's list as etcd does. Returns what the list then allows for its range.
+fn grant(list: &mut Vec<Permission>, new: &Permission) -> PermissionType {
+    let has_range = |one: &Permission| one.key == new.key && one.range_end == new.range_end;
+    let first = list.partition_point(|one| one.key < new.key);
+    match list.get_mut(first).filter(|first| has_range(first)) {
+        Some(first) => first.kind = new.kind,
+        None => list.insert(list.partition_point(|one| one.key <= new.key), new.clone()),
+    }
+    list.iter().filter(|one| has_range(one)).fold(new.kind, |all, one| all.union(one.kind))
 }
 
 /// The salt for a password in an entry. All members that restore the same log must compute the same
