@@ -27,6 +27,7 @@ mod commands;
 mod discovery;
 mod disk_driver;
 mod edges;
+mod etcd_histories;
 mod faults;
 mod flags;
 mod gateway;

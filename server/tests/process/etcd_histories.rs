@@ -1,0 +1,160 @@
+//! Holdfast must serve what etcd itself serves from the same files.
+//!
+//! A real etcd cluster goes through a random history, and is killed. Then etcd starts from one copy
+//! of its files. Holdfast takes a second copy over, and restores a third. Their keys at every
+//! revision, leases, members, users' rights and the number of v2 keys are compared.
+//!
+//! `CONTRIBUTING.md` says how to get etcd, and lists the variables of this test. Without etcd, only
+//! the recorded cases in `server/tests/fixtures/etcd-histories` run. Each has the files of one
+//! member, and etcd's answers.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use holdfast_storage::disk::skipped;
+use serde_json::{Value, json};
+
+use crate::member::Member;
+use crate::rig::{Server, has_all, util};
+
+mod answers;
+mod cluster;
+mod files;
+mod gateway;
+mod history;
+
+use files::Files;
+use gateway::Gateway;
+
+/// The files of a killed member, and what etcd serves from them.
+struct Case {
+    files: Files,
+    /// See [`answers::all`].
+    answers: Value,
+    /// The member's name.
+    name: String,
+    /// See [`answers::members`].
+    members: Vec<Value>,
+    v2_keys: u64,
+}
+
+#[test]
+fn random_histories_of_real_etcds_arrive_whole() {
+    let Some(folders) = std::env::var_os("TEST_ETCD_FOLDERS") else {
+        return skipped("TEST_ETCD_FOLDERS names no folders with etcd");
+    };
+    let seeds = std::env::var("TEST_ETCD_SEEDS").unwrap_or_else(|_| "0..10".into());
+    let ends = seeds.split_once("..").and_then(|(from, to)| from.parse().ok().zip(to.parse().ok()));
+    let ends = ends.filter(|(from, to): &(u64, u64)| from < to);
+    let (from, to) = ends.expect("TEST_ETCD_SEEDS is a range such as 0..10");
+    for seed in from..to {
+        for folder in std::env::split_paths(&folders) {
+            let name = format!("{}-seed-{seed}", cluster::version(&folder));
+            println!("{name}");
+            let case = history::run(&folder, seed, &name);
+            if let Some(records) = std::env::var_os("TEST_ETCD_RECORD") {
+                case.save(&Path::new(&records).join(format!("{name}.json.gz")));
+            }
+            case.compare(&name);
+        }
+    }
+}
+
+#[test]
+fn recorded_histories_of_real_etcds_arrive_whole() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-histories");
+    let files = fs::read_dir(folder).expect("the fixtures are there");
+    let files: Vec<PathBuf> = files.map(|file| file.expect("is listed").path()).collect();
+    assert!(!files.is_empty());
+    for file in files {
+        let name = file.file_name().expect("it has a name").to_string_lossy();
+        Case::load(&file).compare(&format!("recorded-{name}"));
+    }
+}
+
+impl Case {
+    fn compare(&self, name: &str) {
+        let mut server = Server::prepare(&format!("{name}-takeover"), &[]);
+        let mut restored = Server::prepare(&format!("{name}-restore"), &[]);
+        let (source, target) = (server.layout.data_dir(0), restored.layout.data_dir(0));
+        self.files.write(&source);
+        let [from, to] = [&source, &target].map(|path| path.to_str().expect("it is text"));
+        self.tells_v2_keys(name, &util(&["snapshot", "restore", from, "--data-dir", to]));
+        self.is_served(name, &mut restored);
+
+        server.layout.flags = vec![format!("--name={}", self.name)];
+        server.layout.flags.push(format!("--initial-cluster={}={}", self.name, peer_url(&server)));
+        if self.members.len() > 1 {
+            let advice = server.refuses();
+            has_all(&advice, &[&format!("an etcd with {} members", self.members.len())]);
+            for member in &self.members {
+                let url = member["peerURLs"][0].as_str().expect("a member has a URL");
+                has_all(&advice, &[&format!("--initial-advertise-peer-urls {url} ")]);
+            }
+            server.layout.flags.push("--force-new-cluster".into());
+        }
+        let own = self.members.iter().filter(|member| member["name"] == self.name.as_str());
+        let own: Vec<Value> = own.cloned().collect();
+        // The second start must accept the files of the first one beside those of etcd.
+        for _ in 0..2 {
+            let gateway = self.is_served(name, &mut server);
+            assert_eq!(answers::members(&gateway), own, "{name}");
+        }
+        self.tells_v2_keys(name, &server.said());
+    }
+
+    /// Starts a member, and compares its answers with etcd's.
+    fn is_served(&self, name: &str, server: &mut Server) -> Gateway {
+        server.member = None;
+        server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
+        let (port, mut member) = (server.layout.ports[0].0, server.member.take());
+        let root = gateway::until("Holdfast serves", || {
+            let ended = member.as_mut().and_then(Member::ended);
+            assert!(ended.is_none(), "{name}: {}", server.said());
+            Gateway::serving(port)
+        });
+        server.member = member;
+        let found = answers::all(&root);
+        for (question, wanted) in self.answers.as_object().expect("answers have names") {
+            assert_eq!(&found[question], wanted, "{name}: {question}; etcd is on the right");
+        }
+        root
+    }
+
+    fn tells_v2_keys(&self, name: &str, said: &str) {
+        match self.v2_keys {
+            0 => assert!(!said.contains("v2 API"), "{name}: {said}"),
+            keys => has_all(said, &["v2 API", &format!("Their number is {keys}.")]),
+        }
+    }
+
+    fn save(&self, path: &Path) {
+        let Case { files, answers, name, members, v2_keys } = self;
+        let case = json!({
+            "files": files.json(), "answers": answers, "name": name, "members": members, "v2_keys": v2_keys,
+        });
+        let mut file = GzEncoder::new(File::create(path).expect("is made"), Compression::best());
+        serde_json::to_writer(&mut file, &case).expect("is written");
+        file.finish().expect("is written");
+    }
+
+    fn load(path: &Path) -> Case {
+        let file = GzDecoder::new(File::open(path).expect("is there"));
+        let text = std::io::read_to_string(file).expect("is whole");
+        let case: Value = serde_json::from_str(&text).expect("is JSON");
+        Case {
+            files: Files::of_json(&case["files"]),
+            answers: case["answers"].clone(),
+            name: case["name"].as_str().expect("is text").to_owned(),
+            members: gateway::list(&case["members"]).to_vec(),
+            v2_keys: case["v2_keys"].as_u64().expect("is a number"),
+        }
+    }
+}
+
+fn peer_url(server: &Server) -> String {
+    format!("http://127.0.0.1:{}", server.layout.ports[0].1)
+}

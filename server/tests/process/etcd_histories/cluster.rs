@@ -1,0 +1,252 @@
+//! A cluster of real etcd processes, whose members join, leave and are killed.
+//!
+//! Members are named by their place in a [`Layout`]. Between two calls, all voters run.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::files::{DATABASE, Files};
+use super::gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
+use crate::member::{Layout, Member};
+use crate::rig::Scratch;
+
+/// The most members that a history can name.
+const PLACES: usize = 40;
+
+pub struct Cluster {
+    running: BTreeMap<usize, Member>,
+    layout: Layout,
+    /// The number of places that were used.
+    used: usize,
+    /// Whether this version of etcd has the v2 API.
+    pub has_v2: bool,
+    /// Whether the files show by which rules this release checks a put in a transaction. Late
+    /// releases of 3.4 to 3.6 have the rules of 3.7.
+    pub has_known_rules: bool,
+    /// The program that restores a snapshot, if the folder has one.
+    restorer: Option<PathBuf>,
+    _scratch: Scratch,
+}
+
+/// The version of the etcd in a folder, such as `3.5.16`.
+pub fn version(folder: &Path) -> String {
+    let output = Command::new(folder.join("etcd")).arg("--version").output();
+    let output = output.unwrap_or_else(|error| panic!("{}/etcd: {error}", folder.display()));
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.split_whitespace().nth(2).expect("etcd prints its version").to_owned()
+}
+
+impl Cluster {
+    /// Starts a cluster of one member. All members get `flags`.
+    pub fn start(folder: &Path, name: &str, flags: &[String]) -> Cluster {
+        let scratch = Scratch::new(&format!("{name}-etcd"));
+        let mut layout = Layout::local(&folder.join("etcd"), &scratch.0, PLACES).expect("is made");
+        let version = version(folder);
+        let has_v2 = version.starts_with("3.4.") || version.starts_with("3.5.");
+        let quick = ["--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4"];
+        let more = quick.into_iter().chain(["--strict-reconfig-check=false"]);
+        let more = more.chain(has_v2.then_some("--enable-v2")).map(str::to_owned);
+        layout.flags = more.chain(flags.iter().cloned()).collect();
+        let restorer = folder.join(if version.starts_with("3.4.") { "etcdctl" } else { "etcdutl" });
+        let restorer = restorer.exists().then_some(restorer);
+        let running = BTreeMap::new();
+        let patch = version.rsplit('.').next().and_then(|patch| patch.parse::<u32>().ok());
+        let has_known_rules = version.starts_with("3.7.") || (has_v2 && patch < Some(20));
+        let mut cluster = Cluster {
+            running,
+            layout,
+            used: 1,
+            has_v2,
+            has_known_rules,
+            restorer,
+            _scratch: scratch,
+        };
+        cluster.launch(0, &[]);
+        cluster
+    }
+
+    pub fn voters(&self) -> Vec<usize> {
+        self.running.keys().copied().collect()
+    }
+
+    pub fn name(&self, at: usize) -> String {
+        self.layout.name(at)
+    }
+
+    /// Waits until a member serves. Returns the client of the user root.
+    pub fn root(&self, at: usize) -> Gateway {
+        let what = format!("etcd serves, see {}", self.layout.log(at).display());
+        until(&what, || Gateway::serving(self.layout.ports[at].0))
+    }
+
+    /// Makes each voter write an entry that changes nothing. Its log then has all earlier entries,
+    /// and says that they are committed.
+    pub fn settle(&self) {
+        for at in self.voters() {
+            let nothing = json!({ "key": base64("no such key") });
+            until("etcd writes", || self.root(at).call("kv/deleterange", nothing.clone()).ok());
+        }
+    }
+
+    /// Starts a member, and does not wait for it. Later flags win.
+    pub fn launch(&mut self, at: usize, flags: &[String]) {
+        let client = self.layout.client_url(at);
+        let mut command = Command::new(&self.layout.binary);
+        command.args(self.identity(at)).arg(format!("--listen-peer-urls={}", self.peer_url(at)));
+        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        command.args(&self.layout.flags).args(flags);
+        let member = Member::start_as(&self.layout, at, &mut command).expect("etcd runs");
+        self.running.insert(at, member);
+    }
+
+    /// Ends a member as `kill -9` does. Returns a copy of its files.
+    pub fn kill(&mut self, at: usize) -> Files {
+        self.running.remove(&at).expect("it runs").kill();
+        Files::read(&self.layout.data_dir(at))
+    }
+
+    /// Stops a member in the orderly way.
+    pub fn stop(&mut self, at: usize) -> Files {
+        let member = self.running.get_mut(&at).expect("it runs");
+        member.terminate();
+        member.wait(Duration::from_secs(20));
+        self.kill(at)
+    }
+
+    pub fn launch_from(&mut self, at: usize, files: &Files) {
+        files.write(&self.layout.data_dir(at));
+        self.launch(at, &[]);
+    }
+
+    /// Adds a voter. As with kubeadm, it may be a learner first.
+    pub fn join(&mut self, as_learner: bool) {
+        self.remove_learners();
+        let (at, root) = (self.next_place(), self.root(self.voters()[0]));
+        let url = self.peer_url(at);
+        let (id, peers) = until("the member is added", || {
+            let _ = root
+                .call("cluster/member/add", json!({ "peerURLs": [url], "isLearner": as_learner }));
+            self.id_of(&root, at).map(|id| (id, self.voters()))
+        });
+        let all = peers
+            .iter()
+            .chain([&at])
+            .map(|at| format!("{}={}", self.name(*at), self.peer_url(*at)));
+        let all = format!("--initial-cluster={}", all.collect::<Vec<String>>().join(","));
+        // The new member compares its list with that of any other member.
+        for peer in peers.iter().filter(|_| as_learner || peers.len() > 1) {
+            until("all know the member", || self.id_of(&self.root(*peer), at));
+        }
+        self.launch(at, &[all, "--initial-cluster-state=existing".into()]);
+        until("the member votes", || {
+            // Old versions do not pass a token on to the leader, so each member is asked.
+            for peer in peers.iter().filter(|_| as_learner) {
+                let _ = self.root(*peer).call("cluster/member/promote", json!({ "ID": id }));
+            }
+            learners(&self.root(peers[0])).is_empty().then_some(())
+        });
+        let port = self.layout.ports[at].0;
+        until("the member answers", || Gateway::log_in(port, "root", ROOT_PASSWORD).ok());
+        if Gateway::serving(port).is_none() {
+            // etcd 3.4.16 accepts no token until a restart, if a snapshot has enabled authentication.
+            self.stop(at);
+            self.launch(at, &[]);
+        }
+        self.settle();
+    }
+
+    /// Removes a voter that is not the last one.
+    pub fn remove(&mut self, at: usize) {
+        let other = self.voters().into_iter().find(|other| *other != at).expect("there is another");
+        until("the member is removed", || {
+            let root = self.root(other);
+            let Some(id) = self.id_of(&root, at) else { return Some(()) };
+            root.call("cluster/member/remove", json!({ "ID": id })).ok().map(drop)
+        });
+        self.kill(at);
+        self.settle();
+    }
+
+    /// Adds a learner that never starts. etcd refuses a second one.
+    pub fn add_idle_learner(&mut self) {
+        let at = self.next_place();
+        let request = json!({ "peerURLs": [self.peer_url(at)], "isLearner": true });
+        let _ = self.root(self.voters()[0]).call("cluster/member/add", request);
+    }
+
+    pub fn remove_learners(&self) {
+        until("no learner is left", || {
+            let root = self.root(self.voters()[0]);
+            let Some(id) = learners(&root).pop() else { return Some(()) };
+            root.call("cluster/member/remove", json!({ "ID": id })).ok().map(drop)
+        });
+    }
+
+    /// Gives up all members but one, with `--force-new-cluster`.
+    pub fn force_new(&mut self, at: usize) {
+        self.remove_learners();
+        self.stop_all();
+        self.launch(at, &["--force-new-cluster".into()]);
+        self.settle();
+    }
+
+    /// Replaces the cluster by a new one, which is restored from a member's database. Returns
+    /// whether there is a program for that.
+    pub fn restore(&mut self, from: usize) -> bool {
+        let Some(restorer) = self.restorer.clone() else { return false };
+        self.stop_all();
+        let (at, database) = (self.next_place(), self.layout.data_dir(from).join(DATABASE));
+        let mut command = Command::new(restorer);
+        command.args(["snapshot", "restore", "--skip-hash-check"]).arg(database);
+        let output = command.args(self.identity(at)).output().expect("the program runs");
+        assert!(output.status.success(), "{output:?}");
+        fs::remove_dir_all(self.layout.data_dir(from)).expect("is removed");
+        self.launch(at, &[]);
+        true
+    }
+
+    fn stop_all(&mut self) {
+        self.settle();
+        self.voters().into_iter().for_each(|at| drop(self.stop(at)));
+    }
+
+    fn next_place(&mut self) -> usize {
+        self.used += 1;
+        self.used - 1
+    }
+
+    fn identity(&self, at: usize) -> [String; 4] {
+        let (name, url) = (self.name(at), self.peer_url(at));
+        [
+            format!("--name={name}"),
+            format!("--data-dir={}", self.layout.data_dir(at).display()),
+            format!("--initial-advertise-peer-urls={url}"),
+            format!("--initial-cluster={name}={url}"),
+        ]
+    }
+
+    fn peer_url(&self, at: usize) -> String {
+        format!("http://127.0.0.1:{}", self.layout.ports[at].1)
+    }
+
+    fn id_of(&self, root: &Gateway, at: usize) -> Option<Value> {
+        let url = self.peer_url(at);
+        let found = listed(root).into_iter().find(|member| member["peerURLs"][0] == url.as_str());
+        found.map(|member| member["ID"].clone())
+    }
+}
+
+fn learners(root: &Gateway) -> Vec<Value> {
+    let learners = listed(root).into_iter().filter(|member| member["isLearner"] == true);
+    learners.map(|member| member["ID"].clone()).collect()
+}
+
+fn listed(root: &Gateway) -> Vec<Value> {
+    let answer = until("members are listed", || root.call("cluster/member/list", json!({})).ok());
+    list(&answer["members"]).to_vec()
+}
