@@ -35,7 +35,7 @@ use holdfast_core::store::View;
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
 use holdfast_storage::engine::{Engine, EngineIdentity};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
