@@ -243,6 +243,8 @@ pub struct Archiver {
     births: Vec<u64>,
     /// The member's wall clock.
     time: Time,
+    /// The time of the last applied entry.
+    entry_time: Option<Time>,
     /// The owners that the archive has.
     owners: BTreeSet<Owner>,
     leads: bool,
@@ -274,6 +276,7 @@ impl Archiver {
             unfamiliar: None,
             births: Vec::new(),
             time: Time::default(),
+            entry_time: None,
             owners: BTreeSet::new(),
             leads: false,
             log_last: Index(0),
@@ -313,13 +316,16 @@ impl Archiver {
             // A snapshot of another member has replaced the state. The archive needs a new
             // snapshot, too, which will contain this entry.
             self.backlog = Backlog::new(at, revision);
+            self.entry_time = Some(Dated::new(entry, None, time).time);
             self.charge = None;
             if let Some(saving) = &mut self.saving {
                 saving.is_outdated = true;
             }
             return;
         }
-        self.backlog.push(Waiting { entry: Dated { entry, time }, revision, since: now });
+        let entry = Dated::new(entry, self.entry_time, time);
+        self.entry_time = Some(entry.time);
+        self.backlog.push(Waiting { entry, revision, since: now });
         if self.unfamiliar.is_some_and(|archive| at.index == archive.log_last.next()) {
             // The leader has committed an entry that it appended after the listing (law 4).
             self.next = Instant::default();
@@ -548,7 +554,9 @@ impl Archiver {
             self.backlog.forget(seen.applied.index);
         }
         self.saving = Some(Saving { made: seen.now, is_outdated: false });
-        let end = Moment { at: seen.applied, revision: seen.revision, time: seen.time };
+        let time = self.entry_time.filter(|_| self.backlog.last() == seen.applied);
+        let time = time.unwrap_or(seen.time);
+        let end = Moment { at: seen.applied, revision: seen.revision, time };
         Order::Save(self.name(Content::Base(end)))
     }
 
@@ -628,7 +636,8 @@ impl Archiver {
         let history = catalog.history(timeline).cloned().unwrap_or_default();
         let (end, newest) = (history.end(), history.bases().last());
         self.next_survey = now + self.pace.clean;
-        let expired = catalog.expired(timeline, self.retention, self.time);
+        let time = history.time_for_retention(self.retention, self.time);
+        let expired = catalog.expired(timeline, self.retention, time);
         self.unneeded = expired.iter().map(|object| object.name).collect();
         let Some((end, newest)) = end.zip(newest).filter(|(end, _)| self.backlog.follows(end))
         else {

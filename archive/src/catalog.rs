@@ -87,7 +87,7 @@ impl Catalog {
         let found = match target {
             Target::Newest => None,
             Target::Revision(_) => find(&|history| history.spans(target)),
-            // The last state of a timeline is valid until the next timeline begins.
+            // The timeline that ended last before that time tells how far it is complete.
             Target::Time(_) => find(&|history| history.spans(target)).or_else(|| {
                 last_written(self.timelines().filter(|(_, one)| one.has_begun(target)))
                     .map(|(_, one)| one)
@@ -120,7 +120,7 @@ impl Catalog {
             |last: Time| retention.age.is_some_and(|age| covered.min(now.since(last)) >= age);
         let others = self.timelines().filter(|(timeline, _)| *timeline != own);
         let old = others.filter(|(_, other)| last_write(other).is_some_and(is_old));
-        let old = old.flat_map(|(_, other)| other.objects().copied());
+        let old = old.flat_map(|(_, other)| other.objects().chain(other.completions()).copied());
         history.expired(retention, now).into_iter().chain(old).collect()
     }
 
@@ -175,7 +175,8 @@ mod tests {
         let revision = |revision| timeline(Target::Revision(Revision(revision)));
         let time = |time| timeline(Target::Time(Time(time)));
         assert_eq!([600, 800, 100, 700].map(revision), [2, 1, 1, 2].map(Ok));
-        assert_eq!([200, 1000, 199, 90, 50].map(time), [2, 2, 1, 1, 1].map(Ok));
+        assert_eq!([200, 290, 90, 50].map(time), [2, 2, 1, 1].map(Ok));
+        assert!(time(199).is_err() && time(1000).is_err(), "the clusters may have gone on");
         assert_eq!(timeline(Target::Newest), Ok(2));
         let early = time(9).expect_err("nothing was written yet");
         assert!(early.contains("begins later, with revision 500"), "{early}");

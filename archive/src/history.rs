@@ -17,6 +17,7 @@ use std::collections::BinaryHeap;
 
 use holdfast_core::id::{Index, Position, Revision};
 
+use crate::dates::Dates;
 use crate::name::{Content, Moment, Name};
 use crate::time::Time;
 
@@ -67,7 +68,7 @@ pub struct Retention {
 pub struct Stretch {
     /// Its first snapshot.
     pub first: Moment,
-    /// Its end.
+    /// Its end. The time is the one up to which the stretch is complete.
     pub last: Moment,
 }
 
@@ -78,16 +79,19 @@ pub struct History {
     bases: Vec<Object>,
     /// In the order of their first entries.
     logs: Vec<Object>,
+    completions: Vec<Object>,
 }
 
 impl History {
     /// Sorts the objects of one timeline, which may come in any order.
     pub fn new(objects: impl IntoIterator<Item = Object>) -> History {
         let is_base = |object: &Object| matches!(object.name.content, Content::Base(_));
-        let (mut bases, mut logs): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_base);
+        let is_log = |object: &Object| matches!(object.name.content, Content::Log { .. });
+        let (mut logs, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_log);
+        let (mut bases, completions): (Vec<_>, Vec<_>) = others.into_iter().partition(is_base);
         bases.sort_by_key(|base| (base.name.end().at, base.name.end().time));
         logs.sort_by_key(|log| (first_of(log), log.name.end().at));
-        History { bases, logs }
+        History { bases, logs, completions }
     }
 
     /// Whether nothing can be restored.
@@ -105,6 +109,11 @@ impl History {
         &self.logs
     }
 
+    /// The completion records, in any order.
+    pub fn completions(&self) -> &[Object] {
+        &self.completions
+    }
+
     /// The last entry that any object has.
     pub fn last(&self) -> Option<Moment> {
         let ends = self.objects().map(|object| object.name.end());
@@ -113,7 +122,10 @@ impl History {
 
     /// Whether the history begins early enough to have the moment.
     pub fn has_begun(&self, target: Target) -> bool {
-        self.bases.first().is_some_and(|first| is_before(&first.name.end(), target))
+        match target {
+            Target::Time(time) => Dates::of(self).base_for(time).is_some(),
+            _ => self.bases.first().is_some_and(|first| is_before(&first.name.end(), target)),
+        }
     }
 
     /// Whether the moment is between the beginning and the end of the history.
@@ -121,7 +133,7 @@ impl History {
         let is_behind = |last: Moment| match target {
             Target::Newest => true,
             Target::Revision(revision) => last.revision >= revision,
-            Target::Time(time) => last.time >= time,
+            Target::Time(time) => Dates::of(self).reaches(time),
         };
         self.has_begun(target) && self.last().is_some_and(is_behind)
     }
@@ -201,7 +213,8 @@ impl History {
                 }
             }
         }
-        stretches
+        let dates = Dates::of(self);
+        stretches.into_iter().map(|stretch| dates.dated(stretch)).collect()
     }
 
     /// Whether the log after a snapshot reaches a moment.
@@ -209,18 +222,20 @@ impl History {
         self.pieces_after(base.name.end().at).iter().any(|log| reaches(&log.name.end(), target))
     }
 
-    /// The objects that restore a moment.
+    /// The objects that restore a moment. For a time, [`History::locate`] also finds the entry.
     ///
     /// # Errors
     /// The timeline cannot restore the moment. The text says why.
     pub fn plan(&self, target: Target) -> Result<Plan, String> {
+        let wanted = match target {
+            Target::Time(time) => return Dates::of(self).plan(time),
+            Target::Revision(revision) => Some(revision),
+            Target::Newest => None,
+        };
         let is_early_enough = |base: &&Object| is_before(&base.name.end(), target);
         // Leases may have changed between the wanted revision and a snapshot that ends with it, so
         // an earlier snapshot is better.
-        let is_earlier = |base: &&Object| match target {
-            Target::Revision(revision) => base.name.end().revision < revision,
-            _ => false,
-        };
+        let is_earlier = |base: &&Object| Some(base.name.end().revision) < wanted;
         let earlier = self.bases.iter().rev().find(is_earlier);
         let earlier = earlier.filter(|base| self.leads_to(base, target));
         let Some(base) = earlier.or(self.bases.iter().rev().find(is_early_enough)) else {
@@ -249,17 +264,9 @@ impl History {
                 let end = logs.last().unwrap_or(base).name.end();
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
-                match (later, target) {
-                    (_, Target::Time(time)) if end.time == time => {}
-                    (Some(later), _) => {
-                        let (end, later) = (told(&end), told(&later.name.end()));
-                        return Err(format!("it has a gap between {end} and {later}"));
-                    }
-                    // Nothing was written after `end`, so its state is also the state at the wanted
-                    // time.
-                    (None, Target::Time(_)) => {}
-                    (None, _) => return Err(format!("it ends with {}", told(&end))),
-                }
+                let Some(later) = later else { return Err(format!("it ends with {}", told(&end))) };
+                let (end, later) = (told(&end), told(&later.name.end()));
+                return Err(format!("it has a gap between {end} and {later}"));
             }
         }
         Ok(Plan { base: *base, logs })
@@ -270,7 +277,11 @@ impl History {
         let mut kept = 0;
         if let Some(age) = retention.age {
             let is_old = |base: &Object| now.since(base.written) >= age;
-            kept = self.bases.iter().rposition(is_old).unwrap_or(0);
+            // A snapshot that follows a young one only looks old: its clock was behind. One that is
+            // dated far ahead must not keep all later ones.
+            let is_young = |base: &Object| !is_old(base) && base.written.since(now) < age;
+            let young = self.bases.iter().position(is_young).unwrap_or(self.bases.len());
+            kept = self.bases[..young].iter().rposition(is_old).unwrap_or(0);
         }
         while let Some(bytes) = retention.bytes
             && kept + 1 < self.bases.len()
@@ -281,7 +292,8 @@ impl History {
         let Some(first) = self.bases.get(kept).filter(|_| kept > 0) else { return Vec::new() };
         let first = first.name.end().at;
         let old = self.logs.iter().filter(|log| log.name.end().at <= first);
-        self.bases[..kept].iter().chain(old).copied().collect()
+        let records = self.completions.iter().filter(|record| record.name.end().at < first);
+        self.bases[..kept].iter().chain(old).chain(records).copied().collect()
     }
 
     /// The snapshot at the place `base`, the later ones, and the log after the first of them.
@@ -295,7 +307,7 @@ impl History {
 fn first_of(object: &Object) -> Index {
     match object.name.content {
         Content::Log { first, .. } => first,
-        Content::Base(end) => end.at.index,
+        Content::Base(end) | Content::Complete(end) => end.at.index,
     }
 }
 
@@ -318,7 +330,7 @@ fn reaches(moment: &Moment, target: Target) -> bool {
 }
 
 /// The moment as messages show it.
-fn told(moment: &Moment) -> String {
+pub(crate) fn told(moment: &Moment) -> String {
     format!("revision {} at {}", moment.revision.0, moment.time)
 }
 
@@ -360,7 +372,8 @@ mod tests {
         assert_eq!(plan(Target::Revision(Revision(9000))), Ok((100, vec![800, 1500])));
         assert_eq!(plan(Target::Revision(Revision(1000))), Ok((100, vec![])));
         assert_eq!(plan(Target::Newest), Ok((900, vec![1500])));
-        assert_eq!(plan(Target::Time(Time(1_600_000))), Ok((900, vec![1500])));
+        assert_eq!(plan(Target::Time(Time(1_500_000))), Ok((900, vec![1500])));
+        assert!(plan(Target::Time(Time(1_600_000))).is_err_and(|why| why.contains("only up to")));
         assert_eq!(plan(Target::Time(Time(700_500))), Ok((100, vec![800])));
         let early = plan(Target::Revision(Revision(999)));
         assert!(early.is_err_and(|why| why.contains("begins later, with revision 1000")));

@@ -3,6 +3,7 @@
 //! ```text
 //! base/00000000000000004711-t3-r9001-20261224T080000.250Z.db
 //! log/00000000000000004800-t3-r9090-20261224T080010.750Z-from-4712.log
+//! complete/00000000000000004800-t3-r9090-20261224T080500.000Z
 //! member/00c0ffee00c0ffee
 //! 2/base/00000000000000000002-t1-r9002-20261225T080000.000Z.db
 //! ```
@@ -28,7 +29,7 @@ pub struct Moment {
     pub at: Position,
     /// The newest revision in that state.
     pub revision: Revision,
-    /// When the member that wrote the object had this state, by its wall clock.
+    /// The time of the entry. A snapshot may have a later time, at which its member had this state.
     pub time: Time,
 }
 
@@ -72,6 +73,9 @@ pub enum Content {
         /// The moment after the last entry.
         end: Moment,
     },
+    /// An empty object, the completion record: at the moment's time, no entry after the moment's
+    /// entry was committed.
+    Complete(Moment),
 }
 
 /// The name of an empty object, which says that a member belongs to the cluster that writes a
@@ -108,12 +112,14 @@ const OWNERS: &str = "member";
 pub const BASES: &str = "base";
 /// The folder of the log.
 pub const LOGS: &str = "log";
+/// The folder of the completion records.
+pub const COMPLETE: &str = "complete";
 
 impl Name {
     /// The moment after the object's last entry.
     pub fn end(&self) -> Moment {
         match self.content {
-            Content::Base(end) | Content::Log { end, .. } => end,
+            Content::Base(end) | Content::Log { end, .. } | Content::Complete(end) => end,
         }
     }
 
@@ -126,7 +132,7 @@ impl Name {
         })
     }
 
-    /// Parses an object's name. `None` if it names neither a snapshot nor a piece of the log.
+    /// Parses an object's name. `None` if it names no snapshot, piece or completion record.
     pub fn parse(text: &str) -> Option<Name> {
         let (folder, file) = text.rsplit_once('/')?;
         let (timeline, folder) = match folder.split_once('/') {
@@ -135,6 +141,7 @@ impl Name {
         };
         let content = match folder {
             BASES => Content::Base(moment(file.strip_suffix(".db")?)?),
+            COMPLETE => Content::Complete(moment(file)?),
             LOGS => {
                 let (end, first) = file.strip_suffix(".log")?.rsplit_once("-from-")?;
                 Content::Log { first: Index(first.parse().ok()?), end: moment(end)? }
@@ -175,6 +182,7 @@ impl fmt::Display for Name {
         let folder = self.timeline.folder();
         match self.content {
             Content::Base(end) => write!(f, "{folder}{BASES}/{end}.db"),
+            Content::Complete(end) => write!(f, "{folder}{COMPLETE}/{end}"),
             Content::Log { first, end } => write!(f, "{folder}{LOGS}/{end}-from-{}.log", first.0),
         }
     }
@@ -201,6 +209,9 @@ mod tests {
         let log = "log/00000000000000004711-t3-r9001-20251224T080000.250Z-from-4000.log";
         let content = Content::Log { first: Index(4000), end: end() };
         assert_eq!(Name::parse(log), Some(Name { timeline: Timeline::FIRST, content }));
+        let record = "2/complete/00000000000000004711-t3-r9001-20251224T080000.250Z";
+        let content = Content::Complete(end());
+        assert_eq!(Name::parse(record), Some(Name { timeline: Timeline(2), content }));
         let after = |index| Name::after(Timeline::FIRST, Index(index));
         assert!(*log > *after(4710) && *log < *after(4711));
     }

@@ -4,6 +4,7 @@
 //! bounded by the object's size: some 64 bytes for each entry, which has at least 21 in the object.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use holdfast_core::codec;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{ClusterId, Index, Position, Term};
 use sha2::{Digest, Sha256};
@@ -19,13 +20,23 @@ const SUM: usize = 32;
 /// Bytes of an entry in an object besides its data.
 pub const ENTRY_HEAD: usize = 21;
 
-/// An entry of the log, and the time at which it was applied.
+/// An entry of the log, and its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dated {
     /// The entry.
     pub entry: Entry,
-    /// When the member that wrote the archive applied it.
+    /// See [`Dated::new`]. Earlier releases wrote the time at which they applied the entry.
     pub time: Time,
+}
+
+impl Dated {
+    /// Dates an entry by the time that its leader gave it. An entry without commands has none, and
+    /// takes the time of the entry `before` it, if that is known. All others take `now`.
+    pub fn new(entry: Entry, before: Option<Time>, now: Time) -> Dated {
+        let has_commands = entry.kind == EntryKind::Normal && !entry.data.is_empty();
+        let own = codec::time_of(&entry.data).map(Time);
+        Dated { time: own.or(before.filter(|_| !has_commands)).unwrap_or(now), entry }
+    }
 }
 
 /// Consecutive entries.

@@ -58,11 +58,13 @@
 //!     halts: with half of an entry applied, its data would differ from the other members'.
 //!  4. An entry of kind `ConfChange` has one command, a membership change. No other entry contains
 //!     a membership change.
+//!  5. The first command of an entry may carry the time of the entry ([`time_of`]).
 //!
 //! Worked example: `put a=b` as request 5 of member n1 in run i2 is
 //! `01 01 | 01 00×7 | 02 00×7 | 05 | 00 | 00 | 01 | 00 01 61 01 62`.
 
 mod auth;
+mod date;
 mod decode;
 mod encode;
 mod member;
@@ -73,6 +75,9 @@ use bytes::Bytes;
 
 use crate::command::Command;
 use crate::request::{Op, Txn, TxnOp};
+
+pub(crate) use date::{ROOM_BYTES, finish_in_room};
+pub use date::{time_of, with_time};
 
 /// Deepest nesting of transactions that an entry can carry. The outermost transaction has depth 1.
 /// Protobuf decoders stop at about 50, so no client reaches this limit.

@@ -63,6 +63,7 @@ mod applier;
 mod apply;
 mod audit;
 mod checkpoints;
+mod dater;
 mod gathering;
 mod leadership;
 mod leases;
@@ -271,6 +272,12 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Takes a reading of the wall clock, in milliseconds since 1970, before a turn. A leader puts
+    /// it into the entries that it appends. Without a reading, entries have no time.
+    pub fn set_wall_clock(&mut self, now: u64) {
+        self.proposer.dater.set(now);
     }
 
     /// The latest time for the next turn. While the maximum number of log batches is in flight,

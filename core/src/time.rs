@@ -6,6 +6,10 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+/// The largest difference between the wall clocks of two members that counts as normal, in
+/// milliseconds. If the times in the log fall by more, a clock was wrong.
+pub const SKEW_MS_MAX: u64 = 2000;
+
 /// A point on one member's monotonic clock, in nanoseconds since an arbitrary origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);

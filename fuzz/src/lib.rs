@@ -83,6 +83,8 @@ pub fn http2(data: &[u8]) {
 pub fn entry_codec(data: &[u8]) {
     let Ok(commands) = codec::decode_entry(&Bytes::copy_from_slice(data)) else { return };
     let again = codec::encode_entry(&commands);
+    let dated = codec::with_time(&again, codec::time_of(data).unwrap_or(5));
+    assert_eq!(codec::time_of(&dated), codec::time_of(data).or(Some(5)), "the time is read again");
     assert_eq!(codec::decode_entry(&again), Ok(commands), "written and read again");
 }
 

@@ -131,6 +131,11 @@ impl Driver {
         Ok(())
     }
 
+    /// Passes a reading of the wall clock to the core ([`Node::set_wall_clock`]).
+    pub fn set_wall_clock(&mut self, now: holdfast_archive::time::Time) {
+        self.node.set_wall_clock(now.0);
+    }
+
     /// Whether [`Driver::idle`] has work.
     pub fn looks_ahead(&self) -> bool {
         self.node.looks_ahead()

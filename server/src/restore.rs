@@ -27,6 +27,7 @@ use std::sync::Arc;
 use holdfast_archive::history::{self, Object, Plan};
 use holdfast_archive::name::Timeline;
 use holdfast_archive::segment::Segment;
+use holdfast_archive::time::Time;
 use holdfast_bolt::ReadAt;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
@@ -114,6 +115,10 @@ pub struct Restored {
     pub timeline: Option<Timeline>,
     /// The number that was added to the revision.
     pub raised: u64,
+    /// The time of the last restored entry. `None` if the source is no archive.
+    pub time: Option<Time>,
+    /// Whether the change after the wanted time has no time of its own, and so may be older.
+    pub is_next_undated: bool,
 }
 
 /// Called with the number of finished bytes, and with the number of all bytes.
@@ -148,7 +153,8 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
 
 /// An opened source.
 enum Source {
-    Archive(Box<Archived>, Plan, Until),
+    /// An archive. The flag is [`Restored::is_next_undated`].
+    Archive(Box<Archived>, Plan, Until, bool),
     File(File),
     /// The data of a stopped etcd, with the entries that its database may lack.
     Etcd(Box<EtcdDir>),
@@ -174,12 +180,15 @@ impl Source {
                 if order.config.initial_cluster.len() > 1 {
                     archived.check_alike(&plan, target, order.bump_revision)?;
                 }
-                let until = match target {
-                    history::Target::Newest => Until::End,
-                    history::Target::Revision(revision) => Until::Revision(revision),
-                    history::Target::Time(time) => Until::Time(time),
+                let (plan, until, is_next_undated) = match target {
+                    history::Target::Newest => (plan, Until::End, false),
+                    history::Target::Revision(revision) => (plan, Until::Revision(revision), false),
+                    history::Target::Time(time) => {
+                        let found = archived.locate(&plan, time)?;
+                        (found.plan, Until::Entry(found.last.index), found.is_next_undated)
+                    }
                 };
-                return Ok(Source::Archive(Box::new(archived), plan, until));
+                return Ok(Source::Archive(Box::new(archived), plan, until, is_next_undated));
             }
         };
         if let Some(stopped) = Stopped::open(place, order.skip_hash_check)? {
@@ -234,12 +243,13 @@ fn make(
     let hard_state = HardState { term: at.term, vote: None, commit: at.index };
     let mut store = begin(disk, EngineIdentity { cluster, member }, at, hard_state)?;
     let target = Target { at, members: &members, removed: &[], bump: order.bump_revision };
-    let (mut timeline, mut raised) = (None, order.bump_revision.unwrap_or(0));
+    let (mut timeline, mut time, mut raised) = (None, None, order.bump_revision.unwrap_or(0));
     let records = match source {
-        Source::Archive(archived, plan, until) => {
+        Source::Archive(archived, plan, until, _) => {
             let folder = directory.holdfast().join("past");
             let mut past = archived.restore(&plan.base, &folder, progress)?;
-            past.go_on(archived, plan, *until, (&order.config.limits, progress))?;
+            let last = past.go_on(archived, plan, *until, (&order.config.limits, progress))?;
+            time = Some(plan.time_after(last, &|log| archived.segment(log))?);
             let bump =
                 order.bump_revision.unwrap_or_else(|| archived.raise(past.store.mark().revision));
             (timeline, raised) = (Some(plan.base.name.timeline), bump);
@@ -274,7 +284,8 @@ fn make(
     };
     let revision = store.mark().revision;
     end(store)?;
-    Ok(Restored { members, revision, records, timeline, raised })
+    let is_next_undated = matches!(source, Source::Archive(.., true));
+    Ok(Restored { members, revision, records, timeline, raised, time, is_next_undated })
 }
 
 /// Imports a snapshot of an archive. Returns the number of its records of keys, and its other

@@ -57,3 +57,9 @@ pub trait Runtime: Clone + 'static {
     /// Waits.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
 }
+
+/// The machine's wall clock. Only the times of log entries and of the archive depend on it.
+pub(crate) fn wall_clock() -> holdfast_archive::time::Time {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    holdfast_archive::time::Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}

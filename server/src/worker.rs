@@ -78,6 +78,7 @@ impl<R: Runtime> Worker<R> {
             self.peers.collect(&mut inbox);
             let asked = inbox.iter().any(is_command);
             let began = self.runtime.now();
+            driver.set_wall_clock(crate::runtime::wall_clock());
             let turned = driver.turn(began, &mut inbox);
             self.carry_out(&mut driver.output.orders, &mut writes);
             if let Err(fault) = turned {

@@ -84,3 +84,17 @@ fn every_prefix_of_an_entry_is_an_error() {
     let error = decode_entry(&longer.into()).expect_err("too long");
     assert_eq!(error, CodecError { offset: data.len(), problem: Problem::Trailing });
 }
+
+/// The released decoder has no rule for times, so it must see an ordinary command.
+#[test]
+fn a_time_is_an_audit_without_digests() {
+    let commands = vec![put(b"a", b"b"); 127];
+    let plain = encode_entry(&commands);
+    let id = RequestId { member: MemberId(0), incarnation: Incarnation(1 << 40), sequence: 0 };
+    let audit = crate::audit::Audit { from: crate::id::Index(0), digests: Vec::new() };
+    let date = Command { id, identity: Identity::default(), op: Op::Audit(audit) };
+    let dated = with_time(&plain, 1 << 40);
+    assert_eq!(dated, encode_entry(&[vec![date], commands].concat()));
+    assert_eq!((time_of(&dated), time_of(&plain), time_of(&[])), (Some(1 << 40), None, None));
+    assert_eq!(with_time(&Bytes::new(), 5), Bytes::new());
+}

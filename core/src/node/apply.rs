@@ -233,6 +233,7 @@ impl Node {
             machine::lease_rows(*store, &mut |row| leases.push(row));
             self.leases.lessor.promote(*now, self.config.limits.election_timeout, leases);
         }
+        self.proposer.dater.applied(&entry.data);
         let revision = store.mark().revision;
         if self.config.tells_entries {
             out.applied.push((entry.clone(), revision));

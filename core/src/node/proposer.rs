@@ -34,6 +34,7 @@ use crate::time::Instant;
 
 use super::NodeConfig;
 use super::appends::Appends;
+use super::dater::Dater;
 use super::gathering::Gathering;
 use super::plan::Proposals;
 use super::queue::Queue;
@@ -57,6 +58,8 @@ pub(super) struct Proposer {
     queue: Queue,
     gathering: Gathering,
     unanswered: Unanswered,
+    /// Dates the entries that this member appends as the leader.
+    pub dater: Dater,
     /// The crate `raft` has dropped a proposal since the last tick.
     was_dropped: bool,
 }
@@ -69,6 +72,7 @@ impl Proposer {
             queue: Queue::default(),
             gathering: Gathering::default(),
             unanswered: Unanswered::default(),
+            dater: Dater::default(),
             was_dropped: false,
         }
     }
@@ -86,7 +90,7 @@ impl Proposer {
 
     /// Proposes a command of this member's own at once, or not at all.
     pub fn propose_unqueued(&self, op: Op, raft: &mut Raft) {
-        raft.propose(codec::encode_entry(&[self.own(op)]));
+        raft.propose(self.dater.dated(&codec::encode_entry(&[self.own(op)]), raft));
     }
 
     /// Queues a client's command.
@@ -114,7 +118,10 @@ impl Proposer {
     /// Proposes the commands that followers have forwarded. This is also done before this member
     /// gives up the leadership, because they would be lost otherwise.
     pub fn propose_gathered(&mut self, raft: &mut Raft) {
-        for proposal in self.gathering.take() {
+        for mut proposal in self.gathering.take() {
+            for entry in &mut proposal.entries {
+                entry.data = self.dater.dated(&entry.data, raft);
+            }
             if is_of_term(&proposal, raft.term()) {
                 raft.receive(proposal);
             }
@@ -131,7 +138,7 @@ impl Proposer {
         limits: &Limits,
         raft: &mut Raft,
     ) -> Option<usize> {
-        let next = self.queue.next(audit, limits)?;
+        let next = self.queue.next(audit, self.dater.time(raft), limits)?;
         let term = raft.term();
         if raft.propose(next.entry.clone()) {
             self.gathering.proposed(next.count);

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::codec::{self, HEAD_BYTES_MAX};
+use crate::codec::{self, ROOM_BYTES};
 use crate::command::Command;
 use crate::id::RequestId;
 use crate::limits::Limits;
@@ -101,9 +101,14 @@ impl Queue {
     }
 
     /// Makes the next entry: at least one command, as many as the limits allow, and `more` after
-    /// them. A command above the size limit goes alone. [`Queue::proposed`] or [`Queue::refused`]
-    /// must follow.
-    pub fn next(&mut self, more: Option<&Command>, limits: &Limits) -> Option<Next> {
+    /// them. A command above the size limit goes alone. The entry carries `time`.
+    /// [`Queue::proposed`] or [`Queue::refused`] must follow.
+    pub fn next(
+        &mut self,
+        more: Option<&Command>,
+        time: Option<u64>,
+        limits: &Limits,
+    ) -> Option<Next> {
         let (mut count, mut bytes) = (0, 0);
         for waiting in self.waiting.iter().take(limits.entry_commands_max) {
             if count > 0 && bytes + waiting.bytes > limits.entry_bytes_max {
@@ -118,7 +123,7 @@ impl Queue {
         // The log keeps the buffer of an entry for long. So a buffer that is less than half full is
         // copied, not handed over. Refused commands can leave such a buffer.
         let is_full = self.encoded.capacity() / 2 <= self.encoded.len();
-        let mut entry = match is_full && bytes == self.encoded.len() - HEAD_BYTES_MAX {
+        let mut entry = match is_full && bytes == self.encoded.len() - ROOM_BYTES {
             true => std::mem::take(&mut self.encoded),
             false => with_room(&self.encoded[self.start..self.start + bytes]),
         };
@@ -126,8 +131,8 @@ impl Queue {
         if let Some(command) = more {
             codec::append_command(command, &mut entry).expect("no transaction of this member's");
         }
-        let behind = entry.len() - HEAD_BYTES_MAX;
-        let entry = codec::finish_entry(total, entry);
+        let behind = entry.len() - ROOM_BYTES;
+        let entry = codec::finish_in_room(total as u64, time, entry);
         let start = entry.len() - behind;
         Some(Next { commands: entry.slice(start..start + bytes), entry, count })
     }
@@ -146,8 +151,8 @@ impl Queue {
         } else {
             self.start += next.commands.len();
             if self.start > self.encoded.len() / 2 {
-                self.encoded.drain(HEAD_BYTES_MAX..self.start);
-                self.start = HEAD_BYTES_MAX;
+                self.encoded.drain(ROOM_BYTES..self.start);
+                self.start = ROOM_BYTES;
             }
         }
     }
@@ -195,14 +200,14 @@ impl Queue {
             }
             keep
         });
-        (self.encoded, self.start) = (kept, HEAD_BYTES_MAX);
+        (self.encoded, self.start) = (kept, ROOM_BYTES);
     }
 
     fn begin(&mut self) {
         if self.encoded.is_empty() {
-            self.encoded.reserve(HEAD_BYTES_MAX + (self.usual * 5 / 4).min(AHEAD_BYTES_MAX));
-            self.encoded.resize(HEAD_BYTES_MAX, 0);
-            self.start = HEAD_BYTES_MAX;
+            self.encoded.reserve(ROOM_BYTES + (self.usual * 5 / 4).min(AHEAD_BYTES_MAX));
+            self.encoded.resize(ROOM_BYTES, 0);
+            self.start = ROOM_BYTES;
         }
     }
 
@@ -215,8 +220,8 @@ impl Queue {
 
 /// A copy of commands, with room for the head of an entry before them.
 fn with_room(commands: &[u8]) -> Vec<u8> {
-    let mut all = Vec::with_capacity(HEAD_BYTES_MAX + commands.len());
-    all.resize(HEAD_BYTES_MAX, 0);
+    let mut all = Vec::with_capacity(ROOM_BYTES + commands.len());
+    all.resize(ROOM_BYTES, 0);
     all.extend_from_slice(commands);
     all
 }
@@ -241,7 +246,7 @@ mod tests {
     }
 
     fn take(queue: &mut Queue, limits: &Limits) -> Vec<Command> {
-        let next = queue.next(None, limits).expect("something waits");
+        let next = queue.next(None, None, limits).expect("something waits");
         queue.proposed(&next);
         codec::decode_entry(&next.entry).expect("just encoded")
     }
@@ -272,7 +277,7 @@ mod tests {
         queue.push(&put(2, 2));
         let before = queue.bytes();
         for limits in [&limits, &Limits::default()] {
-            let first = queue.next(None, limits).expect("two wait");
+            let first = queue.next(None, None, limits).expect("two wait");
             queue.refused(&first);
             assert_eq!(queue.bytes(), before);
             assert_eq!(codec::decode_entry(&first.entry).expect("it is one")[0], put(1, 1));

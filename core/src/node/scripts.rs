@@ -101,7 +101,10 @@ fn show_entry(entry: &Entry) -> String {
         _ => codec::decode_change(&entry.data).map(|change| vec![change]),
     };
     let commands = commands.expect("this process has encoded it");
-    let shown: Vec<String> = commands.iter().map(|command| show_op(&command.op)).collect();
+    let mut shown: Vec<String> = commands.iter().map(|command| show_op(&command.op)).collect();
+    if let Some(time) = codec::time_of(&entry.data) {
+        shown[0] = format!("at {time} ms");
+    }
     format!("entry {}: {}", entry.at, shown.join("; "))
 }
 

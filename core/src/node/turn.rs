@@ -208,6 +208,7 @@ impl Node {
     fn tick(&mut self, now: Instant, store: &impl Store, out: &mut Output) -> Result<(), Fault> {
         self.raft.tick();
         self.proposer.tick();
+        self.proposer.dater.tick(&mut self.raft);
         self.expire_requests(now, out);
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);

@@ -12,9 +12,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_archive::catalog::Catalog;
+use holdfast_archive::dates::Located;
 use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::segment::Segment;
+use holdfast_archive::time::Time;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
 use holdfast_core::limits::Limits;
@@ -97,6 +99,16 @@ impl Archived {
                 }
             }
         })
+    }
+
+    /// Finds the entry that a time stands for, in the timeline of `plan`.
+    ///
+    /// # Errors
+    /// A piece cannot be read, or the archive does not know the state at that time.
+    pub(crate) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
+        let history = self.catalog.history(plan.base.name.timeline).expect("it has made the plan");
+        let located = history.locate(time, crate::runtime::wall_clock(), &|log| self.segment(log));
+        located.map_err(|why| format!("the archive cannot restore that: {why}"))
     }
 
     /// The number that is added to the restored revision, so that the result is above all revisions

@@ -34,7 +34,8 @@ pub enum Until {
     Entry(Index),
     /// Right after this revision.
     Revision(Revision),
-    /// After the last entry that was applied at this time or earlier.
+    /// Before the first entry that its piece dates later. If clocks may have jumped, find the
+    /// entry with [`History::locate`](holdfast_archive::history::History::locate) instead.
     Time(Time),
 }
 

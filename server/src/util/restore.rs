@@ -58,12 +58,22 @@ pub fn run(flags: &Restore) -> Result<String, Failure> {
             timeline.0, restored.raised
         );
     }
+    if let Some(time) = restored.time {
+        let revision = restored.revision.0.saturating_sub_unsigned(restored.raised);
+        text += &format!("the state is that of revision {revision} at {time}\n");
+    }
+    if restored.is_next_undated {
+        text += UNDATED;
+    }
     for member in &restored.members {
         let urls = member.peer_urls.join(",");
         text += &format!("added member {} ({}) at {urls}\n", Hex::from(member.id), member.name);
     }
     Ok(text)
 }
+
+const UNDATED: &str = "warning: the next change comes from an earlier release, and was dated when it \
+                       was archived: it may be older than the wanted time\n";
 
 const ONE_ARGUMENT: &str = "snapshot restore requires exactly one argument";
 

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use holdfast_archive::time::Time;
 use serde_json::Value;
 
 use crate::rig::{Scratch, Server, ctl, has_all, http_get, run, util};
@@ -74,7 +75,7 @@ async fn every_revision_can_be_restored() {
             run("ctl", &["--endpoints", &new.layout.client_url(0), "get", "a", "--rev=6"]);
         assert!(old.contains("has been compacted"), "clients start over: {old}");
     }
-    let newest = restored("archive-newest", &from, &["--to-time", "2100-01-01T00:00:00Z"]).await;
+    let newest = restored("archive-newest", &from, &[]).await;
     assert_eq!(keys(&newest, &[]), keys(&server, &[]));
 
     let proof =
@@ -84,6 +85,51 @@ async fn every_revision_can_be_restored() {
     let (succeeded, refused) =
         run("util", &["snapshot", "restore", "--from", &url, "--to-revision=99"]);
     assert!(!succeeded && refused.contains("It has revisions "), "{refused}");
+}
+
+/// The present time, between two pauses that keep it apart from the writes around it.
+fn moment() -> String {
+    std::thread::sleep(Duration::from_millis(5));
+    let now = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
+    std::thread::sleep(Duration::from_millis(5));
+    Time(u64::try_from(now).expect("it fits")).to_string()
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "no power fails here")]
+async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
+    let place = Scratch::new("archive-times");
+    let (url, away) = (place.0.join("objects"), place.0.join("away"));
+    let from = ["--from", &url.to_string_lossy()];
+    let mut server = Server::start("archive-dated", &["--experimental-archive-url", from[1]]).await;
+    ctl(&server, &["put", "a", "1"]);
+    await_revision(&from, 2);
+    fs::rename(&url, &away).expect("it is ours");
+    fs::write(&url, "no directory").expect("is written");
+    let before = moment();
+    ctl(&server, &["put", "a", "2"]);
+    let after = moment();
+    ctl(&server, &["put", "a", "3"]);
+    server.kill();
+    fs::remove_file(&url).expect("it is ours");
+    fs::rename(&away, &url).expect("it is ours");
+    let restore = |name: &str, moment: &[&str]| {
+        let folder = place.0.join(name).to_string_lossy().into_owned();
+        run("util", &[&["snapshot", "restore", "--data-dir", &folder], &from[..], moment].concat())
+    };
+    let (succeeded, refused) = restore("past-the-end", &["--to-time", &after]);
+    assert!(!succeeded && refused.contains("complete only up to"), "{refused}");
+
+    server.restart().await;
+    await_revision(&from, 4);
+    for (name, moment) in [("time", ["--to-time", &after]), ("revision", ["--to-revision", "3"])] {
+        let (_, said) = restore(name, &moment);
+        let time =
+            said.lines().find_map(|one| one.strip_prefix("the state is that of revision 3 at "));
+        assert!(time.is_some_and(|time| *before < *time && *time < *after), "{said}");
+    }
+    let new = restored("archive-then", &from, &["--to-time", &after]).await;
+    assert_eq!(ctl(&new, &["get", "a"]), "a\n2\n");
 }
 
 /// After a restore, the cluster has the same id and the same flags. It must not mix its new history

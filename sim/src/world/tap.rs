@@ -132,9 +132,11 @@ impl World {
             EntryKind::Normal => codec::decode_entry(&entry.data),
             _ => codec::decode_change(&entry.data).map(|command| vec![command]),
         };
-        let Ok(commands) = commands else {
+        let Ok(mut commands) = commands else {
             return self.broke("R2", format!("{at} cannot be read"));
         };
+        // The command that carries the time of the entry is nobody's request.
+        commands.drain(..usize::from(codec::time_of(&entry.data).is_some()));
         let steps_before = self.model.steps().len();
         let steps_after = steps_before + commands.len();
         self.log.push(Committed { at, digest, steps_before, steps_after, when: self.now });

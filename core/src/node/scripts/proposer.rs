@@ -7,6 +7,8 @@
 //! note ID            n1 notes the remaining time of a lease, as only a leader does
 //! propose            proposes everything; prints the entries that raft accepts
 //! tick               raft's next heartbeat
+//! clock MS           the wall clock of n1 shows this time
+//! applied-at MS      n1 applies an entry with this time
 //! answer N           the client's Nth command has its answer
 //! apply TERM         n1 applies an entry of this term
 //! install            a snapshot replaces the state of n1
@@ -82,7 +84,16 @@ impl World {
                 }
                 printed.extend(take_entries(&mut self.raft).iter().map(show_entry));
             }
-            "tick" => self.proposer.tick(),
+            "tick" => {
+                self.proposer.tick();
+                self.proposer.dater.tick(&mut self.raft);
+            }
+            "clock" => self.proposer.dater.set(number()?),
+            "applied-at" => {
+                self.proposer
+                    .dater
+                    .applied(&codec::with_time(&codec::encode_entry(&[]), number()?));
+            }
             "answer" => self.requests.answer(request_id(number()?), Err(Rejection::Timeout)),
             "apply" => {
                 let requests = &self.requests;
