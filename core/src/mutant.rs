@@ -125,6 +125,10 @@ pub enum Bug {
     StateServedBeforeRelease = 210,
     IdleEdgeKeepsFiles = 211,
     TermNotStaged = 212,
+    EntriesUndated = 230,
+    TimePastEndRestored = 231,
+    ClockJumpStays = 232,
+    RetentionTrustsClock = 233,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -53,10 +53,11 @@
 //! | L6 | At most one client with a live lease holds a lock, and writes of former holders fail. |
 //! | L9 | Clients are told the right remaining time of a lease, also after an election. |
 //! | L10 | A lease that reuses the id of an earlier lease has its own time and its own keys. |
-//! | B1 | Each moment that an archive offers can be restored, and has the right state. |
+//! | B1 | Each moment that an archive offers can be restored, and is what clients saw then. |
 //! | B2 | If archive objects are lost, damaged or duplicated, a restore fails or is right. |
 //! | B3 | The archive is complete once faults have ended. |
 //! | B4 | The archive keeps all objects that a restore within the retention time needs. |
+//! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. |
 //! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. |
@@ -517,14 +518,15 @@ pub trait Checker {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
 }
 
-/// The id itself, if such a law exists. B1 to B4 are not included.
+/// The id itself, if such a law exists.
 pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 16] = [
-    "B1", "B2", "B3", "B4", "D2", "P0", "P1", "P2", "W0", "R13", "V1", "V2", "V3", "V4", "V5", "V6",
+const LAWS_WITHOUT_CHECKER: [&str; 17] = [
+    "B1", "B2", "B3", "B4", "B5", "D2", "P0", "P1", "P2", "W0", "R13", "V1", "V2", "V3", "V4",
+    "V5", "V6",
 ];
 
 /// All checkers of a run.

@@ -4,7 +4,7 @@
 //! these clocks. With perfect, equal clocks, the simulator could not find wrong reads by an old
 //! leader.
 //!
-//! Leaves out wall-clock time, because no decision depends on it.
+//! Leaves out wall clocks, which only the archive depends on (`world/archive/wall.rs`).
 //!
 //! Laws:
 //!  1. A clock never goes back, even if its rate changes.

@@ -274,7 +274,7 @@ impl World {
             requests: Requests::default(),
             checkers: Checkers::new(options.only).continue_after_violation(options.all),
             liveness: Liveness::default(),
-            shelf: ArchiveChecks::new(RngPurpose::Archive.rng(seed).fork(1)),
+            shelf: ArchiveChecks::new(RngPurpose::Archive.rng(seed).fork(1), swarm.chaos),
             counts: Counts { over_http2: swarm.transport.is_some().into(), ..Counts::default() },
             trace: 0xcbf2_9ce4_8422_2325,
             violation: None,

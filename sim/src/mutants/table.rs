@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 115] = [
+pub const MUTANTS: [Mutant; 119] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -122,6 +122,10 @@ pub const MUTANTS: [Mutant; 115] = [
     row(Bug::StateServedBeforeRelease, "E1", 0, "an edge takes a state that other edges lack"),
     row(Bug::IdleEdgeKeepsFiles, "E2", 0, "a checkpoint does not wake an idle edge"),
     row(Bug::TermNotStaged, "E1", 0, "the edges learn a new term one after the other"),
+    row(Bug::EntriesUndated, "B1", 0, "an entry is dated when a member applies it"),
+    row(Bug::TimePastEndRestored, "B1", 0, "a time after the end of the archive is restored"),
+    row(Bug::ClockJumpStays, "B5", 0, "the times after a clock that was ahead stay ahead"),
+    row(Bug::RetentionTrustsClock, "B4", 0, "retention believes a clock that has jumped ahead"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

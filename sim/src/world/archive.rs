@@ -51,6 +51,11 @@ use crate::model::Model;
 use crate::nemesis::schedule;
 use crate::swarm::{SeedConfig, WorkMix};
 
+mod truth;
+mod wall;
+
+use wall::WallClocks;
+
 /// Small objects and short pauses, so that a short run has many objects.
 const PACE: Pace = Pace {
     pause: Duration::from_millis(300),
@@ -84,14 +89,22 @@ pub(super) struct ArchiveChecks {
     commands: Vec<(Index, Command)>,
     /// The timeline that the cluster writes.
     timeline: Timeline,
+    clocks: WallClocks,
+    /// The times that the leaders have given the entries of the log.
+    entry_times: Vec<Time>,
+    /// The archive as it was at some moments of the run.
+    copies: Vec<(Moment, Objects)>,
 }
 
 impl ArchiveChecks {
-    pub(super) fn new(rng: Rng) -> ArchiveChecks {
+    /// For a run whose faults end after `chaos`.
+    pub(super) fn new(rng: Rng, chaos: Duration) -> ArchiveChecks {
+        let clocks = WallClocks::new(rng.fork(11), chaos);
         let place = Place {
             objects: BTreeMap::new(),
             owners: Vec::new(),
-            epoch: Time(1_000_000_000_000),
+            clocks: clocks.clone(),
+            begun: BTreeMap::new(),
             now: Moment(0),
             rng,
             is_calm: false,
@@ -106,6 +119,9 @@ impl ArchiveChecks {
             origin: None,
             commands: Vec::new(),
             timeline: Timeline::FIRST,
+            clocks,
+            entry_times: Vec::new(),
+            copies: Vec::new(),
         }
     }
 
@@ -116,7 +132,8 @@ impl ArchiveChecks {
         let (before, mut place) = (before.place.borrow(), self.place.borrow_mut());
         place.objects.clone_from(&before.objects);
         place.owners.clone_from(&before.owners);
-        place.epoch = Time(before.time().0 + 1);
+        self.clocks.epoch = Time(before.time().0 + 1);
+        place.clocks = self.clocks.clone();
         self.origin = Some(origin);
         self.timeline = before_timeline.next();
     }
@@ -124,6 +141,11 @@ impl ArchiveChecks {
     /// Whether the cluster was restored from an archive.
     pub(super) fn is_restored(&self) -> bool {
         self.origin.is_some()
+    }
+
+    /// Keeps the time of the next entry of the log, if it has one.
+    pub(super) fn remember_time(&mut self, time: Option<u64>) {
+        self.entry_times.extend(time.map(Time));
     }
 
     /// Keeps a command of the log for the checks.
@@ -136,8 +158,9 @@ impl ArchiveChecks {
 struct Place {
     objects: Objects,
     owners: Vec<Owner>,
-    /// The wall clock at the start of the run.
-    epoch: Time,
+    clocks: WallClocks,
+    /// The true time at which each timeline of this run got its first snapshot.
+    begun: BTreeMap<Timeline, Time>,
     now: Moment,
     rng: Rng,
     /// Whether no request fails.
@@ -155,8 +178,9 @@ struct Place {
 }
 
 impl Place {
+    /// The true time. The objects are dated by it, and only listings show the store's clock.
     fn time(&self) -> Time {
-        Time(self.epoch.0 + self.now.0 / 1_000_000)
+        self.clocks.at(self.now)
     }
 
     /// Removes an object that the archiver takes for too old. There must be a later snapshot that
@@ -241,13 +265,17 @@ impl Place {
         if !fails || self.rng.chance(30) {
             let object = Object { name, bytes, written: self.time() };
             self.objects.insert(name.to_string(), (object, content));
+            if let Content::Base(_) = name.content {
+                self.begun.entry(name.timeline).or_insert(object.written);
+            }
         }
         if fails { Err(()) } else { Ok(bytes) }
     }
 
     fn list(&self, after: Option<(Timeline, Index)>) -> Vec<Object> {
         let objects = self.objects.values().map(|(object, _)| *object);
-        objects.filter(|object| object.name.is_in(after)).collect()
+        let dated = |one: Object| Object { written: self.clocks.of_store(one.written), ..one };
+        objects.filter(|object| object.name.is_in(after)).map(dated).collect()
     }
 }
 
@@ -267,13 +295,15 @@ fn made(state: Snapshot) -> Option<Bytes> {
 
 /// A member's connection to the simulated object store.
 struct SimDepot {
+    member: usize,
     place: Rc<RefCell<Place>>,
     orders: Vec<(Moment, Order, Option<Snapshot>)>,
 }
 
 impl ArchiveStore for SimDepot {
     fn time(&self) -> Time {
-        self.place.borrow().time()
+        let place = self.place.borrow();
+        place.clocks.of_member(self.member, place.now)
     }
 
     fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {
@@ -311,13 +341,18 @@ impl Drop for SimDepot {
 
 impl World {
     /// Connects a starting member to the archive.
-    pub(super) fn archive_of(&self, state: &Snapshot) -> Option<Archive> {
+    pub(super) fn archive_of(&self, member: usize, state: &Snapshot) -> Option<Archive> {
         self.swarm.archives.then(|| {
-            let depot = SimDepot { place: self.shelf.place.clone(), orders: Vec::new() };
+            let depot = SimDepot { member, place: self.shelf.place.clone(), orders: Vec::new() };
             let retention = Retention { age: Some(KEPT_MS), bytes: None };
             let config = ArchiveConfig { depot: Box::new(depot), retention, pace: PACE };
             Archive::new(config, CLUSTER, &state.mark())
         })
+    }
+
+    /// A member's wall clock. Only seeds with an archive have wall clocks.
+    pub(super) fn wall_clock(&self, member: usize) -> Option<Time> {
+        self.swarm.archives.then(|| self.shelf.clocks.of_member(member, self.now))
     }
 
     /// Lets a member's archiver work after a turn. Returns when it needs the next turn: once by the
@@ -328,6 +363,10 @@ impl World {
             let mut place = self.shelf.place.borrow_mut();
             (place.now, place.due) = (self.now, Moment::NEVER);
             place.is_calm = self.phase >= Phase::Heal;
+            let copied = self.shelf.copies.last().map_or(Moment(0), |(made, _)| *made);
+            if self.now.since(copied) >= truth::COPY_PAUSE {
+                self.shelf.copies.push((self.now, place.objects.clone()));
+            }
         }
         archive.applied(now, &mut life.driver.output.applied);
         let (driver, status) = (&life.driver, life.driver.output.status);
@@ -336,7 +375,7 @@ impl World {
         (archive.deadline(), self.shelf.place.borrow().due)
     }
 
-    /// Checks the laws B1 to B4 ([`crate::checker`]).
+    /// Checks the laws B1 to B5 ([`crate::checker`]).
     pub(super) fn check_archive(&mut self) {
         if !self.swarm.archives {
             return;
@@ -377,14 +416,28 @@ impl World {
         if missing > 8 {
             return self.broke("B3", format!("the archive lacks the last {missing} entries"));
         }
-        for _ in 0..MOMENTS {
-            let target = self.moment(history, &mut rng);
-            let plan = match self.restored(&objects, target) {
+        if let Err(why) = self.check_copies(&mut rng) {
+            return self.broke("B1", why);
+        }
+        if let Err((law, why)) = self.check_owed((&objects, history), &mut rng) {
+            self.broke(law, why);
+        }
+        self.restore_moments((&objects, history), &mut rng);
+    }
+
+    /// Restores some moments, from the whole archive (B1) and from a damaged one (B2).
+    fn restore_moments(&mut self, (objects, history): (&Objects, &History), rng: &mut Rng) {
+        for number in 0..MOMENTS {
+            let told = self.acknowledged(history, rng).filter(|_| number == 0);
+            let target = told.unwrap_or_else(|| self.moment(history, rng));
+            let is_in_jump = matches!(target, Target::Time(time) if self.is_in_jump(time));
+            let plan = match self.restored(objects, target) {
                 Ok(plan) => plan,
+                Err(why) if is_in_jump && !why.starts_with(WRONG) => continue,
                 Err(why) => return self.broke("B1", format!("{target:?}: {why}")),
             };
             let mut damaged = objects.clone();
-            let what = damage(&mut damaged, &plan, &mut rng);
+            let what = damage(&mut damaged, &plan, rng);
             if let Err(why) = self.restored(&damaged, target)
                 && why.starts_with(WRONG)
             {
@@ -404,9 +457,10 @@ impl World {
         if rng.chance(20) {
             return Target::Newest;
         }
-        // A member that was behind may date its snapshot later than the leader its next entries.
-        let (first, last) = (stretch.first.time.0, stretch.last.time.0);
-        if rng.chance(25) && first < last {
+        if rng.chance(25) {
+            // A completion record that a clock has dated far ahead may be left over.
+            let now = self.shelf.clocks.at(self.now);
+            let [first, last] = [stretch.first, stretch.last].map(|end| end.time.min(now).0);
             return Target::Time(Time(rng.between(first, last)));
         }
         let (first, last) = (stretch.first.at.index.0.max(1), stretch.last.at.index.0.max(1));
@@ -433,14 +487,12 @@ impl World {
         let catalog = catalog(&objects);
         let (_, history) = catalog.timelines().next_back().filter(|(_, one)| !one.is_empty())?;
         let target = match self.moment(history, &mut rng) {
-            // Members date entries by their own clocks, so one time can mean a different entry for
-            // each of them. `snapshot restore` refuses a time for clusters of several members.
+            // `snapshot restore` refuses a time for clusters of several members.
             Target::Time(_) => Target::Newest,
             target => target,
         };
-        let plan = history.plan(target).expect("the archive has it");
-        let steps_after =
-            self.steps_at(&objects, &plan, until(target)).expect("it was looked at before");
+        let (plan, until) = self.way(&objects, target).expect("the archive has it");
+        let steps_after = self.steps_at(&plan, until);
         let work =
             WorkMix { time_before_run: self.now.since(Moment(0)), ..self.swarm.work.clone() };
         let chaos = Duration::from_secs(18);
@@ -513,8 +565,8 @@ impl World {
 
     /// Restores a moment, and compares it with the model.
     fn restored(&self, objects: &Objects, target: Target) -> Result<Plan, String> {
-        let plan = catalog(objects).plan(target, Some(self.shelf.timeline))?;
-        let model = self.oracle_at(self.steps_at(objects, &plan, until(target))?);
+        let (plan, until) = self.way(objects, target)?;
+        let model = self.oracle_at(self.steps_at(&plan, until));
         let (plan, store) = self.past(objects, target, &model)?;
         let wrong = |why: String| format!("{WRONG}{why}");
         equals_model(&store, &model).map_err(&wrong)?;
@@ -536,7 +588,7 @@ impl World {
         target: Target,
         model: &Model,
     ) -> Result<(Plan, MemoryStore), String> {
-        let plan = catalog(objects).plan(target, Some(self.shelf.timeline))?;
+        let (plan, until) = self.way(objects, target)?;
         let base = objects[&plan.base.name.to_string()].1.to_vec();
         check(&base, Path::new("the snapshot"))?;
         let members: Vec<Member> = model.members().values().cloned().collect();
@@ -546,26 +598,43 @@ impl World {
         let mut store = MemoryStore::default();
         let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
         let segment = |log: &Object| segment(objects, log);
-        let logs = Logs { segment: &segment, plan: &plan, until: until(target) };
+        let logs = Logs { segment: &segment, plan: &plan, until };
         logs.apply((&self.swarm.limits, at), &state, &mut store, &mut |_, _| ())?;
         Ok((plan, store))
     }
 
+    /// The objects that restore a moment, and the place at which the restore stops. The entry that
+    /// the archive names for a time must agree with what clients were told.
+    fn way(&self, objects: &Objects, target: Target) -> Result<(Plan, Until), String> {
+        let catalog = catalog(objects);
+        let history = catalog.history(self.shelf.timeline).ok_or("the timeline is missing")?;
+        match target {
+            Target::Newest => Ok((history.plan(target)?, Until::End)),
+            Target::Revision(revision) => Ok((history.plan(target)?, Until::Revision(revision))),
+            Target::Time(time) => {
+                let now = self.shelf.clocks.at(self.now);
+                let found = history.locate(time, now, &|log| segment(objects, log))?;
+                self.judge_time(time, found.last)?;
+                Ok((found.plan, Until::Entry(found.last.index)))
+            }
+        }
+    }
+
     /// The number of commands up to a moment.
-    fn steps_at(&self, objects: &Objects, plan: &Plan, until: Until) -> Result<usize, String> {
-        let steps_after = |at: Position| {
-            let place = log_place(at.index).and_then(|place| self.log.get(place));
+    fn steps_at(&self, plan: &Plan, until: Until) -> usize {
+        let steps_after = |index: Index| {
+            let place = log_place(index).and_then(|place| self.log.get(place));
             place.map_or(0, |entry| entry.steps_after)
         };
         let base = plan.base.name.end();
-        Ok(match until {
+        match until {
             Until::Revision(revision) if base.revision < revision => {
                 self.model.steps_at(revision).0
             }
-            Until::Revision(_) => steps_after(base.at),
-            Until::Time(time) => steps_after(last_until(objects, plan, time)?),
-            _ => steps_after(plan.logs.last().unwrap_or(&plan.base).name.end().at),
-        })
+            Until::Revision(_) => steps_after(base.at.index),
+            Until::Entry(index) => steps_after(index),
+            _ => steps_after(plan.logs.last().unwrap_or(&plan.base).name.end().at.index),
+        }
     }
 
     /// A model that has applied only the first `steps` commands.
@@ -585,33 +654,9 @@ fn catalog(objects: &Objects) -> Catalog {
     Catalog::new(Listing { objects, owners: Vec::new() })
 }
 
-fn until(target: Target) -> Until {
-    match target {
-        Target::Revision(revision) => Until::Revision(revision),
-        Target::Time(time) => Until::Time(time),
-        Target::Newest => Until::End,
-    }
-}
-
 fn segment(objects: &Objects, log: &Object) -> Result<Segment, String> {
     let segment = Segment::decode(&objects[&log.name.to_string()].1)?;
     segment.is(&log.name).then_some(segment).ok_or("it has another name".to_owned())
-}
-
-/// The last entry of a plan that was applied at `time` or earlier.
-fn last_until(objects: &Objects, plan: &Plan, time: Time) -> Result<Position, String> {
-    let mut last = plan.base.name.end().at;
-    for log in &plan.logs {
-        for dated in segment(objects, log)?.entries {
-            if dated.entry.at.index > last.index {
-                if dated.time > time {
-                    return Ok(last);
-                }
-                last = dated.entry.at;
-            }
-        }
-    }
-    Ok(last)
 }
 
 type Objects = BTreeMap<String, (Object, Bytes)>;

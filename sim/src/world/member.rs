@@ -299,7 +299,7 @@ impl World {
                 slot.known = machine::membership(&state);
                 let (edges, inbox) = self.edges(member, now, (&config, &state));
                 let driver = Driver::new(booted, now);
-                let archive = self.archive_of(&state);
+                let archive = self.archive_of(member, &state);
                 let debt = Debt::default();
                 self.born(member, Box::new(Life { driver, edges, inbox, debt, archive }));
             }
@@ -493,6 +493,7 @@ impl World {
 
     /// A member has a turn.
     pub(super) fn turn(&mut self, member: usize, ticket: u64) {
+        let wall_clock = self.wall_clock(member);
         let slot = &mut self.members[member];
         if slot.ticket != ticket || slot.turn_at != self.now {
             return;
@@ -504,6 +505,9 @@ impl World {
         }
         let now = slot.clock.read(self.now);
         let Some(mut life) = slot.life.take() else { return };
+        if let Some(time) = wall_clock {
+            life.driver.set_wall_clock(time);
+        }
         let mut inbox = std::mem::take(&mut life.inbox);
         let requests = &mut self.requests;
         // The number of idle slices before the next events.

@@ -136,7 +136,9 @@ impl World {
             return self.broke("R2", format!("{at} cannot be read"));
         };
         // The command that carries the time of the entry is nobody's request.
-        commands.drain(..usize::from(codec::time_of(&entry.data).is_some()));
+        let time = codec::time_of(&entry.data);
+        commands.drain(..usize::from(time.is_some()));
+        self.shelf.remember_time(time);
         let steps_before = self.model.steps().len();
         let steps_after = steps_before + commands.len();
         self.log.push(Committed { at, digest, steps_before, steps_after, when: self.now });
