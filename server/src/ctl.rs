@@ -190,6 +190,7 @@ pub fn say(bytes: &[u8]) -> Result<(), Exit> {
 
 /// Writes to the standard error. A failure is ignored, because it could not be reported.
 pub fn complain(text: &str) {
+    let text = crate::secrets::hidden(text);
     let _ = std::io::stderr().write_all(text.as_bytes()).inspect_err(end_with_reader);
 }
 

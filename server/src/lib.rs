@@ -43,6 +43,7 @@ pub mod logging;
 pub mod metrics;
 pub mod observer;
 pub mod probe;
+mod secrets;
 pub mod slow;
 pub mod web;
 

@@ -13,6 +13,7 @@
 //!     is full, lines are dropped, and a later line reports their number.
 //!  3. A sink that fails loses lines; it stops neither the process nor the other sinks.
 //!  4. Of other crates only warnings and errors are shown.
+//!  5. Keys, tokens and the passwords of URLs are hidden in every value (`secrets.rs`).
 //!
 //! Worked example: `tracing::info!(took = %took(elapsed), "restored")` in `server/src/boot.rs`
 //! becomes
@@ -169,7 +170,7 @@ pub fn start(level: Level, format: Format, sinks: Vec<Sink>) -> io::Result<(Line
 #[track_caller]
 pub fn report_end(sentence: &str, message: &str, fields: &[(&str, &str)]) {
     let text = match io::stderr().is_terminal() {
-        true => format!("{sentence}\n").into_bytes(),
+        true => format!("{}\n", crate::secrets::hidden(sentence)).into_bytes(),
         false => line::of_end(message, fields, SystemTime::now()),
     };
     // There is nowhere to report a failure to.

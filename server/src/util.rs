@@ -70,7 +70,7 @@ pub fn main(args: &[OsString]) -> i32 {
     match answer(args) {
         Ok(text) => i32::from(std::io::stdout().write_all(&text).is_err()),
         Err(Failure { code, sentence }) => {
-            eprintln!("Error: {sentence}");
+            eprintln!("Error: {}", crate::secrets::hidden(&sentence));
             code
         }
     }

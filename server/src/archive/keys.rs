@@ -64,7 +64,7 @@ impl SecretKeys {
 }
 
 fn keys<K>(path: &Path, form: &str, key: impl Fn(&str) -> Option<K>) -> Result<Vec<K>, String> {
-    let place = path.display();
+    let place = crate::secrets::file(path);
     let text = fs::read_to_string(path).map_err(|error| format!("cannot read {place}: {error}"))?;
     // Some editors begin a file with a byte order mark.
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);

@@ -126,7 +126,8 @@ impl Signer {
     pub fn load(options: &JwtOptions) -> Result<Signer, String> {
         let read = |file: &str| match file {
             "" => Ok(Vec::new()),
-            file => fs::read(file).map_err(|error| format!("{file}: {error}")),
+            file => fs::read(file)
+                .map_err(|error| format!("{}: {error}", crate::secrets::file(file.as_ref()))),
         };
         let (public, private) = (read(&options.pub_key)?, read(&options.priv_key)?);
         Signer::new(options, &public, &private)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::{ConfigError, scan::Values, value};
 use crate::auth::jwt::JwtOptions;
 use crate::auth::{BCRYPT_COST, SIMPLE_TTL};
+use crate::secrets::HIDDEN;
 
 /// The flags of authentication, with keys as file names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,16 +59,18 @@ pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<AuthFl
 /// The costs that bcrypt supports.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
+/// No error quotes the text, which can contain a key in place of its file.
 fn token(text: &str, warnings: &mut Vec<String>) -> Result<TokenFlag, String> {
-    let refused = |why: String| format!("auth: invalid auth options: --auth-token {text:?}: {why}");
+    let refused = |why: String| format!("auth: invalid auth options: --auth-token: {why}");
     let mut parts = text.split(',');
     let kind = parts.next().unwrap_or_default();
     let mut options: Vec<(&str, &str)> = Vec::new();
-    for part in parts {
+    for (number, part) in (1..).zip(parts) {
         let pair = part.split_once('=').filter(|(_, value)| !value.contains('='));
-        let (name, value) = pair.ok_or_else(|| refused(format!("{part:?} is not name=value")))?;
+        let (name, value) =
+            pair.ok_or_else(|| refused(format!("option {number} is not name=value")))?;
         if options.iter().any(|(known, _)| *known == name) {
-            return Err(refused(format!("{name} is given twice")));
+            return Err(refused(format!("option {number} is given twice")));
         }
         options.push((name, value));
     }
@@ -75,7 +78,7 @@ fn token(text: &str, warnings: &mut Vec<String>) -> Result<TokenFlag, String> {
         "simple" => Ok(TokenFlag::Simple),
         "" => Ok(TokenFlag::Nothing),
         "jwt" => jwt(&options, warnings).map(TokenFlag::Jwt).map_err(refused),
-        other => Err(refused(format!("{other:?} is neither simple nor jwt"))),
+        _ => Err(refused("it begins with neither simple nor jwt".to_owned())),
     }
 }
 
@@ -88,11 +91,15 @@ fn jwt(options: &[(&str, &str)], warnings: &mut Vec<String>) -> Result<JwtOption
             "priv-key" => jwt.priv_key = (*value).to_owned(),
             "ttl" if value.is_empty() => {}
             "ttl" => {
-                let ns = value::duration_ns(value).map_err(|why| format!("ttl: {why}"))?;
+                let ns = value::duration_ns(value).map_err(|_| "ttl is no duration such as 10m")?;
                 // With a negative `ttl`, tokens have expired as soon as they are made, as in etcd.
                 jwt.ttl = Some(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)));
             }
-            name => warnings.push(format!("unknown JWT options: {name}")),
+            name => {
+                // The end of a key in base64 looks like an option without a value.
+                let name = if value.is_empty() { HIDDEN } else { name };
+                warnings.push(format!("unknown JWT options: {name}"));
+            }
         }
     }
     if jwt.sign_method.is_empty() {

@@ -57,7 +57,7 @@ pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, Con
     for setting in &document.settings {
         taken
             .take(setting)
-            .map_err(|why| at(path, setting.line, &format!("{}: {why}", setting.key)))?;
+            .map_err(|why| at(path, setting.line, &format!("{}: {why}", shown(&setting.key))))?;
     }
     let mut warnings = taken.warnings(path);
     warnings.extend(document.repeated.iter().map(|twice| {
@@ -93,6 +93,15 @@ fn text(bytes: io::Result<Vec<u8>>) -> Result<String, String> {
     // Some editors on Windows put a byte order mark first, and text from web pages can have
     // no-break spaces.
     Ok(text.trim_start_matches('\u{feff}').replace('\u{a0}', " "))
+}
+
+/// A key for a message. A password without quotes can become a part of a key: `password:x: y` and
+/// `password: {x: y}`.
+fn shown(key: &str) -> String {
+    match key.split_once("password.") {
+        Some((above, _)) => format!("{above}password"),
+        None => crate::secrets::argument(key),
+    }
 }
 
 fn at(path: &str, line: usize, what: &str) -> ConfigError {
@@ -154,6 +163,7 @@ impl FileSettings {
                 }
                 let meant = keys::nearest(key).map(|key| format!(": did you mean {key}?"));
                 let meant = meant.unwrap_or_default();
+                let key = shown(key);
                 self.told
                     .push((*line, format!("the unknown key {key} is ignored, as by etcd{meant}")));
             }

@@ -13,6 +13,7 @@ use super::file::{self, Origin};
 use super::flags::{self, FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT};
 use super::url::{self, MemberUrl};
 use super::{ConfigError, Machine, cluster, removed, value};
+use crate::secrets;
 
 /// The request of a command line.
 pub enum Scanned {
@@ -65,7 +66,7 @@ pub fn scan(
     // A bare `--` ends the flags.
     at += usize::from(args.get(at).is_some_and(|arg| arg == "--"));
     if let Some(stray) = args.get(at) {
-        return Err(stray_argument(stray, at));
+        return Err(stray_argument(stray, &args[..at]));
     }
     if values.switch("version") {
         return Ok(Scanned::Version);
@@ -90,7 +91,7 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, ConfigError> {
         return Ok(None);
     }
     if name.starts_with('-') || name.starts_with('=') {
-        return Err(usage(format!("bad flag syntax: {arg}")));
+        return Err(usage(format!("bad flag syntax: {}", secrets::argument(arg))));
     }
     Ok(Some(match name.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -115,6 +116,7 @@ fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, Config
             let meant = flags::nearest_flag(name);
             let meant = meant.map(|meant| format!(": did you mean --{meant}?"));
             let meant = meant.unwrap_or_default();
+            let name = secrets::argument(name);
             Err(usage(format!("flag provided but not defined: -{name}{meant}")))
         }
     }
@@ -168,9 +170,18 @@ fn invalid(variable: &str, value: &str, error: &str) -> ConfigError {
     ConfigError::unfit(format!("invalid value {value:?} for {variable}: {error}"))
 }
 
-fn stray_argument(stray: &str, at: usize) -> ConfigError {
-    match stray {
-        _ if at == 0 => ConfigError::unfit(format!(
+fn stray_argument(stray: &str, before: &[String]) -> ConfigError {
+    // A password with a space in it, or after `=` and a space, becomes an argument of its own.
+    let flag = before.iter().rev().find(|word| word.starts_with('-'));
+    let flag = flag.and_then(|flag| flag.split('=').next());
+    let stray = secrets::argument(stray);
+    match flag {
+        Some(flag) if secrets::is_secret_name(flag) || flag.ends_with("-user") => {
+            ConfigError::unfit(format!(
+                "the argument after the value of {flag} is not a valid flag"
+            ))
+        }
+        _ if before.is_empty() => ConfigError::unfit(format!(
             "{stray:?} is not a valid flag: the first word may be ctl, util, gateway or grpc-proxy, and --help lists the flags"
         )),
         _ => ConfigError::unfit(format!("{stray:?} is not a valid flag")),

@@ -282,6 +282,9 @@ impl<'a> Reader<'a> {
         };
         if let Some((at, text)) = lines().find(|(_, text)| lacks_space(text)) {
             let word = text.trim().split(':').next().unwrap_or_default();
+            // A line that begins with another word can be the rest of a password.
+            let is_key = |letter: char| letter.is_ascii_lowercase() || letter == '-';
+            let word = if word.chars().all(is_key) { word } else { crate::secrets::HIDDEN };
             return Flaw { line: at + 1, what: format!("write a space after \"{word}:\"") };
         }
         Flaw { line, what: format!("this is no YAML: {cause}") }

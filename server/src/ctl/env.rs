@@ -26,7 +26,10 @@ pub fn apply(invocation: &mut Invocation, env: &[Variable]) -> Result<Vec<String
             Some(_) if value.is_empty() => {}
             Some(flag) => drop(invocation.flags.set(flag, value)),
             None if SILENT.contains(&name.as_ref()) => {}
-            None => warnings.push(format!("{name}={}", String::from_utf8_lossy(value))),
+            None => {
+                let value = String::from_utf8_lossy(value);
+                warnings.push(format!("{name}={}", crate::secrets::value(&name, &value)));
+            }
         }
     }
     Ok(warnings)

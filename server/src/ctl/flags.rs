@@ -182,7 +182,10 @@ impl Flags {
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), FlagError> {
         if body.starts_with(b"-") || body.starts_with(b"=") {
-            return Err(FlagError::Bad(format!("bad flag syntax: --{}", shown(body))));
+            return Err(FlagError::Bad(format!(
+                "bad flag syntax: --{}",
+                crate::secrets::argument(&shown(body))
+            )));
         }
         let (name, given) = match body.iter().position(|byte| *byte == b'=') {
             Some(at) => (shown(&body[..at]), Some(&body[at + 1..])),
@@ -190,7 +193,8 @@ impl Flags {
         };
         let Some(flag) = self.vocabulary.iter().find(|flag| flag.name == name).copied() else {
             let help = name == "help" && given.is_none();
-            let unknown = FlagError::Bad(format!("unknown flag: --{name}"));
+            let unknown =
+                FlagError::Bad(format!("unknown flag: --{}", crate::secrets::argument(&name)));
             return Err(if help { FlagError::Help } else { unknown });
         };
         let value = match given {
@@ -215,7 +219,8 @@ impl Flags {
             let letter = char::from(*letter);
             let found = self.vocabulary.iter().find(|flag| flag.short == Some(letter)).copied();
             let Some(flag) = found else {
-                let unknown = format!("unknown shorthand flag: {letter:?} in -{}", shown(left));
+                let left = crate::secrets::argument(&shown(left));
+                let unknown = format!("unknown shorthand flag: {letter:?} in -{left}");
                 return Err(if letter == 'h' { FlagError::Help } else { FlagError::Bad(unknown) });
             };
             let (value, next): (&[u8], &[u8]) = match tail {

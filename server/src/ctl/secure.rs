@@ -138,6 +138,7 @@ impl Secure {
             (true, true) => None,
             (false, false) => Some(Identity::read(&files, &flag("cert"), &flag("key"))?),
             _ => {
+                let key = if key.is_empty() { "".into() } else { crate::secrets::file(&files.key) };
                 return Err(format!(
                     "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
                 ));

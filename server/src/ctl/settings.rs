@@ -93,7 +93,14 @@ impl Settings {
         if flags.switch("debug") {
             let mut names = session.invocation.inherited.clone();
             names.sort_unstable();
-            let line = |name| format!("{}={}\n", env::variable(name), flags.printed(name));
+            let line = |name| {
+                let value = flags.printed(name);
+                let value = match name {
+                    "key" if !value.is_empty() => crate::secrets::file(value.as_ref()),
+                    _ => crate::secrets::value(name, &value),
+                };
+                format!("{}={value}\n", env::variable(name))
+            };
             names.into_iter().for_each(|name| complain(&line(name)));
         }
         for name in ["cert", "key", "cacert"] {

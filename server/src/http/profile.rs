@@ -99,7 +99,7 @@ fn index() -> String {
 
 /// The arguments with zeros between them, as Linux and Go have them.
 fn command_line() -> String {
-    let arguments = std::env::args_os().map(|text| text.to_string_lossy().into_owned());
+    let arguments = crate::secrets::command_line(std::env::args_os());
     arguments.collect::<Vec<_>>().join("\0")
 }
 

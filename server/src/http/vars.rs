@@ -15,7 +15,7 @@ use crate::metrics::resident_bytes;
 
 /// The page.
 pub fn page() -> Reply {
-    let arguments = std::env::args_os().map(|text| text.to_string_lossy().into_owned());
+    let arguments = crate::secrets::command_line(std::env::args_os());
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let variables = [
         ("cmdline", Value::from_iter(arguments)),

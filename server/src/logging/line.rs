@@ -16,6 +16,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
+use crate::secrets::hidden;
+
 /// `--log-format`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -59,9 +61,9 @@ pub fn of_end(message: &str, fields: &[(&str, &str)], at: SystemTime) -> Vec<u8>
         json.push(',');
         push_string(&mut json, key);
         json.push(':');
-        push_string(&mut json, clipped(value));
+        push_string(&mut json, clipped(&hidden(value)));
     }
-    compose(Format::Json, ["error", &timestamp(at), &caller, message], &json)
+    compose(Format::Json, ["error", &timestamp(at), &caller, &hidden(message)], &json)
 }
 
 /// A duration as etcd's logs show it, in Go's notation: `1.5s`, `2m3s`, `150ms`, `7.2µs`.
@@ -190,6 +192,8 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
+        // A client's megabytes are not searched. A secret that begins before the cut ends soon.
+        let value = &hidden(&value[..value.floor_char_boundary(2 * VALUE_BYTES_MAX)]);
         if field.name() == "message" {
             return clipped(value).clone_into(&mut self.message);
         }

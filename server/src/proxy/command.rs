@@ -87,7 +87,10 @@ pub fn parse(proxy: Proxy, args: &[OsString]) -> Result<Parsed, String> {
     let name = proxy.name();
     let args: Vec<Vec<u8>> = args.iter().cloned().map(OsString::into_vec).collect();
     let mut flags = Flags::new(proxy.flags().to_vec());
-    let hint = |text: String| format!("Error: {text}\nRun 'holdfast {name} --help' for its flags.");
+    let hint = |text: String| {
+        let text = crate::secrets::hidden(&text);
+        format!("Error: {text}\nRun 'holdfast {name} --help' for its flags.")
+    };
     let operands = match flags.parse(&args) {
         Ok(operands) => operands,
         Err(FlagError::Help) => return Ok(Parsed::Help(help(proxy))),

@@ -1,7 +1,7 @@
 //! Reads the certificate and key files that the TLS flags name, and detects changes of them.
 //!
 //! Laws: (1) at most [`FILE_BYTES_MAX`] of a file are read into memory; (2) each error names the
-//! file, its flag, and what the file must hold.
+//! file, its flag, and what the file must hold; (3) no error contains a part of a file.
 //!
 //! Worked example: a file `a.pem` with a key in place of a certificate gives the error
 //! `--cert-file a.pem: no certificate is in it: …`.
@@ -12,10 +12,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use super::{KeyFiles, TlsOptions};
+use crate::secrets;
 
 /// Larger than any list of revoked certificates.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -111,9 +112,10 @@ impl Identity {
     /// Law 2.
     pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
         let chain = certificates(&files.certificate, cert_flag)?;
-        let place = place(&files.key, key_flag);
-        let key = PrivateKeyDer::from_pem_slice(&bytes_of(&files.key, key_flag)?);
+        let place = format!("{key_flag} {}", secrets::file(&files.key));
+        let key = PrivateKeyDer::from_pem_slice(&bytes_at(&files.key, &place)?);
         let key = key.map_err(|error| {
+            let error = flaw(&error);
             format!(
                 "{place}: no private key is in it: {error}; it must be PEM with PRIVATE KEY, RSA PRIVATE KEY or EC \
                  PRIVATE KEY, without a password"
@@ -133,7 +135,7 @@ pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'stati
     let cause = match read {
         Ok(certificates) if !certificates.is_empty() => return Ok(certificates),
         Ok(_) => "it has no such part".to_owned(),
-        Err(error) => error.to_string(),
+        Err(error) => flaw(&error).to_owned(),
     };
     let place = place(path, flag);
     Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
@@ -147,7 +149,21 @@ fn lists(path: &Path, flag: &str) -> Result<Vec<Vec<u8>>, String> {
     match lists.map(|list| list.map(|list| list.to_vec())).collect::<Result<Vec<_>, _>>() {
         Ok(lists) if !lists.is_empty() => Ok(lists),
         Ok(_) => Ok(vec![bytes]),
-        Err(error) => Err(format!("{}: a list in it cannot be read: {error}", place(path, flag))),
+        Err(error) => {
+            Err(format!("{}: a list in it cannot be read: {}", place(path, flag), flaw(&error)))
+        }
+    }
+}
+
+/// What is wrong with a PEM file. The parser's own text quotes the file, which can hold a key.
+fn flaw(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::NoItemsFound => "no items found",
+        pem::Error::IllegalSectionStart { .. } | pem::Error::MissingSectionEnd { .. } => {
+            "a BEGIN or END line is damaged or missing, or the line ends were lost"
+        }
+        pem::Error::Base64Decode(_) => "a part is not base64",
+        _ => "it is damaged",
     }
 }
 
@@ -156,29 +172,41 @@ fn place(path: &Path, flag: &str) -> String {
 }
 
 fn bytes_of(path: &Path, flag: &str) -> Result<Vec<u8>, String> {
+    bytes_at(path, &place(path, flag))
+}
+
+fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| format!("{}: cannot be read: {error}", place(path, flag)))?;
+    read.map_err(|error| format!("{place}: cannot be read: {error}"))?;
     Ok(bytes)
 }
 
-/// The certificates that the system trusts, from the file in `SSL_CERT_FILE` or from the usual
-/// places of Linux distributions.
+/// The certificates that the system trusts: those of the file in `SSL_CERT_FILE` or of the usual
+/// file of a Linux distribution, and those of all files in the folders of `SSL_CERT_DIR`.
 ///
 /// # Errors
 /// None is found.
 pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, String> {
+    // Damaged certificates are skipped.
+    let read = |path: PathBuf| -> Vec<_> {
+        let bytes = bytes_of(&path, "").unwrap_or_default();
+        CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok).collect()
+    };
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let places = named.into_iter().chain(SYSTEM_FILES.map(PathBuf::from));
-    for path in places {
-        let Ok(bytes) = bytes_of(&path, "") else { continue };
-        // Damaged certificates are skipped.
-        let found: Vec<_> = CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok).collect();
-        if !found.is_empty() {
-            return Ok(found);
+    let files = named.into_iter().chain(SYSTEM_FILES.map(PathBuf::from));
+    let mut found = files.map(read).find(|found| !found.is_empty()).unwrap_or_default();
+    let folders = std::env::var_os("SSL_CERT_DIR").unwrap_or_default();
+    let entries = std::env::split_paths(&folders).flat_map(fs::read_dir).flatten().flatten();
+    found.extend(entries.map(|entry| entry.path()).filter(|path| path.is_file()).flat_map(read));
+    found.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
+    found.dedup();
+    match found.is_empty() {
+        true => {
+            Err("the system has no certificates that it trusts: name a file of your own".into())
         }
+        false => Ok(found),
     }
-    Err("the system has no certificates that it trusts: name a file of your own".to_owned())
 }
 
 const SYSTEM_FILES: [&str; 5] = [
