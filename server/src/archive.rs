@@ -24,7 +24,9 @@ use holdfast_core::time::Instant;
 use holdfast_storage::snapshot::Snapshot;
 use tracing::info;
 
+mod bucket;
 pub mod courier;
+pub(crate) mod directory;
 mod http;
 pub mod keys;
 pub mod place;

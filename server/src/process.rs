@@ -192,7 +192,7 @@ fn open_archive(
     let open = move || {
         if let Kind::Directory(path) = place::kind(&flags.url)? {
             let refused = |error| format!("cannot make the directory {}: {error}", path.display());
-            std::fs::create_dir_all(path).map_err(refused)?;
+            crate::archive::directory::make_folder(path).map_err(refused)?;
         }
         Ok(ArchiveLocation::open(&flags.url)?.of(cluster))
     };

@@ -17,7 +17,6 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
@@ -26,13 +25,12 @@ use holdfast_archive::history::Object;
 use holdfast_archive::name::{BASES, LOGS, Name, Owner, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::{ClusterId, Index};
-use object_store::aws::AmazonS3Builder;
 use object_store::buffered::BufWriter;
-use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 
-use super::http::Connector;
+use super::bucket::{self, Bucket, STALL, Settings};
+use super::directory::Directory;
 use super::keys::ENDING;
 
 /// The directory or bucket of `--experimental-archive-url`.
@@ -99,6 +97,11 @@ pub fn kind(url: &str) -> Result<Kind<'_>, String> {
     let forms = "write a directory as /path or file:///path, and a bucket as s3://bucket/folder";
     if let Some(rest) = url.strip_prefix("s3://") {
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
+        if bucket.contains('@') || (bucket.contains(':') && folder.contains('@')) {
+            return Err("an s3:// URL takes no credentials: set AWS_ACCESS_KEY_ID and \
+                        AWS_SECRET_ACCESS_KEY"
+                .to_owned());
+        }
         return match bucket.is_empty() {
             true => Err(format!("{url:?} names no bucket: {forms}")),
             false => Ok(Kind::Bucket(bucket, folder)),
@@ -122,25 +125,15 @@ impl ArchiveLocation {
     pub fn open(url: &str) -> Result<ArchiveLocation, String> {
         let (store, folder): (Arc<dyn ObjectStore>, _) = match kind(url)? {
             Kind::Directory(path) => {
-                let refused =
-                    |error: &dyn fmt::Display| format!("cannot use {}: {error}", path.display());
-                // `LocalFileSystem` has a longer error for a directory that does not exist.
-                path.canonicalize().map_err(|error| refused(&error))?;
-                let store =
-                    LocalFileSystem::new_with_prefix(path).map_err(|error| refused(&error))?;
-                (Arc::new(store.with_fsync(true)), "")
+                let refused = |error| format!("cannot use {}: {error}", path.display());
+                (Arc::new(Directory::open(path).map_err(refused)?), "")
             }
             Kind::Bucket(bucket, folder) => {
-                let retry = RetryConfig {
-                    max_retries: 3,
-                    retry_timeout: Duration::from_secs(30),
-                    ..RetryConfig::default()
-                };
-                let builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-                let builder = builder.with_http_connector(Connector).with_retry(retry);
-                let store =
-                    builder.build().map_err(|error| format!("cannot use {url}: {error}"))?;
-                (Arc::new(store), folder)
+                if folder.len() > KEY_BYTES_MAX {
+                    return Err(format!("cannot use {url}: the name of the folder is too long"));
+                }
+                let store = Bucket::open(bucket, &Settings::new(std::env::vars_os()), STALL);
+                (Arc::new(store.map_err(|why| format!("cannot use {url}: {why}"))?), folder)
             }
         };
         Ok(ArchiveLocation { store, folder: ObjectPath::from(folder), url: url.into() })
@@ -187,7 +180,10 @@ impl ArchiveLocation {
     }
 
     fn failed(&self, error: &object_store::Error) -> String {
-        format!("{}: {error}", self.url)
+        match kind(&self.url) {
+            Ok(Kind::Bucket(..)) => format!("{}: {}", self.url, bucket::cause(error)),
+            _ => format!("{}: {error}", self.url),
+        }
     }
 }
 
@@ -307,6 +303,9 @@ fn found(name: &str, meta: &ObjectMeta) -> Option<Found> {
     let object = Object { name, bytes: meta.size, written: Time(written) };
     Some(Found { object, path: meta.location.clone() })
 }
+
+/// The longest key that S3 allows.
+const KEY_BYTES_MAX: usize = 1024;
 
 /// Large objects are written in parts of this size. S3 allows 10,000 parts for an object.
 const PART_BYTES: usize = 16 << 20;

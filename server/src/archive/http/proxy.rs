@@ -1,0 +1,186 @@
+//! Chooses the HTTP proxy for a request from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
+//! `NO_PROXY`, and opens a tunnel through it. A variable in lower case wins over its upper case.
+//!
+//! Laws: (1) a malformed variable fails the requests that need it, and they do not bypass the
+//! proxy; (2) no error contains a variable's value, which can hold a password.
+//!
+//! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, a request to
+//! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
+
+use std::io;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::Uri;
+use percent_encoding::percent_decode_str;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use url::Url;
+
+/// The content of the variables.
+pub struct Proxies {
+    secure: Option<Result<Proxy, String>>,
+    plain: Option<Result<Proxy, String>>,
+    exceptions: String,
+}
+
+/// An HTTP proxy.
+pub struct Proxy {
+    /// `host:port`
+    pub address: String,
+    /// Whether the proxy itself speaks TLS.
+    pub is_secure: bool,
+    /// The value of the header `Proxy-Authorization`.
+    pub authorization: Option<String>,
+}
+
+impl Proxies {
+    /// `variable` returns the value of a variable that is set.
+    pub fn read<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> Proxies {
+        let first = |names: &[&str]| {
+            let mut names = names.iter().flat_map(|name| [name.to_string(), name.to_uppercase()]);
+            names.find_map(|name| Some((variable(&name)?, name)))
+        };
+        let proxy = |name| {
+            let (value, name) = first(&[name, "all_proxy"])?;
+            let form = "write it as http://host:port or http://user:password@host:port";
+            Some(Proxy::parse(value).ok_or_else(|| format!("{name} is no HTTP proxy: {form}")))
+        };
+        let exceptions = first(&["no_proxy"]).map_or("", |(value, _)| value).to_lowercase();
+        Proxies { secure: proxy("https_proxy"), plain: proxy("http_proxy"), exceptions }
+    }
+
+    /// The proxy for a request, if it has one.
+    pub fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, String> {
+        let host = uri.host().unwrap_or_default().to_lowercase();
+        let mut exceptions = self.exceptions.split([',', ' ']).filter(|one| !one.is_empty());
+        if exceptions.any(|exception| covers(exception, &host, super::port_of(uri))) {
+            return Ok(None);
+        }
+        let proxy = if super::is_secure(uri) { &self.secure } else { &self.plain };
+        proxy.as_ref().map(|proxy| proxy.as_ref().map_err(String::clone)).transpose()
+    }
+}
+
+impl Proxy {
+    fn parse(text: &str) -> Option<Proxy> {
+        let scheme = if text.contains("://") { "" } else { "http://" };
+        let url = Url::parse(&format!("{scheme}{text}")).ok()?;
+        // After a `/`, `?` or `#` in a password, its beginning would be taken for the host.
+        let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
+        if !matches!(url.scheme(), "http" | "https") || !is_bare {
+            return None;
+        }
+        let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+        let encoded = BASE64.encode(percent_decode_str(&login).collect::<Vec<u8>>());
+        Some(Proxy {
+            address: format!("{}:{}", url.host_str()?, url.port_or_known_default()?),
+            is_secure: url.scheme() == "https",
+            authorization: (login != ":").then(|| format!("Basic {encoded}")),
+        })
+    }
+
+    /// Asks the proxy to connect `stream` to `target` (`host:port`).
+    pub async fn tunnel<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: &mut S,
+        target: &str,
+    ) -> io::Result<()> {
+        let login = self.authorization.as_ref();
+        let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n"));
+        let login = login.unwrap_or_default();
+        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
+        // The bytes after the head belong to the server, so none of them may be read here.
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            if head.len() == HEAD_BYTES_MAX {
+                return Err(io::Error::other("its answer is too long"));
+            }
+            head.push(stream.read_u8().await?);
+        }
+        let head = String::from_utf8_lossy(&head);
+        match head.split_whitespace().nth(1).and_then(|status| status.parse::<u16>().ok()) {
+            Some(200..300) => Ok(()),
+            Some(status) => Err(io::Error::other(format!("it refuses with status {status}"))),
+            None => Err(io::Error::other("its answer is not HTTP")),
+        }
+    }
+}
+
+/// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
+/// domain with an optional port.
+fn covers(exception: &str, host: &str, port: u16) -> bool {
+    let ip = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    if let Some((network, bits)) = exception.split_once('/') {
+        let common = match (ip(network), ip(host)) {
+            (Some(IpAddr::V4(a)), Some(IpAddr::V4(b))) => {
+                (a.to_bits() ^ b.to_bits()).leading_zeros()
+            }
+            (Some(IpAddr::V6(a)), Some(IpAddr::V6(b))) => {
+                (a.to_bits() ^ b.to_bits()).leading_zeros()
+            }
+            _ => return false,
+        };
+        return bits.parse().is_ok_and(|bits: u32| common >= bits);
+    }
+    let name = exception.strip_suffix(&format!(":{port}")).filter(|_| ip(exception).is_none());
+    let name = name.unwrap_or(exception);
+    let domain = name.trim_start_matches(['*', '.']);
+    match ip(host) {
+        _ if name == "*" => true,
+        Some(host) => ip(name) == Some(host),
+        None => {
+            host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        }
+    }
+}
+
+/// The most bytes of a proxy's answer to `CONNECT`.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(variables: &[(&str, &str)], url: &str) -> Result<Option<String>, String> {
+        let value = |name: &str| variables.iter().find(|one| one.0 == name).map(|one| one.1);
+        let proxies = Proxies::read(value);
+        Ok(proxies.of(&url.parse().expect("a URL"))?.map(|proxy| proxy.address.clone()))
+    }
+
+    #[test]
+    fn the_scheme_chooses_the_variable() {
+        let variables =
+            [("HTTPS_PROXY", "a:1"), ("https_proxy", "b:2"), ("ALL_PROXY", "https://c")];
+        assert_eq!(chosen(&variables, "https://s3"), Ok(Some("b:2".to_owned())));
+        assert_eq!(chosen(&variables, "http://s3"), Ok(Some("c:443".to_owned())));
+        assert_eq!(chosen(&variables[..2], "http://s3"), Ok(None));
+        for wrong in ["socks5://a:1", "http://ann:12/hunter2@a:1", "http://ann:hunter2@"] {
+            let why = chosen(&[("HTTP_PROXY", wrong)], "http://s3").expect_err(wrong);
+            assert!(why.starts_with("HTTP_PROXY is no") && !why.contains("hunter2"), "{why}");
+        }
+    }
+
+    #[test]
+    fn exceptions_are_domains_addresses_and_networks() {
+        for (exceptions, url, is_direct) in [
+            ("*", "http://s3", true),
+            ("x, Example.org", "http://s3.example.org", true),
+            (".example.org", "http://example.org", true),
+            ("example.org", "http://badexample.org", false),
+            ("example.org:80", "http://example.org", true),
+            ("example.org:9000", "http://example.org", false),
+            ("10.0.0.0/8", "http://10.1.2.3:9000", true),
+            ("10.0.0.0/16", "http://10.1.2.3", false),
+            ("2.3", "http://10.1.2.3", false),
+            ("::1", "http://[::1]:1", true),
+            ("[::1]:80", "http://[::1]", true),
+            ("fd00::/8", "http://[fd12::1]", true),
+        ] {
+            let proxy = chosen(&[("http_proxy", "a:1"), ("NO_PROXY", exceptions)], url);
+            assert_eq!(proxy.map(|proxy| proxy.is_none()), Ok(is_direct), "{exceptions} {url}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Tests the environment variables for an archive in a bucket, with servers that stand in for S3
+//! and for a proxy.
+
+#[path = "../../src/archive/bucket/mock.rs"]
+pub mod mock;
+
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::Arc;
+
+use holdfast_server::tls::suites::Protocol;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+
+use crate::member::Member;
+use crate::rig::{Scratch, Server, binary, ctl};
+use mock::{EMPTY, answer, header};
+
+/// The error of a tool that has listed an empty bucket.
+const REACHED: &str = "no archive found";
+
+/// Lists the archive. Returns the error.
+fn list(endpoint: &str, changes: &[(&str, &str)]) -> String {
+    let mut command = Command::new(binary());
+    command.args(["util", "snapshot", "list", "--from", "s3://bucket/a"]);
+    let output = command.env_clear().envs(mock::variables(endpoint, changes)).output();
+    let output = output.expect("the binary runs");
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{changes:?}: {said}");
+    said
+}
+
+#[track_caller]
+fn expect(endpoint: &str, changes: &[(&str, &str)], wanted: &str) {
+    let said = list(endpoint, changes);
+    assert!(said.contains(wanted), "{changes:?}: {said}");
+}
+
+fn empty_bucket() -> String {
+    format!("http://{}", mock::serve(|head, stream| answer(head, stream, 200, EMPTY)))
+}
+
+/// A server's configuration for TLS, and the path of its certificate in `folder`.
+fn certificate(folder: &Scratch) -> (Arc<ServerConfig>, String) {
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("it signs");
+    let path = folder.0.join("ca.pem");
+    std::fs::write(&path, made.cert.pem()).expect("it is ours");
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
+    let config = ServerConfig::builder_with_provider(Protocol::default().provider());
+    let config = config.with_safe_default_protocol_versions().expect("ring has them");
+    let config = config.with_no_client_auth();
+    let config = config.with_single_cert(vec![made.cert.der().clone()], key).expect("they fit");
+    (Arc::new(config), path.to_string_lossy().into_owned())
+}
+
+fn answer_with_tls(config: &Arc<ServerConfig>, stream: TcpStream) -> io::Result<()> {
+    let session = ServerConnection::new(config.clone()).expect("a session");
+    let mut stream = StreamOwned::new(session, stream);
+    let head = mock::head(&mut stream)?;
+    assert_eq!(header(&head, "proxy-authorization"), None, "that is for the proxy alone");
+    answer(&head, &mut stream, 200, EMPTY)
+}
+
+#[test]
+fn a_slip_in_a_variable_is_mended_or_named() {
+    let endpoint = empty_bucket();
+    for (name, value) in [
+        ("AWS_ACCESS_KEY_ID", "id\n"),
+        ("AWS_SESSION_TOKEN", "token\r\n"),
+        ("AWS_REGION", "us-east-1\n"),
+        ("AWS_ENDPOINT_URL", &format!("{endpoint}/ ")),
+        ("AWS_ENDPOINT_URL_S3", ""),
+    ] {
+        expect(&endpoint, &[(name, value)], REACHED);
+    }
+    for (name, value) in [
+        ("AWS_ACCESS_KEY_ID", "one\ntwo"),
+        ("AWS_SESSION_TOKEN", "one\u{7f}two"),
+        ("AWS_DEFAULT_REGION", "one\ntwo"),
+        ("AWS_DEFAULT_CONTENT_TYPE", "one\ntwo"),
+        ("AWS_ENDPOINT_URL", &format!("{endpoint} x")),
+        ("AWS_ENDPOINT_URL", &format!("{endpoint}00000")),
+        ("AWS_ENDPOINT_URL", &format!("{endpoint}/{}", "a".repeat(70_000))),
+        ("AWS_ENDPOINT_URL", &format!("\"{endpoint}\"")),
+        ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/a b"),
+    ] {
+        expect(&endpoint, &[(name, value)], name);
+    }
+}
+
+#[tokio::test]
+async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
+    let mut server = Server::prepare("bucket", &["--experimental-archive-url=s3://bucket/a"]);
+    let mut command = Command::new(binary());
+    let variables = mock::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
+    command.args(server.layout.arguments(0)).env_clear().envs(variables);
+    server.member = Some(Member::start_as(&server.layout, 0, &mut command).expect("it runs"));
+    server.says("AWS_REGION has a line end").await;
+    server.answers().await;
+    assert_eq!(ctl(&server, &["put", "a", "1"]), "OK\n");
+}
+
+#[test]
+fn variables_name_the_trusted_certificates() {
+    let folder = Scratch::new("bucket-tls");
+    let (config, file) = certificate(&folder);
+    let address = mock::accept(move |stream| answer_with_tls(&config, stream));
+    let endpoint = format!("https://{address}");
+    assert!(!list(&endpoint, &[]).contains(REACHED), "the certificate is unknown");
+    expect(&endpoint, &[("AWS_CA_BUNDLE", &file)], REACHED);
+    expect(&endpoint, &[("SSL_CERT_DIR", &format!("/no/such:{}", folder.0.display()))], REACHED);
+    expect(&address, &[("SSL_CERT_FILE", &file)], REACHED);
+    expect(&endpoint, &[("AWS_CA_BUNDLE", "/no/such.pem")], "AWS_CA_BUNDLE /no/such.pem");
+}
+
+#[test]
+fn variables_name_a_proxy() {
+    let folder = Scratch::new("bucket-proxy");
+    let (config, file) = certificate(&folder);
+    let store = mock::serve(|head, it| answer(head, it, 400, "<Error><Code>Direct</Code></Error>"));
+    let (plain, secure) = (format!("http://{store}"), format!("https://{store}"));
+    let (tunnel, forward) = (format!("CONNECT {store} "), format!("GET {plain}/bucket?"));
+    // The proxy also plays the store behind it.
+    let proxy = mock::serve(move |head, stream| {
+        if header(head, "proxy-authorization") != Some("Basic YW5uOmFAYg==") {
+            return answer(head, stream, 407, "");
+        }
+        if head.starts_with(&tunnel) {
+            stream.write_all(b"HTTP/1.1 200 Connected\r\n\r\n")?;
+            return answer_with_tls(&config, stream.try_clone()?);
+        }
+        answer(head, stream, if head.starts_with(&forward) { 200 } else { 400 }, EMPTY)
+    });
+    let login = format!("http://ann:a%40b@{proxy}");
+    expect(&plain, &[("HTTP_PROXY", &login)], REACHED);
+    expect(&secure, &[("https_proxy", &login), ("AWS_CA_BUNDLE", &file)], REACHED);
+    expect(&secure, &[("HTTPS_PROXY", &proxy)], "it refuses with status 407");
+    expect(&plain, &[("HTTP_PROXY", &login), ("NO_PROXY", "127.0.0.0/8")], "Direct");
+}
