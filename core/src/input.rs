@@ -4,7 +4,9 @@
 //! `Checkpointed`, `Ship` by `Shipped`, `Install` by `Installed`, `Fetch` by `Fetched`.
 
 use crate::entry::Entry;
+use crate::history::Introduction;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
+use crate::membership::PeerRefusal;
 use crate::message::{Message, PeerHello, SnapshotMeta};
 use crate::request::Request;
 
@@ -39,7 +41,16 @@ pub enum Input {
         /// Which peer.
         peer: MemberId,
     },
-    /// A peer says that this member was removed.
+    /// A peer has introduced itself, whether this member has accepted it or not.
+    Met(Introduction),
+    /// A peer has refused this member. The node weighs that against the other peers.
+    Refused {
+        /// Which peer.
+        peer: MemberId,
+        /// Its reason.
+        why: PeerRefusal,
+    },
+    /// This member was removed, and the caller is certain of that.
     Removed,
     /// Every [`Append`](crate::entry::Append) up to this one is durable.
     Synced {

@@ -16,6 +16,7 @@ pub mod status;
 pub mod alarm;
 pub mod audit;
 pub mod auth;
+pub mod history;
 pub mod machine;
 pub mod membership;
 pub mod raft;

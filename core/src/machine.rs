@@ -60,7 +60,7 @@ pub use lease::{
     leases, leases_from,
 };
 pub use ledger::{RECORD_OVERHEAD, applied_digest, stored_bytes};
-pub use member::{cluster_version, is_removed, membership, started};
+pub use member::{cluster_version, is_removed, mark_restored, membership, started};
 
 pub(crate) use compact::PROGRESS_KEY;
 pub(crate) use lease::granted_ttl;

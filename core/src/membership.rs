@@ -157,4 +157,6 @@ pub enum PeerRefusal {
     /// A member's id with another birth: its data directory is not the one that contains the
     /// member's votes and confirmed entries.
     Reborn,
+    /// A restore or a forced start has separated the two ([`crate::history`]).
+    OtherHistory,
 }

@@ -19,6 +19,7 @@
 //! | [`Reads`] | which readers share a read index |
 //! | [`Leases`] | when leases expire, and how renewals are answered |
 //! | [`Members`] | when a membership change is proposed or refused |
+//! | [`Disputes`] | when the word of its peers stops a member |
 //! | [`Requests`] | which requests still need an answer |
 //! | [`Appends`] | up to where the log is durable |
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
@@ -41,10 +42,11 @@
 use crate::codec;
 use crate::entry::{Entry, EntryKind};
 use crate::fact::Fact;
+use crate::history::LogFacts;
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
 use crate::input::Input;
 use crate::limits::Limits;
-use crate::machine::Machine;
+use crate::machine::{self, Machine};
 use crate::membership::Started;
 use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
 use crate::output::{Effect, Output};
@@ -64,6 +66,7 @@ mod apply;
 mod audit;
 mod checkpoints;
 mod dater;
+mod disputes;
 mod gathering;
 mod leadership;
 mod leases;
@@ -84,6 +87,8 @@ use appends::Appends;
 use applier::{Applier, StagedSnapshot};
 use audit::Auditor;
 use checkpoints::Checkpoints;
+use disputes::{Disputes, Verdict};
+pub use disputes::{is_old_copy, left_behind, old_copy};
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
@@ -148,6 +153,7 @@ pub struct Node {
     reads: Reads<IndexWaiter>,
     leases: Leases,
     members: Members,
+    disputes: Disputes,
     appends: Appends,
     checkpoints: Checkpoints,
     leadership: Leadership,
@@ -180,6 +186,7 @@ impl Node {
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
         let appends = Appends::new(last_seq, boot.last());
         let (boot, forced) = boot.forced(&config);
+        let disputes = Disputes::load(&config, &boot, store);
         let raft = Raft::new(config.member, &config.limits, rng, boot)?;
         let retry_after = config.limits.election_timeout / 2;
         Ok(Node {
@@ -190,6 +197,7 @@ impl Node {
             reads: Reads::new(config.member, config.incarnation, retry_after),
             leases: Leases::new(&config),
             members: Members::load(&config, store, forced, last_seq.next()),
+            disputes,
             appends,
             checkpoints,
             leadership: Leadership::new(now),
@@ -210,8 +218,9 @@ impl Node {
         match input {
             Input::Wake => {}
             Input::Request(request) => self.admit(now, request),
-            Input::Message { from, .. } if self.members.is_fenced(from) => {}
             Input::Message { from, message } => self.receive(now, from, message, out),
+            Input::Met(told) => self.disputes.met(now, told),
+            Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Ended { peer } => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
@@ -292,6 +301,11 @@ impl Node {
         self.appends.durable()
     }
 
+    /// What the log shows about this member and its peers, for the handshake with them.
+    pub fn log_facts(&self) -> &LogFacts {
+        self.disputes.log_facts()
+    }
+
     /// The term of a log entry; `None` for an index after the end of the log, or before its start.
     pub fn log_term(&self, index: Index) -> Option<Term> {
         self.raft.log().term_at(index)
@@ -329,6 +343,22 @@ impl Node {
     fn members_changed(&mut self, now: Instant, at: Position, store: &impl Store) {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
+        self.disputes.set_membership(machine::membership(store));
+    }
+
+    /// Acts on what the peers have said about this member.
+    ///
+    /// # Errors
+    /// The member must halt.
+    fn settle_disputes(&mut self, now: Instant) -> Result<(), Fault> {
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        let progress = (self.applier.published(), self.appends.durable().index);
+        match self.disputes.judge(&node, &self.raft, progress) {
+            Some(Verdict::Halt(fault)) => return Err(fault),
+            Some(Verdict::Leave) => self.members.leave(&node),
+            None => {}
+        }
+        Ok(())
     }
 
     fn installed(
@@ -367,6 +397,9 @@ impl Node {
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
+        if !self.disputes.heard(now, from, &message) || self.members.is_fenced(from) {
+            return;
+        }
         match message {
             Message::Raft(received) => self.receive_raft(now, from, received),
             Message::LeaseAsk(ask) => {

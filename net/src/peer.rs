@@ -28,6 +28,7 @@ pub mod codec;
 pub mod frame;
 pub mod link;
 pub mod roster;
+mod standing;
 
 use bytes::BytesMut;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
@@ -40,8 +41,9 @@ pub use roster::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
-/// 4, a snapshot may have change files and compressed values.
-pub const PROTOCOLS: (u16, u16) = (1, 4);
+/// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
+/// sender's history.
+pub const PROTOCOLS: (u16, u16) = (1, 5);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -18,6 +18,8 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
 
+pub(crate) mod old_copy;
+
 /// The settings for opening a member.
 #[derive(Clone, Debug)]
 pub struct BootConfig {
@@ -77,6 +79,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         boot: config.boot_id,
     };
     let (mut engine, (wal, recovered)) = if Engine::exists(&*disk)? {
+        old_copy::refuse(&*disk, config.force_new)?;
         let engine = Engine::open(disk.clone(), identity, config.engine.clone())?;
         if machine::is_removed(&engine.snapshot(), config.member) {
             return Err(node::removed(config.member));

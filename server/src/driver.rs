@@ -27,7 +27,7 @@ use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
 use holdfast_storage::engine::{Engine, EngineEvent, Formats};
 use holdfast_storage::wal::Wal;
 
-use crate::boot::Booted;
+use crate::boot::{Booted, old_copy};
 
 mod fetches;
 mod formats;
@@ -214,6 +214,11 @@ impl Driver {
                 self.output.orders.push(DriverOrder::Send { to, message });
             }
             DriverInput::Completed(completion) => self.complete(now, completion)?,
+            DriverInput::Met(told) => self.step(now, Input::Met(told)),
+            DriverInput::Refused { peer, why } => self.step(now, Input::Refused { peer, why }),
+            DriverInput::Expelled(PeerRefusal::OtherHistory) => {
+                return Err(node::left_behind(self.member));
+            }
             DriverInput::Expelled(PeerRefusal::Removed) => self.step(now, Input::Removed),
             DriverInput::Expelled(PeerRefusal::Reborn) => return Err(node::reborn(self.member)),
             DriverInput::Expelled(PeerRefusal::Unknown) => {} // the member may be new to the peer
@@ -396,7 +401,7 @@ impl Driver {
                 self.choose_formats();
                 self.output.orders.push(DriverOrder::Membership(membership));
             }
-            Effect::Halt(fault) => return Err(fault),
+            Effect::Halt(fault) => return Err(old_copy::mark(&*self.disk, fault)),
             Effect::Append(_)
             | Effect::Send { .. }
             | Effect::Publish { .. }

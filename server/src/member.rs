@@ -14,6 +14,7 @@ use holdfast_core::compactor::AutoCompaction;
 use holdfast_core::id::RequestId;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
+use holdfast_core::message::PeerHello;
 use holdfast_core::request::Op;
 use holdfast_core::response as core;
 use holdfast_core::rng::Rng;
@@ -201,13 +202,16 @@ impl<R: Runtime> Member<R> {
             LocalPeer {
                 cluster: config.boot.cluster,
                 member: config.boot.member,
-                hello: Default::default(),
+                hello: PeerHello { birth: booted.engine.birth(), ..PeerHello::default() },
                 urls: config.peer_urls.clone(),
             },
             machine::initial_members(&state).unwrap_or_default(),
             ring.clone(),
             observer.clone(),
         );
+        // A peer may connect as soon as the first listener is open.
+        peers.set_log_facts(booted.node.log_facts());
+        peers.set_membership(machine::membership(&state));
         if let Some(credentials) = &config.tls.peers {
             peers.secure(credentials.clone());
         }

@@ -9,8 +9,9 @@
 //!
 //! The set of peers changes while the member runs ([`Peers::update`]). A peer that this member's
 //! state does not list yet is accepted, too, and is dialled at the URLs that it names: after a long
-//! absence all the others may be new. A peer that was removed or has lost its data is refused. It
-//! is told the reason, and stops.
+//! absence all the others may be new. A peer that was removed, has lost its data or has another
+//! history is refused, and is told the reason. The core learns of every handshake and every refusal,
+//! and decides whether this member must stop.
 
 mod registry;
 mod secure;
@@ -23,8 +24,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::history::Admission;
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::{Membership, PeerRefusal};
 use holdfast_core::message::{Message, PeerHello, Transfer};
 use holdfast_core::response::Member;
 use holdfast_core::time::Instant;
@@ -126,9 +127,7 @@ impl Places {
 pub struct Peers {
     local: RefCell<LocalPeer>,
     queues: RefCell<BTreeMap<MemberId, Rc<Queue>>>,
-    known: RefCell<Membership>,
-    /// The births that peers have named during this run.
-    births: RefCell<BTreeMap<MemberId, u64>>,
+    admission: RefCell<Admission>,
     /// The members that the cluster began with, for members that join.
     genesis: Vec<Member>,
     inbox: RefCell<Vec<DriverInput>>,
@@ -156,10 +155,9 @@ impl Peers {
         observer: Rc<dyn Observer>,
     ) -> Rc<Peers> {
         Rc::new(Peers {
+            admission: RefCell::new(Admission::new(local.member, local.hello.birth)),
             local: RefCell::new(local),
             queues: RefCell::default(),
-            known: RefCell::default(),
-            births: RefCell::default(),
             genesis,
             inbox: RefCell::new(Vec::new()),
             accepted: Cell::new(0),
@@ -295,7 +293,7 @@ impl Peers {
         };
         // The peer, once the other end has identified itself.
         let mut known: Option<Heard> = None;
-        let mut link = Link::new(Role::Acceptor, self.local.borrow().clone(), None);
+        let mut link = self.link(Role::Acceptor, None);
         let mut events = Vec::new();
         let mut buffer = vec![0; READ_BYTES];
         let mut heard = true;
@@ -358,7 +356,8 @@ impl Peers {
         for event in events.drain(..) {
             match event {
                 LinkEvent::Opened { peer, hello, urls } => {
-                    if let Some(why) = self.welcome(runtime, peer, hello.birth, urls) {
+                    let objection = self.objection(link, peer, hello.birth);
+                    if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
                         link.refuse(why);
                         closed = true;
                     }
@@ -382,6 +381,7 @@ impl Peers {
                     None => {}
                 },
                 LinkEvent::Closed(error) => {
+                    link.met().into_iter().for_each(|peer| self.closed(peer, &error));
                     let queues = self.queues.borrow();
                     let met = link.met().and_then(|peer| queues.get(&peer));
                     met.iter().for_each(|queue| queue.tally.received_failures.add(1));
@@ -403,7 +403,7 @@ impl Peers {
         stream: impl AsyncRead + AsyncWrite + Unpin,
         queue: &Queue,
     ) {
-        let mut link = Link::new(Role::Dialer, self.local.borrow().clone(), Some(peer));
+        let mut link = self.link(Role::Dialer, Some(peer));
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut buffer = vec![0; 16 << 10];
         // Since when the other end owes an answer: first to the handshake, then to a ping.
@@ -459,6 +459,7 @@ impl Peers {
             asked = None;
             queue.tally.received_bytes.add(read as u64);
             if let Err(error) = self.answered(runtime, &mut link, &buffer[..read], queue) {
+                self.closed(peer, &error);
                 self.complain(peer, &error.to_string());
                 // If this member refuses the other one, the output has the reason.
                 write(runtime, &mut writer, &link.take_output()).await;
@@ -480,7 +481,7 @@ impl Peers {
         for event in events {
             match event {
                 LinkEvent::Opened { peer, hello, .. } => {
-                    if let Some(why) = self.objection(peer, hello.birth) {
+                    if let Some(why) = self.objection(link, peer, hello.birth) {
                         link.refuse(why);
                         let cluster = self.local.borrow().cluster;
                         return Err(LinkError::Refused { why, cluster, peer });
@@ -492,18 +493,7 @@ impl Peers {
                 LinkEvent::Alive => queue.tally.ponged(runtime.now()),
                 // Peers send these only on the connections that they have dialled.
                 LinkEvent::Message(_) | LinkEvent::Inquired => {}
-                LinkEvent::Closed(error) => {
-                    match error {
-                        LinkError::RefusedBy(Refusal::Removed) => {
-                            self.tell(DriverInput::Expelled(PeerRefusal::Removed));
-                        }
-                        LinkError::RefusedBy(Refusal::OtherBirth) => {
-                            self.tell(DriverInput::Expelled(PeerRefusal::Reborn));
-                        }
-                        _ => {}
-                    }
-                    return Err(error);
-                }
+                LinkEvent::Closed(error) => return Err(error),
             }
         }
         Ok(())

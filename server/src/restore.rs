@@ -383,7 +383,8 @@ pub(crate) fn begin(
 }
 
 /// Makes the state durable. After that the member can start.
-pub(crate) fn end(store: engine::Import) -> Result<(), String> {
+pub(crate) fn end(mut store: engine::Import) -> Result<(), String> {
+    machine::mark_restored(&mut store);
     let members = machine::members(&store);
     let ids = |is_learner| {
         let members = members.iter().filter(move |member| member.is_learner == is_learner);

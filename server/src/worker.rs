@@ -87,6 +87,7 @@ impl<R: Runtime> Worker<R> {
             let hello = driver.hello();
             let (ended, durable) = (self.runtime.now(), hello.last.index);
             self.peers.set_hello(hello);
+            self.peers.set_log_facts(driver.node().log_facts());
             let published = !driver.output.publications.is_empty();
             let times = TurnTimes { began, ended, asked, durable, published };
             self.deliver(&mut driver, &mut router, &times);

@@ -22,11 +22,12 @@ use bytes::Bytes;
 
 use super::cluster::{encode, key_of, members};
 use super::draft::Draft;
+use crate::history;
 use crate::id::MemberId;
 use crate::membership::{MemberChange, Membership, Started, Version};
 use crate::rejection::Rejection;
 use crate::response::{Body, Member};
-use crate::store::{Table, View};
+use crate::store::{Batch, Change, Store, Table, View};
 
 const BIRTH: &[u8] = b"birth/";
 const CLUSTER_VERSION: &[u8] = b"cluster version";
@@ -65,6 +66,15 @@ pub fn cluster_version(view: &dyn View) -> Option<Version> {
 /// Whether a member was removed.
 pub fn is_removed(view: &dyn View, id: MemberId) -> bool {
     view.table(Table::Removed, &key_of(id)).is_some()
+}
+
+/// Gives a restored state a history of its own ([`crate::history`]). This is the last step of a
+/// restore.
+pub fn mark_restored(store: &mut dyn Store) {
+    let mut batch = Batch::new(store.mark());
+    let key = key_of(history::restore_marker(store.mark().revision));
+    batch.push(Change::Set { table: Table::Removed, key, value: Bytes::new() });
+    store.absorb(&mut batch);
 }
 
 /// Carries out a change, or refuses it.

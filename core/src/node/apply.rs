@@ -238,6 +238,9 @@ impl Node {
         if self.config.tells_entries {
             out.applied.push((entry.clone(), revision));
         }
+        if entry.at.index <= self.replayed {
+            self.disputes.replayed(revision);
+        }
         let digest = crc32fast::hash(&entry.data);
         out.facts.push(Fact::Applied { at: entry.at, digest, revision });
     }

@@ -21,8 +21,7 @@
 //!  2. After a change the commit index is written to the log at once. Otherwise a restarted member
 //!     could need the votes of members that have left.
 //!  3. Messages from removed members are dropped. The only voter also drops messages from members
-//!     that it does not know, because nobody else can have decided anything. So a member that was
-//!     started with `--force-new-cluster` hears nothing from its former cluster.
+//!     that it does not know, because nobody else can have decided anything.
 //!
 //! Worked example: a client asks n2 to promote n4. n2 sends `Propose [promote n4]` to the leader
 //! n1. n4 has 95 of n1's 100 entries, so n1 proposes the change. If n4 had only 80, n2 would get

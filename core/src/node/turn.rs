@@ -86,6 +86,8 @@ impl Node {
         out: &mut Output,
     ) -> Result<(), Fault> {
         self.last_turn.is_term_new = false;
+        // A member that must stop neither votes nor proposes first.
+        self.settle_disputes(now)?;
         if now >= self.next_tick {
             // Ticks that were missed during a pause are skipped. If they all came now, every
             // timeout would expire at once.
@@ -117,6 +119,8 @@ impl Node {
         if let Some(fault) = store.fault() {
             return Err(fault);
         }
+        // An old copy may have begun to lead in this turn. It must publish and answer nothing.
+        self.settle_disputes(now)?;
         self.finish(now, store, out);
         Ok(())
     }
@@ -209,6 +213,7 @@ impl Node {
         self.raft.tick();
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
+        self.disputes.tick();
         self.expire_requests(now, out);
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);

@@ -12,6 +12,7 @@ use super::{Boot, Raft};
 use crate::codec;
 use crate::command::Command;
 use crate::entry::{Entry, EntryKind};
+use crate::history;
 use crate::id::{Index, MemberId, Position, Term};
 use crate::membership::MemberChange;
 use crate::node::NodeConfig;
@@ -26,6 +27,9 @@ impl Boot {
 
     /// Handles `--force-new-cluster`: appends the entry that makes this member the only one, and
     /// counts the whole log as committed. Returns the entries that are not on disk yet.
+    ///
+    /// An entry before it adds the marker of the new history as a learner, so that it is removed
+    /// with the others ([`crate::history`]). A member that publishes no birth leaves no marker.
     ///
     /// Uncommitted entries stay, because the other members may have committed them and answered
     /// their clients. Only an uncommitted removal of this member is replaced by an empty entry,
@@ -52,16 +56,24 @@ impl Boot {
         let first_changed = first_changed.min();
         let last = self.last();
         let term = self.hard_state.term.max(last.term).max(Term(1));
-        let at = Position { term, index: last.index.next() };
-        let data = codec::encode_entry(&[command]);
-        self.entries.push(Entry { at, kind: EntryKind::ConfChange, data });
+        for command in config.started.map(|_| add_marker(config)).into_iter().chain([command]) {
+            let at = Position { term, index: self.last().index.next() };
+            let data = codec::encode_entry(&[command]);
+            self.entries.push(Entry { at, kind: EntryKind::ConfChange, data });
+        }
         self.hard_state.term = term;
-        self.hard_state.commit = at.index;
-        let first_new = first_changed.unwrap_or(at.index);
+        self.hard_state.commit = self.last().index;
+        let first_new = first_changed.unwrap_or(last.index.next());
         let new = self.entries.iter().filter(|entry| entry.at.index >= first_new).cloned();
         let new = new.collect();
         (self, new)
     }
+}
+
+fn add_marker(config: &NodeConfig) -> Command {
+    let (id, peer_urls) = (history::force_marker(config.incarnation), Vec::new());
+    let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX };
+    Command::own(config.member, config.incarnation, Op::Member(add))
 }
 
 /// Whether an entry removes a member.

@@ -19,13 +19,14 @@
 use std::fmt;
 
 use bytes::{BufMut, BytesMut};
+use holdfast_core::history::Standing;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 
 use super::codec::{self, Fields};
-use super::frame::{Frame, FrameError, FrameReader, Kind, Seen, write_frame};
+use super::frame::{Frame, FrameError, FrameReader, HEADER, Kind, Seen, write_frame};
 use super::roster::{MemberList, put_texts, take_texts};
-use super::{FRAME_BYTES_MAX, PROTOCOLS};
+use super::{FRAME_BYTES_MAX, PROTOCOLS, standing};
 
 /// The end of the connection that a link serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +94,8 @@ pub enum Refusal {
     Removed,
     /// The other member has another data directory than the cluster knows for its id.
     OtherBirth,
+    /// A restore or `--force-new-cluster` has separated the two members.
+    OtherHistory,
 }
 
 impl Refusal {
@@ -120,8 +123,12 @@ impl Refusal {
                 format!("{who} says that the other has been permanently removed from the cluster")
             }
             Refusal::OtherBirth => format!(
-                "{who} knows the other's member id with another data directory; a member that has lost \
-                 its data must be removed and added anew"
+                "{who} knows the other's member id with another data directory; either the other has lost \
+                 its data, or only one of the two was restored"
+            ),
+            Refusal::OtherHistory => format!(
+                "{who} has another history than the other; only one of the two was restored or has gone \
+                 through --force-new-cluster, or they were restored from different snapshots"
             ),
         }
     }
@@ -220,6 +227,8 @@ pub struct Link {
     frame_max: usize,
     /// The newest protocol that both sides support.
     protocol: u16,
+    own_standing: Standing,
+    peer_standing: Option<Standing>,
 }
 
 impl Link {
@@ -237,6 +246,25 @@ impl Link {
         expect: Option<MemberId>,
         frame_max: usize,
     ) -> Link {
+        Link::open(role, (local, Standing::default()), expect, frame_max)
+    }
+
+    /// The same for a member that tells the other side its history and its members.
+    pub fn with_standing(
+        role: Role,
+        local: LocalPeer,
+        expect: Option<MemberId>,
+        standing: Standing,
+    ) -> Link {
+        Link::open(role, (local, standing), expect, FRAME_BYTES_MAX)
+    }
+
+    fn open(
+        role: Role,
+        (local, own_standing): (LocalPeer, Standing),
+        expect: Option<MemberId>,
+        frame_max: usize,
+    ) -> Link {
         let reader = FrameReader::new(frame_max.min(GREETING_BYTES_MAX));
         let phase = Phase::Greeting;
         let mut link = Link {
@@ -249,6 +277,8 @@ impl Link {
             output: BytesMut::new(),
             frame_max,
             protocol: PROTOCOLS.0,
+            own_standing,
+            peer_standing: None,
         };
         if role == Role::Dialer {
             link.greet(expect.unwrap_or_default());
@@ -267,6 +297,11 @@ impl Link {
     /// The member that the link was opened with, also after the link has closed.
     pub fn met(&self) -> Option<MemberId> {
         self.met
+    }
+
+    /// The history and the members in the other side's Hello. `None` before protocol 5.
+    pub fn peer_standing(&self) -> Option<&Standing> {
+        self.peer_standing.as_ref()
     }
 
     /// Handles received bytes, and appends the resulting events to `out`.
@@ -342,6 +377,7 @@ impl Link {
     fn greet(&mut self, to: MemberId) {
         let local = &self.local;
         write_frame(Kind::Hello, &mut self.output, |out| {
+            let end = out.len() - HEADER + self.frame_max.min(GREETING_BYTES_MAX);
             out.put_u16_le(PROTOCOLS.0);
             out.put_u16_le(PROTOCOLS.1);
             out.put_u64_le(local.cluster.0);
@@ -351,6 +387,7 @@ impl Link {
             codec::put_position(local.hello.last, out);
             out.put_u64_le(local.hello.birth);
             put_texts(&local.urls, out);
+            standing::put(&self.own_standing, end.saturating_sub(out.len()), out);
         });
     }
 
@@ -393,7 +430,8 @@ impl Link {
         self.met = Some(greeting.from);
         self.protocol = greeting.newest.min(PROTOCOLS.1);
         self.reader.set_max(self.frame_max);
-        let Greeting { from: peer, hello, urls, .. } = greeting;
+        let Greeting { from: peer, hello, urls, standing, .. } = greeting;
+        self.peer_standing = standing;
         Ok(LinkEvent::Opened { peer, hello, urls })
     }
 
@@ -478,6 +516,7 @@ struct Greeting {
     to: MemberId,
     hello: PeerHello,
     urls: Vec<String>,
+    standing: Option<Standing>,
 }
 
 impl Greeting {
@@ -499,6 +538,7 @@ impl Greeting {
                 reads_changes: newest >= 4,
             },
             urls: take_texts(&mut fields)?,
+            standing: if newest >= 5 { standing::take(&mut fields) } else { None },
         })
     }
 }
@@ -513,6 +553,7 @@ fn put_refusal(why: Refusal, out: &mut BytesMut) {
         Refusal::Stopping => (6, 0, 0),
         Refusal::Removed => (7, 0, 0),
         Refusal::OtherBirth => (8, 0, 0),
+        Refusal::OtherHistory => (9, 0, 0),
     };
     write_frame(Kind::Refuse, out, |out| {
         out.put_u16_le(code);
@@ -533,6 +574,7 @@ fn take_refusal(frame: &Frame) -> Result<Refusal, FrameError> {
         6 => Refusal::Stopping,
         7 => Refusal::Removed,
         8 => Refusal::OtherBirth,
+        9 => Refusal::OtherHistory,
         _ => return Err(fields.bad("reason")),
     })
 }

@@ -18,6 +18,7 @@
 use holdfast_core::auth::TokenChange;
 use holdfast_core::entry::Entry;
 use holdfast_core::fact::Fact;
+use holdfast_core::history::Introduction;
 use holdfast_core::id::{MemberId, RequestId, Revision};
 use holdfast_core::membership::{Membership, PeerRefusal};
 use holdfast_core::message::{Message, PeerHello};
@@ -66,7 +67,16 @@ pub enum DriverInput {
     },
     /// A disk operation has ended.
     Completed(Completion),
-    /// A peer refuses this member for good, for this reason.
+    /// A peer has introduced itself, whether this member has accepted it or not.
+    Met(Introduction),
+    /// A peer has refused this member. The core weighs that against the other peers.
+    Refused {
+        /// The peer.
+        peer: MemberId,
+        /// Its reason.
+        why: PeerRefusal,
+    },
+    /// The cluster refuses this member for good, and the caller is certain of that.
     Expelled(PeerRefusal),
 }
 

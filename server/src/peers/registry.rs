@@ -8,21 +8,22 @@
 //!     comes first. A removed member is not dialled. New URLs do not end a connection that works.
 //!  2. A peer that the state does not list is dialled at the URLs that it names, until the state
 //!     says that it was removed. There are at most [`REMOTES_MAX`] of these peers.
-//!  3. A peer is refused if its birth differs from the one in the state, or from the one that it
-//!     has named before in this run.
+//!  3. [`Admission`](holdfast_core::history::Admission) decides which peers are refused.
 //!
 //! Worked example: n4 was added while n3 was down. n3 starts without knowing n4, accepts its
 //! connection and dials back. When n3 has caught up, n4 is a member like the others.
 
 use std::rc::Rc;
 
+use holdfast_core::history::{Introduction, LogFacts};
 use holdfast_core::id::MemberId;
 use holdfast_core::membership::{Membership, PeerRefusal};
 use holdfast_core::response::Member;
-use holdfast_net::peer::{MemberList, Refusal};
+use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
 
 use super::{Peers, Places, Queue};
 use crate::config::place_of;
+use crate::driver::DriverInput;
 use crate::runtime::Runtime;
 
 /// Maximum number of connected peers that the state does not list.
@@ -44,7 +45,17 @@ impl Peers {
             }
             !gone
         });
-        *self.known.borrow_mut() = membership;
+        self.set_membership(membership);
+    }
+
+    /// Judges peers by these members from now on.
+    pub(crate) fn set_membership(&self, membership: Membership) {
+        self.admission.borrow_mut().set_membership(membership);
+    }
+
+    /// Judges peers by these facts from now on.
+    pub(crate) fn set_log_facts(&self, facts: &LogFacts) {
+        self.admission.borrow_mut().set_log_facts(facts);
     }
 
     /// Adds members that were reported by others, with their URLs. The state of a member that is
@@ -57,35 +68,50 @@ impl Peers {
         }
     }
 
-    /// The reason to refuse a peer, if there is one.
-    pub(super) fn objection(&self, peer: MemberId, birth: u64) -> Option<Refusal> {
-        match self.known.borrow().refusal(peer, birth) {
-            Some(PeerRefusal::Removed) => return Some(Refusal::Removed),
-            Some(PeerRefusal::Reborn) => return Some(Refusal::OtherBirth),
-            Some(PeerRefusal::Unknown) | None => {}
-        }
-        let before = *self.births.borrow_mut().entry(peer).or_insert(birth);
-        (before != birth).then_some(Refusal::OtherBirth)
+    /// This member's end of a new connection.
+    pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
+        let standing = self.admission.borrow().standing();
+        Link::with_standing(role, self.local.borrow().clone(), expect, standing)
     }
 
-    /// Accepts a peer that has connected, or returns the reason to refuse it.
+    /// Tells the core of a peer's Hello. Returns the reason to refuse the peer, if there is one.
+    pub(super) fn objection(&self, link: &Link, peer: MemberId, birth: u64) -> Option<Refusal> {
+        let told = Introduction { peer, birth, standing: link.peer_standing().cloned() };
+        let objection = self.admission.borrow_mut().objection(&told);
+        self.tell(DriverInput::Met(told));
+        objection.map(|why| match why {
+            PeerRefusal::Unknown => Refusal::Unknown,
+            PeerRefusal::Removed => Refusal::Removed,
+            PeerRefusal::Reborn => Refusal::OtherBirth,
+            PeerRefusal::OtherHistory => Refusal::OtherHistory,
+        })
+    }
+
+    /// Tells the core if a peer has closed a connection because it refuses this member for good.
+    pub(super) fn closed(&self, peer: MemberId, error: &LinkError) {
+        let why = match error {
+            LinkError::RefusedBy(Refusal::Removed) => PeerRefusal::Removed,
+            LinkError::RefusedBy(Refusal::OtherBirth) => PeerRefusal::Reborn,
+            LinkError::RefusedBy(Refusal::OtherHistory) => PeerRefusal::OtherHistory,
+            _ => return,
+        };
+        self.admission.borrow_mut().refused_by(peer);
+        self.tell(DriverInput::Refused { peer, why });
+    }
+
+    /// Notes where a peer can be dialled that has connected. Refuses it if there is no room for it.
     pub(super) fn welcome<R: Runtime>(
         self: &Rc<Peers>,
         runtime: &R,
         peer: MemberId,
-        birth: u64,
-        urls: Vec<String>,
+        urls: &[String],
     ) -> Option<Refusal> {
-        let objection = self.objection(peer, birth);
-        if objection.is_some() {
-            return objection;
-        }
-        let listed = self.known.borrow().members.len();
+        let listed = self.admission.borrow().membership().members.len();
         let full = urls.is_empty() || self.queues.borrow().len() >= listed + REMOTES_MAX;
         if full && !self.queues.borrow().contains_key(&peer) {
             return Some(Refusal::Unknown);
         }
-        let told = places_of(&urls);
+        let told = places_of(urls);
         self.find_at(runtime, peer, |places| places.told = told);
         None
     }
@@ -94,7 +120,7 @@ impl Peers {
     pub(super) fn roster(&self) -> MemberList {
         MemberList {
             cluster: self.local.borrow().cluster,
-            members: self.known.borrow().members.values().cloned().collect(),
+            members: self.admission.borrow().membership().members.values().cloned().collect(),
             genesis: self.genesis.clone(),
         }
     }

@@ -7,6 +7,7 @@ use std::io;
 
 use holdfast_core::fact::Fact;
 use holdfast_core::id::{ClusterId, Incarnation, Position};
+use holdfast_core::membership::{Membership, PeerRefusal};
 use holdfast_core::status::Status;
 use tokio::io::DuplexStream;
 
@@ -109,6 +110,7 @@ fn seen(peers: &Peers) -> Vec<&'static str> {
     peers.collect(&mut inbox);
     inbox
         .iter()
+        .filter(|event| !matches!(event, DriverInput::Met(_)))
         .map(|event| match event {
             DriverInput::Connected { .. } => "connected",
             DriverInput::Disconnected { .. } => "disconnected",
@@ -388,7 +390,7 @@ fn a_member_is_dialled_where_it_says_that_it_is() {
 }
 
 #[test]
-fn a_peer_that_says_removed_ends_this_member() {
+fn the_core_learns_which_peer_says_removed() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let one = peers(1, &complaints);
@@ -405,6 +407,7 @@ fn a_peer_that_says_removed_ends_this_member() {
         pipes.sleep(Duration::from_secs(1)).await;
         let mut inbox = Vec::new();
         one.collect(&mut inbox);
-        assert!(matches!(inbox[..], [DriverInput::Expelled(PeerRefusal::Removed)]), "{inbox:?}");
+        let [DriverInput::Refused { peer, why }] = inbox[..] else { panic!("{inbox:?}") };
+        assert_eq!((peer, why), (MemberId(2), PeerRefusal::Removed));
     });
 }

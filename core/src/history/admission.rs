@@ -1,0 +1,254 @@
+//! Decides which peers a member accepts. The server and the simulator both ask this code.
+//!
+//! Leaves out what a member does when peers refuse it (`node/disputes.rs`).
+//!
+//! Laws:
+//!  1. A removed peer is refused.
+//!  2. A peer is refused if the state or the log has another birth for it. If they have none, the
+//!     first birth that the peer has named in this run counts.
+//!  3. A peer of another history is refused.
+//!  4. After a forced start, a peer that the state does not list must show the same history. The
+//!     old cluster may have added members that the forced member has never heard of.
+//!
+//! Worked example: n1 was forced to go on alone, and has added n5. The old cluster has added n4,
+//! which dials n1. n4 lacks the marker of the forced start, so n1 refuses it.
+
+use std::collections::BTreeMap;
+
+use super::{History, Introduction, ListedMember, Standing};
+use crate::id::MemberId;
+use crate::membership::{Membership, PeerRefusal};
+
+/// What a member's log shows beyond its applied state. A member meets its peers while it still
+/// applies its log after a start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogFacts {
+    /// The first birth of each member in the entries that were found at the start.
+    pub(crate) births: BTreeMap<MemberId, u64>,
+    /// The checkpoint at the start had data and no births, as after a restore. Restores of releases
+    /// before peer protocol 5 leave no other trace.
+    pub(crate) is_imported: bool,
+    /// The durable log reaches beyond that checkpoint.
+    pub(crate) has_entries: bool,
+    /// The entry of a forced start of this member is not applied yet.
+    pub(crate) is_forcing: bool,
+}
+
+/// What a member knows of itself and of its cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OwnView {
+    pub member: MemberId,
+    pub birth: u64,
+    pub known: Membership,
+    pub log: LogFacts,
+}
+
+impl OwnView {
+    /// This member's history, if its state shows it. A joining member applies the log from its
+    /// beginning, and has passed all markers only when it finds itself in the list.
+    pub fn history(&self) -> Option<History> {
+        let history = History::of(&self.known);
+        let is_unused = self.known.births.is_empty() && !self.log.has_entries;
+        let is_open = self.log.is_forcing || (is_unused && history == History::default());
+        (self.lists(self.member) && !is_open).then_some(history)
+    }
+
+    pub fn lists(&self, member: MemberId) -> bool {
+        self.known.members.contains_key(&member)
+    }
+
+    pub fn is_only_voter(&self) -> bool {
+        self.known.voters().map(|voter| voter.id).eq([self.member])
+    }
+
+    pub fn birth_of(&self, member: MemberId) -> Option<u64> {
+        self.known.births.get(&member).or(self.log.births.get(&member)).copied()
+    }
+
+    /// Whether a peer knows this member's id with another birth.
+    pub fn is_mistaken_by(&self, told: &Introduction) -> bool {
+        told.birth_of(self.member).is_some_and(|birth| birth != self.birth)
+    }
+
+    /// Whether one of the two knows the other's birth. No restore separates them then, because a
+    /// restore gives every member a new birth.
+    pub fn is_related(&self, told: &Introduction) -> bool {
+        self.birth_of(told.peer) == Some(told.birth)
+            || told.birth_of(self.member) == Some(self.birth)
+    }
+
+    /// Whether a peer shows that it has another history.
+    pub fn is_foreign(&self, told: &Introduction) -> bool {
+        let (Some(own), Some(other)) = (self.history(), told.history()) else { return false };
+        if own != other && !self.is_related(told) {
+            return true;
+        }
+        // A peer of this history that the state does not list was added later. So it has every
+        // marker and every removal that this member has.
+        let is_removed = |listed: &ListedMember| self.known.removed.contains(&listed.id);
+        let has_parted = own.forced != other.forced || told.members().iter().any(is_removed);
+        has_parted && !self.lists(told.peer)
+    }
+
+    /// Whether a peer that the state does not list must connect again when it can show its history.
+    /// The only voter needs that to notice that it is an old copy.
+    fn awaits_history(&self, told: &Introduction) -> bool {
+        let is_forced = History::of(&self.known).forced != 0;
+        let asks = is_forced || (self.is_only_voter() && told.standing.is_some());
+        asks && told.history().is_none() && !self.lists(told.peer) && self.lists(self.member)
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Admission {
+    own: OwnView,
+    /// The birth and the history that each peer has named first in this run.
+    met: BTreeMap<MemberId, (u64, Option<History>)>,
+}
+
+impl Admission {
+    /// The rules for a member that knows no others yet.
+    pub fn new(member: MemberId, birth: u64) -> Admission {
+        Admission { own: OwnView { member, birth, ..OwnView::default() }, met: BTreeMap::new() }
+    }
+
+    /// The members in the applied state.
+    pub fn membership(&self) -> &Membership {
+        &self.own.known
+    }
+
+    /// Takes the members of a newer state.
+    pub fn set_membership(&mut self, known: Membership) {
+        self.own.known = known;
+    }
+
+    /// Takes the node's [`log_facts`](crate::node::Node::log_facts), after each turn.
+    pub fn set_log_facts(&mut self, facts: &LogFacts) {
+        if self.own.log != *facts {
+            self.own.log.clone_from(facts);
+        }
+    }
+
+    /// What this member tells its peers in a handshake.
+    pub fn standing(&self) -> Standing {
+        let members = self.own.known.members.values().map(|member| ListedMember {
+            id: member.id,
+            is_learner: member.is_learner,
+            birth: self.own.birth_of(member.id).unwrap_or(0),
+        });
+        Standing { history: self.own.history(), members: members.collect() }
+    }
+
+    /// The reason to refuse a peer, if there is one. [`PeerRefusal::Unknown`] means "not yet".
+    pub fn objection(&mut self, told: &Introduction) -> Option<PeerRefusal> {
+        let own = &self.own;
+        if own.known.removed.contains(&told.peer) {
+            return Some(PeerRefusal::Removed);
+        }
+        let recorded = own.birth_of(told.peer);
+        let birth = recorded.or_else(|| self.birth_met(told.peer));
+        if birth.is_some_and(|birth| birth != told.birth) {
+            return Some(PeerRefusal::Reborn);
+        }
+        if own.is_foreign(told) {
+            return Some(PeerRefusal::OtherHistory);
+        }
+        if own.log.is_forcing || own.awaits_history(told) {
+            return Some(PeerRefusal::Unknown);
+        }
+        if birth.is_none() && !own.is_mistaken_by(told) {
+            self.met.insert(told.peer, (told.birth, told.history()));
+        }
+        None
+    }
+
+    /// A peer has refused this member for good, so it has promised this member nothing. It may come
+    /// back with another birth, after it was restored like this member.
+    pub fn refused_by(&mut self, peer: MemberId) {
+        self.met.remove(&peer);
+    }
+
+    /// The birth that a peer has named in this run. A joining member may have met a peer of another
+    /// history before it knew its own.
+    fn birth_met(&self, peer: MemberId) -> Option<u64> {
+        let (birth, history) = self.met.get(&peer)?;
+        let restored = History::of(&self.own.known).restored;
+        history.is_none_or(|history| history.restored == restored).then_some(*birth)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{force_marker, restore_marker};
+    use super::*;
+    use crate::id::{Incarnation, Revision};
+    use crate::response::Member;
+
+    /// Member `id` with the birth `id + era`. It knows no births.
+    fn member(id: u64, era: u64, voters: &[u64], removed: &[MemberId]) -> Admission {
+        let listed = |id: &u64| (MemberId(*id), Member { id: MemberId(*id), ..Member::default() });
+        let mut admission = Admission::new(MemberId(id), id + era);
+        admission.own.log.has_entries = true;
+        admission.set_membership(Membership {
+            members: voters.iter().map(listed).collect(),
+            removed: removed.iter().copied().collect(),
+            ..Membership::default()
+        });
+        admission
+    }
+
+    fn told(by: &Admission) -> Introduction {
+        Introduction { peer: by.own.member, birth: by.own.birth, standing: Some(by.standing()) }
+    }
+
+    #[test]
+    fn restored_members_accept_each_other_and_no_member_from_before() {
+        let restored =
+            |id, revision| member(id, 100, &[1, 2, 3], &[restore_marker(Revision(revision))]);
+        let mut one = restored(1, 7);
+        let refused = Some(PeerRefusal::OtherHistory);
+        assert_eq!(one.objection(&told(&restored(2, 7))), None);
+        assert_eq!(one.objection(&told(&member(3, 0, &[1, 2, 3], &[]))), refused);
+        assert_eq!(one.objection(&told(&restored(3, 8))), refused, "another snapshot");
+        assert_eq!(one.objection(&told(&restored(3, 7))), None, "it is restored later");
+    }
+
+    #[test]
+    fn a_member_without_a_marker_is_accepted_before_its_first_entry_and_by_its_birth() {
+        let mut one = member(1, 0, &[1, 2], &[restore_marker(Revision(7))]);
+        let mut two = member(2, 0, &[1, 2], &[]);
+        two.own.log.has_entries = false;
+        assert_eq!(one.objection(&told(&two)), None);
+        two.own.known.births.insert(MemberId(1), 1);
+        assert_eq!((one.objection(&told(&two)), two.objection(&told(&one))), (None, None));
+    }
+
+    #[test]
+    fn a_forced_cluster_refuses_later_members_of_the_old_one() {
+        let gone = [MemberId(2), force_marker(Incarnation(9))];
+        let mut one = member(1, 0, &[1, 5], &gone);
+        let mut old = member(4, 0, &[1, 4], &gone[..1]);
+        old.own.known.births.insert(MemberId(1), 1);
+        assert_eq!(one.objection(&told(&old)), Some(PeerRefusal::OtherHistory));
+        let earlier_release = Introduction { standing: None, ..told(&old) };
+        assert_eq!(one.objection(&earlier_release), Some(PeerRefusal::Unknown));
+        assert_eq!(one.objection(&told(&member(6, 0, &[1, 5, 6], &gone))), None);
+        // An earlier release has left no marker when it was forced.
+        let mut one = member(1, 0, &[1, 5], &gone[..1]);
+        let old = member(4, 0, &[1, 2, 4], &[]);
+        assert_eq!(one.objection(&told(&old)), Some(PeerRefusal::OtherHistory));
+    }
+
+    #[test]
+    fn the_first_birth_counts_unless_that_peer_has_refused_this_member() {
+        let mut one = member(1, 0, &[1, 2, 3], &[]);
+        let three = |birth| Introduction { peer: MemberId(3), birth, standing: None };
+        assert_eq!(one.objection(&three(3)), None);
+        assert_eq!(one.objection(&three(103)), Some(PeerRefusal::Reborn));
+        one.refused_by(MemberId(3));
+        assert_eq!(one.objection(&three(103)), None);
+        one.own.log.births.insert(MemberId(3), 3);
+        assert_eq!(one.objection(&three(103)), Some(PeerRefusal::Reborn), "the log has its birth");
+    }
+}

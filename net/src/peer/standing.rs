@@ -1,0 +1,98 @@
+//! The fields that protocol 5 appends to a Hello: the sender's history, and its members.
+//!
+//! Law: the fields never make a Hello larger than earlier releases accept. Members that do not fit
+//! are left out.
+//!
+//! Worked example: a joining member that knows one other sends 21 bytes, and 17 for that member.
+
+use bytes::{BufMut, BytesMut};
+use holdfast_core::history::{History, ListedMember, Standing};
+use holdfast_core::id::MemberId;
+
+use super::codec::{Fields, put_len};
+use super::frame::FrameError;
+
+/// The flag, the history, and the number of members.
+const HEAD_BYTES: usize = 1 + 8 + 8 + 4;
+
+/// Id, flag and birth.
+const MEMBER_BYTES: usize = 8 + 1 + 8;
+
+/// Appends the fields, in at most `room` bytes.
+pub(super) fn put(standing: &Standing, room: usize, out: &mut BytesMut) {
+    let Some(room) = room.checked_sub(HEAD_BYTES) else { return };
+    let History { restored, forced } = standing.history.unwrap_or_default();
+    out.put_u8(u8::from(standing.history.is_some()));
+    out.put_u64_le(restored);
+    out.put_u64_le(forced);
+    let members = &standing.members[..standing.members.len().min(room / MEMBER_BYTES)];
+    put_len(members.len(), out);
+    for member in members {
+        out.put_u64_le(member.id.0);
+        out.put_u8(u8::from(member.is_learner));
+        out.put_u64_le(member.birth);
+    }
+}
+
+/// Reads the fields. `None` if the Hello ends before them.
+pub(super) fn take(fields: &mut Fields) -> Option<Standing> {
+    read(fields).ok()
+}
+
+fn read(fields: &mut Fields) -> Result<Standing, FrameError> {
+    let is_known = fields.u8()? != 0;
+    let history = History { restored: fields.u64()?, forced: fields.u64()? };
+    let members = (0..fields.count(MEMBER_BYTES)?).map(|_| {
+        let (id, is_learner) = (MemberId(fields.u64()?), fields.u8()? != 0);
+        Ok(ListedMember { id, is_learner, birth: fields.u64()? })
+    });
+    let members = members.collect::<Result<_, FrameError>>()?;
+    Ok(Standing { history: is_known.then_some(history), members })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::id::ClusterId;
+    use holdfast_core::message::PeerHello;
+
+    use super::super::frame::{Kind, write_frame};
+    use super::*;
+    use crate::peer::{Link, LinkEvent, LocalPeer, Role};
+
+    fn local(member: u64) -> LocalPeer {
+        let (cluster, hello) = (ClusterId(9), PeerHello::default());
+        LocalPeer { cluster, member: MemberId(member), hello, urls: Vec::new() }
+    }
+
+    /// The standing that member 1 finds in these bytes.
+    fn received(hello: &[u8]) -> Option<Standing> {
+        let (mut link, mut events) = (Link::new(Role::Acceptor, local(1), None), Vec::new());
+        link.receive(hello, &mut events);
+        assert!(matches!(events[..], [LinkEvent::Opened { .. }]), "{events:?}");
+        link.peer_standing().cloned()
+    }
+
+    #[test]
+    fn a_standing_arrives_as_far_as_a_hello_has_room() {
+        for (count, fit) in [(3, 3), (400, 235)] {
+            let member = |id| ListedMember { id: MemberId(id), is_learner: id == 2, birth: id + 7 };
+            let history = Some(History { restored: 5, forced: 6 });
+            let mut standing = Standing { history, members: (1..=count).map(member).collect() };
+            let mut link = Link::with_standing(Role::Dialer, local(2), None, standing.clone());
+            standing.members.truncate(fit);
+            assert_eq!(received(&link.take_output()), Some(standing));
+        }
+    }
+
+    #[test]
+    fn a_hello_of_protocol_4_has_no_standing() {
+        let mut hello = BytesMut::new();
+        write_frame(Kind::Hello, &mut hello, |out| {
+            out.put_slice(&[1, 0, 4, 0]);
+            // Cluster, sender, receiver, incarnation, last entry and birth; no URLs.
+            [9, 2, 1, 7, 3, 2, 5].into_iter().for_each(|number| out.put_u64_le(number));
+            out.put_u32_le(0);
+        });
+        assert_eq!(received(&hello), None);
+    }
+}

@@ -1,0 +1,58 @@
+//! The mark of a data directory that is an old copy of the only voter's.
+//!
+//! Without the mark, the member would serve clients after each start until a peer contacts it.
+//!
+//! Law: the name of the file is the mark, so that a full disk does not prevent it. The text in the
+//! file only repeats the reason.
+//!
+//! Worked example: n1 halts because n2 has a later list of members, and writes `data/old-copy`.
+//! Each further start ends with the same message, until one has `--force-new-cluster`.
+
+use std::io;
+
+use holdfast_core::node;
+use holdfast_core::store::Fault;
+use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, FileName};
+
+fn file() -> FileName {
+    FileName::new("data", "old-copy")
+}
+
+/// Writes the mark if the member halts as an old copy. Returns the fault to report.
+pub(crate) fn mark(disk: &dyn Disk, mut fault: Fault) -> Fault {
+    if !node::is_old_copy(&fault) {
+        return fault;
+    }
+    match disk.perform(DiskOp::Create { file: file(), len: 0 }) {
+        Ok(_) => {
+            let mut text = Buffer::from_slice(fault.cause.as_bytes());
+            text.pad_to(BLOCK);
+            drop(disk.perform(DiskOp::Write { file: file(), parts: vec![(0, text)], sync: true }));
+        }
+        Err(error) => {
+            fault.cause += &format!(". Do not start it as it is: cannot write {}: {error}", file());
+        }
+    }
+    fault
+}
+
+/// Refuses a disk that has the mark. A forced start removes the mark.
+pub(super) fn refuse(disk: &dyn Disk, is_forced: bool) -> Result<(), Fault> {
+    let file = file();
+    let failed =
+        |error: io::Error| Fault::new("opening the data directory", file.to_string(), error);
+    if disk.list(file.folder()).map_err(failed)?.iter().all(|(name, _)| *name != file) {
+        return Ok(());
+    }
+    if is_forced {
+        return disk.perform(DiskOp::Remove { file: file.clone() }).map(drop).map_err(failed);
+    }
+    let mut text = vec![0; BLOCK];
+    drop(disk.read(&file, 0, &mut text));
+    let cause = match String::from_utf8_lossy(&text).trim_end_matches('\0') {
+        "" => "remove the member from the cluster and add a new one, or use --force-new-cluster"
+            .into(),
+        text => format!("an earlier start has found: {text}"),
+    };
+    Err(node::old_copy(file.to_string(), cause))
+}
