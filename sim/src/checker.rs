@@ -19,6 +19,9 @@
 //! | R11 | A majority of the current voters commits each entry. Voters change one at a time. |
 //! | R12 | A member that has lost its data is ignored by the others, never leads, and stops. |
 //! | R13 | A member removes all other members only if the operator has ordered that. |
+//! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. |
+//! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. |
+//! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. |
 //! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. |
 //! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. |
 //! | K2 | A member's answers never go back to an older revision or term while it runs. |
@@ -524,9 +527,9 @@ pub fn law_named(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 17] = [
-    "B1", "B2", "B3", "B4", "B5", "D2", "P0", "P1", "P2", "W0", "R13", "V1", "V2", "V3", "V4",
-    "V5", "V6",
+const LAWS_WITHOUT_CHECKER: [&str; 20] = [
+    "B1", "B2", "B3", "B4", "B5", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22", "V1",
+    "V2", "V3", "V4", "V5", "V6",
 ];
 
 /// All checkers of a run.

@@ -56,6 +56,8 @@ pub struct Counts {
     pub forced: u64,
     /// Members that have restarted with an older copy of their disk.
     pub older_copies: u64,
+    /// Runs in which members of two histories have met.
+    pub two_histories: u64,
     /// Members that have learnt from their leader which acknowledged entries they lack.
     pub reminded: u64,
     /// Connections from members of another cluster that were refused.
@@ -155,6 +157,9 @@ impl Report {
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
+        if counts.events == 0 && counts.two_histories > 0 {
+            return None; // only a law of the run with two histories was wanted
+        }
         let enough = [
             ("simulated seconds", counts.simulated.as_secs(), 60),
             ("operations", counts.operations, OPERATIONS_MIN),
@@ -267,6 +272,7 @@ impl Counts {
             (&mut self.wiped_stopped, other.wiped_stopped),
             (&mut self.forced, other.forced),
             (&mut self.older_copies, other.older_copies),
+            (&mut self.two_histories, other.two_histories),
             (&mut self.reminded, other.reminded),
             (&mut self.strangers_refused, other.strangers_refused),
             (&mut self.bytes_lost, other.bytes_lost),

@@ -71,6 +71,7 @@ mod served;
 mod stranger;
 mod tap;
 mod told;
+mod two_histories;
 mod watch;
 
 use agenda::Agenda;
@@ -211,7 +212,12 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
         let seed = std::thread::Builder::new().name(format!("seed-{}", options.seed));
         let thread = seed.stack_size(16 << 20).spawn_scoped(scope, || {
             prepare();
-            World::new(options).run()
+            let world = World::new(options.clone());
+            // The main run cannot break these laws.
+            let is_skipped = options.only.is_some_and(|law| two_histories::LAWS.contains(&law));
+            let mut report = if is_skipped { world.finish() } else { world.run() };
+            two_histories::follow(&options, &mut report);
+            report
         });
         thread
             .expect("a thread can be started")
@@ -544,9 +550,9 @@ pub(crate) fn member_id(place: usize) -> MemberId {
     MemberId(0x10 + place as u64)
 }
 
-/// The index of the member with this id.
+/// The index of the member with this id. The markers of histories are no members.
 fn place_of(id: MemberId) -> Option<usize> {
-    id.0.checked_sub(0x10).map(|place| place as usize)
+    id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
 }
 
 /// The position of an entry in [`World::log`].

@@ -88,6 +88,7 @@ fn everything_races(totals: &Totals) {
     assert!(sum.wiped > 0 && sum.wiped_stopped > 0, "no member has lost its data and been told so");
     assert!(sum.forced > 0, "no member has gone on alone");
     assert!(sum.older_copies > 0, "no member has come back with an older copy of its disk");
+    assert!(sum.two_histories * 3 >= totals.seeds, "{} with two histories", sum.two_histories);
     assert!(sum.reminded > 0, "no leader has told a member what it had acknowledged");
     for members in [1, 3, 5, 7] {
         let seeds = totals.sizes.get(&members).copied().unwrap_or(0);

@@ -19,6 +19,8 @@ use crate::rig::{Scratch, get, has_all, http_get, layout_of, put, says};
 use crate::streams::{Watching, watch};
 use pb::{ClusterClient, KvClient, MaintenanceClient};
 
+mod histories;
+
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Places for members. The first ones begin the cluster.

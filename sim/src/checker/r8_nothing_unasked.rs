@@ -38,6 +38,12 @@ impl Checker for Validity {
                 {
                     Ok(())
                 }
+                // A forced start adds the marker of its history. Nobody can dial it, and it has no vote.
+                Op::Member(MemberChange::Add { peer_urls, is_learner: true, .. })
+                    if who.is_system() && peer_urls.is_empty() =>
+                {
+                    Ok(())
+                }
                 _ => Err(format!("{id} was never asked: {op:?} of {who:?}")),
             };
         };

@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 119] = [
+pub const MUTANTS: [Mutant; 125] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -119,6 +119,12 @@ pub const MUTANTS: [Mutant; 119] = [
     row(Bug::SegmentNotWitnessed, "D2", 0, "batches in a new segment are acknowledged before the witness names it"),
     row(Bug::EndNotWitnessed, "D2", 0, "the witness is written only for a new segment"),
     row(Bug::LostLogBegunAnew, "D2", 0, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
+    row(Bug::OldCopyNotMarked, "R20", 0, "an old copy stops and does not mark its disk"),
+    row(Bug::OnePeerBelieved, "R21", 0, "one peer of another history stops a member"),
+    row(Bug::StaleMemberGoesOn, "R21", 0, "a member goes on although its voters have another history"),
+    row(Bug::OldClusterHeard, "R22", 0, "a forced member accepts later members of its old cluster"),
+    row(Bug::ForceLeavesNoMarker, "R22", 0, "a forced start leaves no marker"),
     row(Bug::StateServedBeforeRelease, "E1", 0, "an edge takes a state that other edges lack"),
     row(Bug::IdleEdgeKeepsFiles, "E2", 0, "a checkpoint does not wake an idle edge"),
     row(Bug::TermNotStaged, "E1", 0, "the edges learn a new term one after the other"),

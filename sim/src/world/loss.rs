@@ -15,6 +15,7 @@ use holdfast_core::membership::MemberChange;
 use holdfast_core::request::Op;
 use holdfast_core::response::Member;
 
+use super::member::Slot;
 use super::operator::Goal;
 use super::{World, member_id, place_of};
 use crate::checker::Seen;
@@ -51,13 +52,17 @@ impl World {
         let recovers =
             self.members.iter().any(|slot| slot.wiped || slot.forced || slot.is_restored());
         let listed = self.members.iter().filter(|slot| all.contains_key(&member_id(slot.number)));
-        let known = listed.clone().all(|slot| slot.known.births.contains_key(&id));
+        // With an empty disk it asks the first members for votes, also a removed one that still runs.
+        let asked = self.members[..self.genesis.len()].iter().filter(|slot| !slot.over);
+        let knows = |slot: &Slot| slot.admission.membership().births.contains_key(&id);
+        let known = listed.clone().chain(asked).all(knows);
         // A membership change takes effect when it is applied. A member that has not applied the
         // last change would ask the lost member for its vote.
         let votes = |members: &BTreeMap<MemberId, Member>| -> Vec<(MemberId, bool)> {
             members.values().map(|member| (member.id, member.is_learner)).collect()
         };
-        let agreed = listed.clone().all(|slot| votes(&slot.known.members) == votes(all));
+        let agreed =
+            listed.clone().all(|slot| votes(&slot.admission.membership().members) == votes(all));
         let complete = listed.clone().all(|slot| slot.started && !slot.over);
         let spare = self.spare().is_some();
         let lives = self.members[member].life.is_some();

@@ -10,11 +10,11 @@ use std::time::Duration;
 use holdfast_core::answer_memory::AnswerMemory;
 use holdfast_core::entry::HardState;
 use holdfast_core::fact::Fact;
+use holdfast_core::history::Admission;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::membership::Membership;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node;
 use holdfast_core::request::Op;
@@ -98,12 +98,12 @@ pub(super) struct Slot {
     pub forced: bool,
     /// An older copy of its disk, which may replace the disk.
     pub older_copy: Option<OlderCopy>,
-    /// The first birth of each other member that the running process has seen.
-    pub met: BTreeMap<usize, u64>,
+    /// The fault with which it has stopped by itself for the first time.
+    pub halt: Option<Fault>,
     /// Whether it was ever started.
     pub started: bool,
-    /// The membership that it knows. It connects to these members.
-    pub known: Membership,
+    /// The membership that it knows, and the shipped rules by which it accepts peers.
+    pub admission: Admission,
     /// Counts its processes, so that events for an earlier process can be recognised.
     pub life_number: u64,
     pub life: Option<Box<Life>>,
@@ -158,9 +158,9 @@ impl Slot {
             wiped: false,
             forced: false,
             older_copy: None,
-            met: BTreeMap::new(),
+            halt: None,
             started: false,
-            known: Membership::default(),
+            admission: Admission::new(member_id(number), 0),
             life_number: 0,
             life: None,
             is_down: false,
@@ -296,7 +296,9 @@ impl World {
         match booted {
             Ok(Ok(booted)) => {
                 let state = booted.engine.snapshot();
-                slot.known = machine::membership(&state);
+                slot.admission = Admission::new(config.member, booted.engine.birth());
+                slot.admission.set_membership(machine::membership(&state));
+                slot.admission.set_log_facts(booted.node.log_facts());
                 let (edges, inbox) = self.edges(member, now, (&config, &state));
                 let driver = Driver::new(booted, now);
                 let archive = self.archive_of(member, &state);
@@ -416,6 +418,7 @@ impl World {
     /// a member that stops without such a reason.
     fn is_over(&mut self, member: usize, fault: &Fault) -> bool {
         let id = member_id(member);
+        self.members[member].halt.get_or_insert_with(|| fault.clone());
         if *fault == node::reborn(id) {
             return self.is_lost(member);
         }
@@ -474,7 +477,6 @@ impl World {
         slot.paused_until = Moment(0);
         slot.turn_at = Moment::NEVER;
         slot.greeted.clear();
-        slot.met.clear();
         slot.chunks = 0;
         slot.life_number += 1;
         let streams = life.edges.fronts().flat_map(|(_, front)| match front {
@@ -576,6 +578,7 @@ impl World {
         let facts = std::mem::take(&mut life.driver.output.facts);
         self.learn(member, life, &facts);
         self.observe_leader(member, life);
+        self.members[member].admission.set_log_facts(life.driver.node().log_facts());
         if life.driver.node().is_installing()
             && let Some(fault) = self.members[member].stalls.take()
         {
@@ -591,7 +594,7 @@ impl World {
                 DriverOrder::Disk(token, op) => self.submit(member, token, op),
                 DriverOrder::Send { to, message } => self.send(member, to, &message),
                 DriverOrder::Membership(membership) => {
-                    self.members[member].known = membership;
+                    self.members[member].admission.set_membership(membership);
                     self.part_with_strangers(member);
                 }
             }

@@ -89,7 +89,12 @@ impl World {
         let other = self.members.iter().any(|slot| slot.older_copy.is_some());
         let lost =
             self.members.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
-        let known = slot.known.members.values().map(|member| (member.id, member.is_learner));
+        let known = slot
+            .admission
+            .membership()
+            .members
+            .values()
+            .map(|member| (member.id, member.is_learner));
         let lives = slot.life.is_some() && !slot.wiped && !slot.forced;
         let alone = !other && !lost;
         is_voter && voters.count() > 2 && alone && lives && known.eq(self.who_votes())

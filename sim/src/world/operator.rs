@@ -155,7 +155,7 @@ impl World {
             .iter()
             .any(|slot| slot.wiped && self.model.members().contains_key(&member_id(slot.number)));
         let voters = self.model.members().values().filter(|member| !member.is_learner).count();
-        let removed = self.model.removed().iter().next_back().copied();
+        let removed = self.model.removed().iter().rev().find_map(|id| super::place_of(*id));
         match (goal, spare) {
             (Goal::Renew(place), Some(spare)) => vec![
                 Step::Remove(place),
@@ -175,10 +175,7 @@ impl World {
             (Goal::Grow, Some(place)) => vec![Step::Add { place, learner: false }],
             (Goal::Remove(target), _) if voters > 2 => vec![Step::Remove(self.someone(target))],
             (Goal::Move(target), _) => vec![Step::Move(self.someone(target))],
-            (Goal::Return, _) => {
-                let gone = removed.and_then(super::place_of);
-                gone.map(Step::Return).into_iter().collect()
-            }
+            (Goal::Return, _) => removed.map(Step::Return).into_iter().collect(),
             _ => Vec::new(),
         }
     }

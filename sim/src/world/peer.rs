@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::history::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::membership::PeerRefusal;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
@@ -31,11 +32,8 @@ impl World {
             let slot = &world.members[n];
             slot.life.is_some() && slot.paused_until <= world.now
         };
-        if up(self, a) && up(self, b) && self.fenced(a, b) {
-            return;
-        }
         let possible = up(self, a) && up(self, b) && !self.network.is_cut(a, b);
-        if self.network.connection(a, b).up || !possible {
+        if self.network.connection(a, b).up || !possible || !self.shake_hands(a, b) {
             return;
         }
         let connection = self.network.set_connection(a, b, true).number;
@@ -50,41 +48,41 @@ impl World {
         }
     }
 
-    /// Whether one of two members refuses the other, because that one was removed or has lost its
-    /// data. It tells the other member the reason, if the network allows it. The shipped handshake
-    /// does the same at both ends.
-    fn fenced(&mut self, a: usize, b: usize) -> bool {
-        let mut fenced = false;
-        for (at, peer) in [(a, b), (b, a)] {
-            let why = match self.objection(at, peer) {
-                Some(why @ (PeerRefusal::Removed | PeerRefusal::Reborn)) => why,
-                Some(PeerRefusal::Unknown) | None => continue,
-            };
-            fenced = true;
-            let told = !self.network.is_cut(a, b);
-            if let Some(life) = self.members[peer].life.as_mut().filter(|_| told) {
-                life.inbox.push(DriverInput::Expelled(why));
-                self.poke(peer);
+    /// Two running members introduce themselves, as in the shipped handshake. Returns whether both
+    /// accept. A member that refuses the other tells it the reason.
+    fn shake_hands(&mut self, a: usize, b: usize) -> bool {
+        let [of_a, of_b] = [a, b].map(|member| {
+            let slot = &self.members[member];
+            let birth = slot.life.as_ref().expect("it is up").driver.engine().birth();
+            Introduction {
+                peer: member_id(member),
+                birth,
+                standing: Some(slot.admission.standing()),
+            }
+        });
+        let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, told)| {
+            let why = self.members[at].admission.objection(&told);
+            self.hand_over(at, DriverInput::Met(told));
+            why.map(|why| (at, peer, why))
+        });
+        for (at, peer, why) in refusals.into_iter().flatten() {
+            if why != PeerRefusal::Unknown {
+                self.members[peer].admission.refused_by(member_id(at));
+                self.hand_over(peer, DriverInput::Refused { peer: member_id(at), why });
             }
         }
-        fenced
+        refusals == [None, None]
     }
 
-    fn objection(&mut self, at: usize, peer: usize) -> Option<PeerRefusal> {
-        let birth = self.members[peer].life.as_ref()?.driver.engine().birth();
-        let slot = &mut self.members[at];
-        match slot.known.refusal(member_id(peer), birth) {
-            Some(why @ (PeerRefusal::Removed | PeerRefusal::Reborn)) => return Some(why),
-            Some(PeerRefusal::Unknown) | None => {}
-        }
-        let met = *slot.met.entry(peer).or_insert(birth);
-        (met != birth).then_some(PeerRefusal::Reborn)
+    fn hand_over(&mut self, member: usize, input: DriverInput) {
+        self.members[member].life.as_mut().expect("it is up").inbox.push(input);
+        self.poke(member);
     }
 
     /// After a membership change, a member closes its connections to removed members.
     pub(super) fn part_with_strangers(&mut self, member: usize) {
         for peer in (0..self.members.len()).filter(|peer| *peer != member) {
-            if self.members[member].known.removed.contains(&member_id(peer)) {
+            if self.members[member].admission.membership().removed.contains(&member_id(peer)) {
                 self.disconnect(member, peer);
             }
         }

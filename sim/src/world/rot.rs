@@ -99,29 +99,32 @@ pub fn compared_at_start(seed: u64) -> [Result<(), String>; 2] {
     })
 }
 
+/// The settings of a seed, without clients and with good links and clocks.
+pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
+    let (drawn, places) = (SeedConfig::draw(seed), members + spares);
+    SeedConfig {
+        members,
+        spares,
+        chaos: Duration::from_secs(3600),
+        peers: Quality::calm(),
+        clients: Quality::calm(),
+        latency: Latency { stalls: 0, ..drawn.latency },
+        rates: vec![RATE_TRUE; places],
+        quotas: vec![None; places],
+        edges: vec![1; places],
+        work: WorkMix { clients: 0, watchers: 0, places, ..drawn.work },
+        transport: None,
+        hash_checks: HashChecks::default(),
+        ..drawn
+    }
+}
+
 impl World {
     /// Starts three members, and waits for a leader. Also selects the member to corrupt. Sizes and
     /// slices come from the seed.
     fn calm(seed: u64, hash_checks: HashChecks) -> (World, usize) {
-        let drawn = SeedConfig::draw(seed);
-        let mut limits = drawn.limits;
-        limits.checkpoint_entries = 20;
-        let swarm = SeedConfig {
-            members: 3,
-            spares: 0,
-            chaos: Duration::from_secs(3600),
-            limits,
-            peers: Quality::calm(),
-            clients: Quality::calm(),
-            latency: Latency { stalls: 0, ..drawn.latency },
-            rates: vec![RATE_TRUE; 3],
-            quotas: vec![None; 3],
-            edges: vec![1; 3],
-            work: WorkMix { clients: 0, watchers: 0, places: 3, ..drawn.work },
-            transport: None,
-            hash_checks,
-            ..drawn
-        };
+        let mut swarm = SeedConfig { hash_checks, ..quiet(seed, 3, 0) };
+        swarm.limits.checkpoint_entries = 20;
         // Laws that compare data would end the run, so only P0 is checked.
         let options = RunOptions { seed, only: Some("P0"), ..RunOptions::default() };
         let mut world = World::of(options, swarm, Vec::new());
@@ -151,7 +154,7 @@ impl World {
     }
 
     /// Calls `ask` with the first edge of a member.
-    fn ask(
+    pub(super) fn ask(
         &mut self,
         member: Option<usize>,
         ask: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>),

@@ -27,7 +27,9 @@ impl World {
     pub(super) fn stranger(&mut self, at: usize, copy: usize) {
         let (own, peer) = (member_id(at), member_id(copy));
         let Some(life) = &self.members[at].life else { return };
-        let Some(birth) = self.members[at].known.births.get(&peer).copied() else { return };
+        let Some(birth) = self.members[at].admission.membership().births.get(&peer).copied() else {
+            return;
+        };
         if own == peer {
             return;
         }
@@ -46,7 +48,7 @@ impl World {
         let refused = there.send(&self.foreign_put(at, copy)).is_err();
         self.counts.strangers_refused += u64::from(refused);
         here.receive(&there.take_output(), &mut heard);
-        let objection = self.members[at].known.refusal(peer, birth);
+        let objection = self.members[at].admission.membership().refusal(peer, birth);
         let Some(life) = self.members[at].life.as_mut().filter(|_| objection.is_none()) else {
             return;
         };

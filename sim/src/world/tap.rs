@@ -16,7 +16,7 @@ use holdfast_core::status::Role;
 use holdfast_server::driver::Driver;
 
 use super::member::Life;
-use super::{World, log_place};
+use super::{World, log_place, place_of};
 use crate::checker::{Committed, Seen, Terms};
 use crate::disk::SimDisk;
 use crate::report::Race;
@@ -145,7 +145,7 @@ impl World {
         for command in commands {
             let step = self.model.steps().len();
             let before = (self.model.users().revision(), self.model.alarms().clone());
-            let alone = self.model.members().len() == 1;
+            let alone = self.model.members().keys().filter_map(|id| place_of(*id)).count() == 1;
             self.model.apply_at(at.index, &command.identity, &command.op);
             if self.swarm.archives {
                 self.shelf.remember(at.index, &command);

@@ -1,0 +1,371 @@
+//! Faults that leave two histories with one cluster id, and the laws R20 to R22.
+//!
+//! The model and the other laws know one log. So each of these faults gets a short run of its own
+//! after the main run of a seed, with the seed's sizes, periods and disks. An operator writes a few
+//! keys, and the laws say which members must stop and which keys the others must have.
+//!
+//! | law | fault |
+//! |---|---|
+//! | R20 | A cluster grows from one voter, and that voter gets back a copy of its disk. |
+//! | R21 | A majority is restored or founded anew, and the other members return with their old data. |
+//! | R22 | A member is forced to go on alone, while the old cluster goes on, too. |
+//!
+//! Leaves out members of earlier releases.
+//!
+//! Worked example: m0 and m1 restore the state with the key `good`, and write `after`. m2 returns
+//! with the key `broken`. m2 must stop. m0 and m1 must never stop, and never have `broken`.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::id::{LeaseId, Position};
+use holdfast_core::machine;
+use holdfast_core::membership::MemberChange;
+use holdfast_core::message::SnapshotMeta;
+use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::node;
+use holdfast_core::request::{Op, Put};
+use holdfast_core::store::{Store, View};
+use holdfast_server::restore::{Target, copy};
+
+use super::member::OWN;
+use super::rot::quiet;
+use super::{RunOptions, World, member_id};
+use crate::disk::SimDisk;
+use crate::nemesis::Direction;
+use crate::report::Report;
+
+/// The laws that only these runs check.
+pub(super) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
+
+/// `Err` says how the law was broken.
+type Kept = Result<(), String>;
+
+/// The longest wait for something that a healthy cluster does.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The longest time that an old copy may serve after its links work again. It includes a start and
+/// an election.
+const CONTACT: Duration = Duration::from_secs(6);
+
+/// The time for which the members of both histories run side by side. It is longer than any wait
+/// of a member before it stops.
+const SIDE_BY_SIDE: Duration = Duration::from_secs(10);
+
+const STEP: Duration = Duration::from_millis(50);
+
+/// The pause after which the operator repeats a request.
+const REPEAT: Duration = Duration::from_millis(500);
+
+/// Longer than any run: the member stays down until the operator starts it.
+const DOWN: Duration = Duration::from_secs(100_000);
+
+/// Runs the fault of a seed, if it has one, and adds the result to its report.
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+    let (seed, variant) = (options.seed, options.seed / 6);
+    let (law, members, spares) = match seed % 6 {
+        0 => ("R20", 1, 3),
+        2 => ("R21", if variant % 4 == 0 { 5 } else { 3 }, 0),
+        4 => ("R22", 3, 2),
+        _ => return,
+    };
+    if report.violation.is_some() || options.only.is_some_and(|only| only != law) {
+        return;
+    }
+    let mut swarm = quiet(seed, members, spares);
+    (swarm.archives, swarm.limits.strict_reconfig_check) = (false, false);
+    let mut world = World::of(RunOptions { only: Some(law), ..options.clone() }, swarm, Vec::new());
+    world.prepare();
+    let kept = match law {
+        "R20" => world.old_copy_returns(variant % 4),
+        "R21" => world.stale_members_return(variant % 3),
+        _ => world.forced_member_meets_its_past(variant % 3),
+    };
+    if let Err(what) = kept {
+        world.broke(law, format!("in the run with two histories: {what}"));
+    }
+    report.counts.two_histories += 1;
+    report.trace = report.trace.rotate_left(1) ^ world.trace;
+    report.violation = world.violation;
+    report.broken.extend(world.checkers.broken);
+}
+
+impl World {
+    /// R20. Before the copy is made, m0 has founded its cluster, has added a learner, was forced,
+    /// or has removed another voter.
+    fn old_copy_returns(&mut self, past: u64) -> Kept {
+        self.write(0, "first")?;
+        match past {
+            1 => self.add_learner(0, 1)?,
+            2 => self.force(0)?,
+            3 => self.add_voter(0, 3).and_then(|()| self.remove(0, 3))?,
+            _ => {}
+        }
+        self.write(0, "before the copy")?;
+        self.crash(0, true, STEP);
+        let copy = Arc::new(self.members[0].disk.copied(self.chance.fork(1)));
+        self.add_voter(0, 1)?;
+        self.add_voter(0, 2)?;
+        self.write(1, "grown")?;
+        self.go_on(0..3, "grown")?;
+        let links = self.around(0, Direction::Both);
+        self.cut(&links);
+        self.crash(0, true, STEP);
+        self.members[0].disk = copy;
+        let mut written = "has written nothing".to_owned();
+        if self.chance.chance(70) {
+            self.write(0, "alone")?;
+            self.run_for(REPEAT * 2);
+            let state = self.members[0].life.as_ref().ok_or("m0 stops alone")?.driver.engine();
+            let row = state.row(b"alone").ok_or("m0 loses a key")?;
+            written = format!("revisions {} to {}", row.created.0, row.modified.main.0);
+        }
+        self.mend(&links);
+        let has_halted = |world: &World| world.members[0].halt.is_some();
+        self.wait(CONTACT, "the old copy m0 to stop", has_halted)?;
+        let fault = self.members[0].halt.clone().expect("it has halted");
+        if !node::is_old_copy(&fault) || !fault.cause.contains(&written) {
+            return Err(format!("m0 does not say {written:?}, but: {fault}"));
+        }
+        self.cut(&links);
+        self.members[0].disk.crash();
+        if self.wait(REPEAT * 4, "", |world| world.members[0].life.is_some()).is_ok() {
+            return Err("the old copy m0 starts again".to_owned());
+        }
+        self.write(1, "last")?;
+        self.go_on(1..3, "last")?;
+        self.lack(1..3, "alone")
+    }
+
+    /// R21. The majority is restored; it is restored a second time from the same snapshot; or it is
+    /// founded anew.
+    fn stale_members_return(&mut self, how: u64) -> Kept {
+        let all = self.members.len();
+        let (fresh, stale) = (0..all / 2 + 1, all / 2 + 1..all);
+        self.write(0, "good")?;
+        let backup = self.backup(0)?;
+        if how == 1 {
+            (0..all).for_each(|member| self.crash(member, true, DOWN));
+            (0..all).for_each(|member| self.renew(member, Some(&backup)));
+        }
+        self.know_births(0..all)?;
+        self.write(0, "broken")?;
+        self.go_on(0..all, "broken")?;
+        (0..all).for_each(|member| self.crash(member, true, DOWN));
+        fresh.clone().for_each(|member| self.renew(member, (how != 2).then_some(&backup)));
+        // Members that begin without data cannot know that they have not lost theirs, until a
+        // majority has their births.
+        if how == 2 || self.chance.chance(50) {
+            self.know_births(fresh.clone())?;
+        }
+        stale.clone().for_each(|member| self.schedule_boot(member, Duration::ZERO));
+        self.write(0, "after")?;
+        self.run_for(SIDE_BY_SIDE);
+        self.go_on(fresh.clone(), "after")?;
+        self.lack(fresh, "broken")?;
+        for member in stale.clone() {
+            let halt = &self.members[member].halt;
+            if *halt != Some(node::left_behind(member_id(member))) {
+                return Err(format!("the stale m{member} must stop, and ends with {halt:?}"));
+            }
+        }
+        // The operator follows the advice.
+        stale.clone().for_each(|member| self.crash(member, true, DOWN));
+        stale.for_each(|member| self.renew(member, (how != 2).then_some(&backup)));
+        self.go_on(0..all, "after")
+    }
+
+    /// R22. While m0 is away, the old cluster adds m3. Then it keeps its members, removes m0, or
+    /// removes all others that m0 knows.
+    fn forced_member_meets_its_past(&mut self, how: u64) -> Kept {
+        self.know_births(0..3)?;
+        self.write(0, "first")?;
+        // m4 will join m0.
+        let links: Vec<(usize, usize)> =
+            (1..4).flat_map(|old| [(0, old), (old, 0), (4, old), (old, 4)]).collect();
+        self.cut(&links);
+        self.add_voter(1, 3)?;
+        self.write(3, "old")?;
+        match how {
+            1 => self.remove(3, 0)?,
+            2 => self.remove(3, 1).and_then(|()| self.remove(3, 2))?,
+            _ => {}
+        }
+        self.force(0)?;
+        let is_early = self.chance.chance(50);
+        if is_early {
+            self.mend(&links);
+            self.stay_apart(0, 3)?;
+        }
+        self.add_voter(0, 4)?;
+        self.write(4, "new")?;
+        self.crash(0, true, STEP);
+        if !is_early {
+            self.mend(&links);
+        }
+        self.stay_apart(0, 3)?;
+        self.write(0, "last")?;
+        for member in [0, 4] {
+            self.go_on(member..member + 1, "last")?;
+            self.lack(member..member + 1, "old")?;
+        }
+        // One peer that says "removed" does not stop a majority.
+        if how == 2 { Ok(()) } else { self.go_on(1..4, "old") }
+    }
+
+    fn stay_apart(&mut self, forced: usize, old: usize) -> Kept {
+        let end = self.now.after(SIDE_BY_SIDE / 2);
+        while self.now < end {
+            self.run_for(STEP);
+            if self.network.connection(forced, old).up {
+                return Err(format!("the forced m{forced} listens to m{old} of the old cluster"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Requires that these members have never stopped by themselves, and get a key.
+    fn go_on(&mut self, members: Range<usize>, key: &str) -> Kept {
+        let have = |world: &World| members.clone().all(|member| world.has(member, key));
+        let waited = self.wait(PATIENCE, &format!("{key:?} on the members {members:?}"), have);
+        let mut slots = self.members[members].iter();
+        match slots.find(|slot| slot.halt.is_some() || slot.failures > 0) {
+            Some(slot) => Err(format!("m{} must go on, and ends: {:?}", slot.number, slot.halt)),
+            None => waited,
+        }
+    }
+
+    fn lack(&self, mut members: Range<usize>, key: &str) -> Kept {
+        let found = members.find(|member| self.has(*member, key));
+        found.map_or(Ok(()), |member| Err(format!("m{member} has {key:?} of the other history")))
+    }
+
+    fn has(&self, member: usize, key: &str) -> bool {
+        let life = self.members[member].life.as_ref();
+        life.is_some_and(|life| life.driver.engine().snapshot().row(key.as_bytes()).is_some())
+    }
+
+    fn know_births(&mut self, members: Range<usize>) -> Kept {
+        let knows = |world: &World, member: usize| {
+            let slot = &world.members[member];
+            let births = &slot.admission.membership().births;
+            slot.life.is_some() && members.clone().all(|of| births.contains_key(&member_id(of)))
+        };
+        self.wait(PATIENCE, "the births", |world| members.clone().all(|one| knows(world, one)))
+    }
+
+    fn write(&mut self, member: usize, key: &str) -> Kept {
+        let put = Put {
+            key: key.to_owned().into(),
+            value: "v".into(),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        self.insist(member, &Op::Put(put), |world| world.has(member, key))
+    }
+
+    /// Asks the member `at` to add a learner, and starts the learner.
+    fn add_learner(&mut self, at: usize, new: usize) -> Kept {
+        let (id, peer_urls) = (member_id(new), vec![format!("http://m{new}:2380")]);
+        let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 4 };
+        self.insist(at, &Op::Member(add), |world| world.votes(at, new).is_some())?;
+        self.start_spare(new);
+        self.wait(PATIENCE, "a learner", |world| world.votes(new, new).is_some())
+    }
+
+    fn add_voter(&mut self, at: usize, new: usize) -> Kept {
+        self.add_learner(at, new)?;
+        let promote = Op::Member(MemberChange::Promote { id: member_id(new) });
+        self.insist(at, &promote, |world| world.votes(new, new) == Some(true))
+    }
+
+    fn remove(&mut self, at: usize, old: usize) -> Kept {
+        let remove = Op::Member(MemberChange::Remove { id: member_id(old) });
+        self.insist(at, &remove, |world| world.votes(at, old).is_none())
+    }
+
+    /// Whether a member has a vote in the list of the member `at`, if it is listed there.
+    fn votes(&self, at: usize, member: usize) -> Option<bool> {
+        let listed = self.members[at].admission.membership().members.get(&member_id(member));
+        listed.map(|listed| !listed.is_learner)
+    }
+
+    fn force(&mut self, member: usize) -> Kept {
+        self.members[member].forced = true;
+        self.crash(member, true, STEP);
+        self.write(member, "forced")?;
+        self.members[member].forced = false;
+        Ok(())
+    }
+
+    fn backup(&self, member: usize) -> Result<MemoryStore, String> {
+        let life = self.members[member].life.as_ref().ok_or("the member is down")?;
+        let mut backup = MemoryStore::default();
+        self.restore(&life.driver.engine().snapshot(), &mut backup);
+        Ok(backup)
+    }
+
+    fn restore(&self, from: &dyn View, into: &mut dyn Store) {
+        let target = Target { at: RESTORED_AT, members: &self.genesis, removed: &[], bump: None };
+        copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
+    }
+
+    /// Gives a member that is down a new disk, restores a backup onto it, and starts the member
+    /// soon.
+    fn renew(&mut self, member: usize, backup: Option<&MemoryStore>) {
+        let (rng, latency) = (self.chance.fork(member as u64), self.swarm.latency.clone());
+        let slot = &mut self.members[member];
+        slot.disk = Arc::new(SimDisk::new(rng, latency, self.swarm.storage.capacity));
+        (slot.halt, slot.failures) = (None, 0);
+        if let Some(backup) = backup {
+            let mut store = slot.begin_restored(&self.swarm, RESTORED_AT);
+            self.restore(backup, &mut store);
+            machine::mark_restored(&mut store);
+            let voters = self.genesis.iter().map(|member| member.id).collect();
+            let meta = SnapshotMeta { at: RESTORED_AT, voters, learners: Vec::new() };
+            store.finish(meta).expect("the disk works");
+        }
+        let delay = Duration::from_millis(self.chance.below(6_000));
+        self.schedule_boot(member, delay);
+    }
+
+    /// Repeats a request until it has had its effect.
+    fn insist(&mut self, member: usize, op: &Op, is_done: impl Fn(&World) -> bool) -> Kept {
+        let end = self.now.after(PATIENCE);
+        while !is_done(self) {
+            if self.now >= end {
+                let halt = &self.members[member].halt;
+                return Err(format!("m{member} does not carry out {op:?}; its end: {halt:?}"));
+            }
+            self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN, op.clone(), inbox));
+            drop(self.wait(REPEAT, "", &is_done));
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self, most: Duration, what: &str, is_done: impl Fn(&World) -> bool) -> Kept {
+        let end = self.now.after(most);
+        while !is_done(self) {
+            if self.now >= end {
+                return Err(format!("the operator has waited {most:?} for {what}"));
+            }
+            self.run_for(STEP);
+        }
+        Ok(())
+    }
+
+    fn run_for(&mut self, time: Duration) {
+        let end = self.now.after(time);
+        while let Some((when, happening)) = self.agenda.pop_until(end) {
+            self.now = when;
+            self.handle(happening);
+        }
+        self.now = end;
+    }
+}
+
+/// The entry that a restored state counts as.
+const RESTORED_AT: Position = Position::new(1, 1);
