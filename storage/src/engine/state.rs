@@ -17,7 +17,7 @@ use holdfast_core::store::{
 use crate::changes::Journal;
 use crate::row::{self, KEYS, TreeKey};
 use crate::segment::Values;
-use crate::segment::active::{Chunk, SealedRun};
+use crate::segment::active::{CHUNK_BYTES, Chunk, SealedRun};
 use crate::segment::sealed::{Sealed, Source};
 use crate::snapshot::Snapshot;
 use crate::tree::Tree;
@@ -34,8 +34,8 @@ pub(super) struct State {
     /// Chunks of records that are in files. They are freed one at a time: freeing all records of a
     /// checkpoint at once would block the driver for tens of milliseconds.
     stale: VecDeque<Arc<Chunk>>,
-    /// Records written since the last stale chunk was freed.
-    arrived: usize,
+    /// Records written since the last stale chunk was freed, and their bytes.
+    arrived: (usize, u64),
 }
 
 impl State {
@@ -49,7 +49,7 @@ impl State {
         let (scratch, stale) = (Vec::new(), VecDeque::new());
         let sealed_bytes = values.sealed_bytes();
         let journal = Journal::default();
-        State { tree, journal, values, mark, sealed_bytes, scratch, stale, arrived: 0 }
+        State { tree, journal, values, mark, sealed_bytes, scratch, stale, arrived: (0, 0) }
     }
 
     /// Publishes the current state for readers.
@@ -132,17 +132,19 @@ impl State {
         let key = TreeKey::new(KEYS, key);
         self.tree.insert(&key, &self.scratch, !row.is_tombstone());
         self.journal.set(&key, &self.scratch);
+        let (records, bytes) = (self.arrived.0 + 1, self.arrived.1 + record.kv.len() as u64);
         self.values.active.push(record);
-        self.arrived += 1;
-        if self.arrived == FREED_PER_CHUNK {
-            self.arrived = 0;
+        self.arrived = (records, bytes);
+        if records == FREED_PER_CHUNK || bytes >= CHUNK_BYTES / 2 {
+            self.arrived = (0, 0);
             self.free_stale(1);
         }
     }
 }
 
 /// The number of new records for each stale chunk that is freed. A chunk has at most twice as many
-/// records. So all stale chunks are freed before as many records are sealed again.
+/// records. So all stale chunks are freed before as many records are sealed again. The same holds
+/// for bytes.
 const FREED_PER_CHUNK: usize = 512;
 
 impl View for State {

@@ -10,6 +10,9 @@
 //! read together are loaded into the CPU cache before the first of them is used. The time of such a
 //! read goes to cache misses, which then overlap.
 //!
+//! Memory is freed by whole chunks. So a chunk ends early when its records have [`CHUNK_BYTES`].
+//! Otherwise a chunk with slots to spare would keep any number of large values that are saved.
+//!
 //! Price: a slot takes 88 bytes beside the bytes of the record's pair. A new chunk copies the list
 //! of chunks if a reader holds it: 40 bytes for each 1024 records of the run.
 //!
@@ -38,6 +41,8 @@ pub(crate) struct Run {
     /// The logical bytes of all records before the end, and of those before the start.
     counted: u64,
     dropped: u64,
+    /// The value of `counted` when the last chunk began.
+    chunk_counted: u64,
 }
 
 /// The end of a run whose readable records are in files.
@@ -55,6 +60,8 @@ struct ChunkEntry {
     /// Ordinal and revision of its first slot.
     base: u64,
     first: RevSub,
+    /// The number of its slots that may be filled.
+    len: u64,
     /// The number of records of each revision, if all have the same number. Until the chunk is
     /// full, this is the value of the chunk before it.
     each: i64,
@@ -71,10 +78,13 @@ pub(crate) struct Chunk {
 /// as large as the run.
 const CHUNK_RECORDS: (u64, u64) = (16, 1024);
 
+/// The bytes of records from which on a chunk takes no further one.
+pub(crate) const CHUNK_BYTES: u64 = 2 << 20;
+
 impl Run {
     /// No records.
     pub(crate) fn new() -> Run {
-        Run { chunks: Arc::default(), start: 0, end: 0, counted: 0, dropped: 0 }
+        Run { chunks: Arc::default(), start: 0, end: 0, counted: 0, dropped: 0, chunk_counted: 0 }
     }
 
     /// How many records.
@@ -90,17 +100,23 @@ impl Run {
         }
         if self.chunks.last().is_none_or(|entry| self.end == entry.end()) {
             let (low, high) = CHUNK_RECORDS;
-            let slots = (0..self.len().clamp(low, high)).map(|_| OnceLock::new()).collect();
-            let chunk = Arc::new(Chunk { slots });
+            let len = self.len().clamp(low, high);
+            let chunk = Arc::new(Chunk { slots: (0..len).map(|_| OnceLock::new()).collect() });
+            self.chunk_counted = self.counted;
             let entries = Arc::make_mut(&mut self.chunks);
             let each = entries.last_mut().map_or(1, |full| full.learn(record.at));
-            entries.push(ChunkEntry { base: self.end, first: record.at, each, chunk });
+            entries.push(ChunkEntry { base: self.end, first: record.at, len, each, chunk });
         }
         let entry = self.chunks.last().expect("a chunk with room was made if there was none");
         self.counted += kept_bytes(record.kv.len() as u64, 1);
         let slot = &entry.chunk.slots[(self.end - entry.base) as usize];
         assert!(slot.set(record).is_ok(), "one writer fills each slot once");
         self.end += 1;
+        if self.counted - self.chunk_counted >= CHUNK_BYTES
+            && let Some(entry) = Arc::make_mut(&mut self.chunks).last_mut()
+        {
+            entry.len = self.end - entry.base;
+        }
     }
 
     /// The logical bytes of its records.
@@ -241,14 +257,14 @@ pub(super) fn touch(pair: &[u8]) {
 
 impl ChunkEntry {
     fn end(&self) -> u64 {
-        self.base + self.chunk.slots.len() as u64
+        self.base + self.len
     }
 
     /// Updates `each` when the chunk is full, and returns it. `next` is the revision of the first
     /// record behind the chunk.
     fn learn(&mut self, next: RevSub) -> i64 {
         let mains = next.main.0 - self.first.main.0;
-        let records = self.chunk.slots.len() as i64;
+        let records = self.len as i64;
         if mains > 0 {
             let whole = records + i64::from(self.first.sub) - i64::from(next.sub);
             self.each = (whole / mains).max(1);
@@ -347,6 +363,19 @@ mod tests {
         for (reader, expected) in seen {
             assert_eq!(mains(&reader), expected);
         }
+    }
+
+    #[test]
+    fn saved_values_leave_memory_although_their_chunk_has_slots_to_spare() {
+        let mut run = Run::new();
+        (0..2100).for_each(|main| run.push(record(main)));
+        let values = [(); 9].map(|()| Bytes::from(vec![0; 1 << 20]));
+        for (main, kv) in (2100..).zip(values.clone()) {
+            run.push(Record { kv, ..record(main) });
+        }
+        assert!((0..2109).all(|main| run.find(RevSub::new(main, 0)).is_some()));
+        run.trim(run.sealed());
+        assert_eq!(values.iter().filter(|value| !value.is_unique()).count(), 1);
     }
 
     #[test]
