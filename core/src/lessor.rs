@@ -19,6 +19,8 @@
 //!  6. No renewal is confirmed as long as the log contains a note of the lease's time left, or may
 //!     come to contain one. First the note is deleted through the log. So a note that a later
 //!     leader finds never shortens a renewal that was confirmed after it.
+//!  7. The remaining time that clients are told counts only confirmed renewals. One that still waits
+//!     keeps the lease alive on this leader, but the next leader would not know of it.
 //!
 //! Worked example: a member is promoted at 100 s with an extension of 1 s. Lease `l7` of 10 s
 //! expires at 111 s. Renewed at 105 s it ends at 115 s. At 115 s `expired` returns it. From then on
@@ -93,6 +95,8 @@ pub enum Renewal {
 struct Lease {
     ttl: i64,
     deadline: Instant,
+    /// The deadline without the renewals that are not confirmed yet (law 7).
+    promised: Instant,
     granted: Index,
     is_reported: bool,
     /// When the lease is to be noted; `NEVER` if it is not in `notes`.
@@ -200,6 +204,7 @@ impl Lessor {
         if self.leases.get(&id).is_some_and(|lease| lease.deadline <= now) {
             let mut lease = self.remove(id).expect("it is there");
             (lease.deadline, lease.is_reported) = (now + REVOKE_RETRY, false);
+            lease.promised = lease.deadline;
             self.insert(now, id, lease);
         }
     }
@@ -218,8 +223,9 @@ impl Lessor {
             Noted::Yes => Renewal::Noted { take_back: Some(note) },
             Noted::TakenBack => Renewal::Noted { take_back: None },
         };
-        if let Renewal::Noted { .. } = renewal {
-            lease.noted = Noted::TakenBack;
+        match renewal {
+            Renewal::Noted { .. } => lease.noted = Noted::TakenBack,
+            _ => lease.promised = lease.promised.max(now + seconds(lease.ttl)),
         }
         self.insert(now, id, lease);
         renewal
@@ -234,10 +240,10 @@ impl Lessor {
         }
     }
 
-    /// The remaining time of a lease.
+    /// The remaining time of a lease (law 7).
     pub fn remaining(&self, now: Instant, id: LeaseId) -> Option<TimeLeft> {
         let lease = self.leases.get(&id)?;
-        let left = lease.deadline.since(now);
+        let left = lease.promised.since(now);
         let seconds = i64::try_from(left.as_secs()).unwrap_or(i64::MAX);
         Some(TimeLeft { seconds, ttl: lease.ttl })
     }
@@ -306,7 +312,7 @@ impl Lessor {
 impl Lease {
     fn new(ttl: i64, granted: Index, deadline: Instant) -> Lease {
         let (is_reported, note_at, noted) = (false, Instant::NEVER, Noted::No);
-        Lease { ttl, deadline, granted, is_reported, note_at, noted }
+        Lease { ttl, deadline, promised: deadline, granted, is_reported, note_at, noted }
     }
 }
 
@@ -357,7 +363,8 @@ mod tests {
         assert_eq!(lessor.renew(at(21_000), LeaseId(7)), noted(Some(note(0))));
         assert_eq!(
             lessor.remaining(at(21_000), LeaseId(7)),
-            Some(TimeLeft { seconds: 100, ttl: 100 })
+            Some(TimeLeft { seconds: 10, ttl: 100 }),
+            "the renewal is not confirmed"
         );
         assert_eq!(lessor.renew(at(22_000), LeaseId(7)), noted(None));
         lessor.noted(LeaseId(7), Some(11));
@@ -412,6 +419,7 @@ mod tests {
     fn a_renewal_that_is_held_does_not_expire() {
         let mut lessor = promoted(&[(7, 10)]);
         lessor.hold(at(110_000), LeaseId(7));
+        assert_eq!(lessor.remaining(at(110_000), LeaseId(7)).map(|left| left.seconds), Some(1));
         assert_eq!(expired(&mut lessor, at(119_999), 9), []);
         lessor.hold(at(120_000), LeaseId(7));
         assert_eq!(expired(&mut lessor, at(120_000), 9), [LeaseId(7)], "too late");

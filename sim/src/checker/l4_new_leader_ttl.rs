@@ -73,8 +73,8 @@ impl Checker for NeverShortened {
                 scene.compared();
                 let before = granted.notes.iter().rev().find(|(term, _)| *term < at.term);
                 let left = before.map(|(_, left)| *left).filter(|left| *left > 0);
-                // A new leader adds some time, so its note can exceed the TTL. A renewal gives only
-                // the TTL.
+                // A new leader adds some time, so its note can exceed the TTL. The state keeps at
+                // most the TTL, and the next leader adds that time again.
                 let ttl = left.unwrap_or(granted.ttl).min(granted.ttl);
                 let granted = granted.when;
                 let shortest = Duration::from_secs(ttl.max(0) as u64) * RATE_TRUE as u32

@@ -8,9 +8,8 @@
 //!
 //! The lower bound follows from the last renewal that a client knows of. The upper bound follows
 //! from the last renewal that the leader reports, because a client that repeats a request may renew
-//! the lease once more. The leader reports a renewal only after the log has replaced its note of
-//! the remaining time. So an answer above the bound breaks this law only if the same leader reports
-//! no renewal afterwards.
+//! the lease once more. A renewal that the leader has not confirmed must not show in an answer:
+//! the next leader may end the lease at the earlier time.
 //!
 //! Worked example: clocks run up to a fifth too fast or too slow. A lease of 8 s is renewed at 10
 //! s. At 15 s, its remaining time is between 2 s and 4 s.
@@ -54,18 +53,12 @@ struct Leader {
 #[derive(Default)]
 pub(super) struct TimeLeft {
     lives: BTreeMap<LeaseId, Vec<Life>>,
-    /// The leases that each entry has granted.
-    grants: BTreeMap<Index, Vec<LeaseId>>,
+    /// The leases that each entry has granted, each with its place in `lives`.
+    grants: BTreeMap<Index, Vec<(LeaseId, usize)>>,
     leaders: Vec<Leader>,
     /// Open requests for the remaining time, each with the last confirmed renewal before it.
     asked: BTreeMap<OpId, Option<Moment>>,
-    /// An answer above the upper bound, which may still turn out to be right: its time, its lease,
-    /// and a description.
-    doubted: Option<(Moment, LeaseId, String)>,
 }
-
-/// The longest time until a leader reports a renewal.
-const DOUBT: Duration = Duration::from_secs(5);
 
 impl Checker for TimeLeft {
     fn id(&self) -> &'static str {
@@ -77,7 +70,6 @@ impl Checker for TimeLeft {
             Seen::Elected { member, term, .. } => {
                 let (member, term, elected) = (*member, *term, scene.now);
                 self.leaders.push(Leader { member, term, elected, primary: None });
-                self.doubted = None;
             }
             Seen::Fact { member, fact: Fact::Applied { at, .. } } => {
                 if let Some(leader) = self.leaders.last_mut()
@@ -85,16 +77,16 @@ impl Checker for TimeLeft {
                 {
                     leader.primary.get_or_insert(scene.now);
                 }
-                for id in self.grants.get(&at.index).into_iter().flatten() {
-                    let life = self.lives.get_mut(id).and_then(|lives| lives.last_mut());
+                for (id, place) in self.grants.get(&at.index).into_iter().flatten() {
+                    let life = self.lives.get_mut(id).and_then(|lives| lives.get_mut(*place));
                     if let Some(life) = life {
                         life.applied.entry(*member).or_insert(scene.now);
                     }
                 }
             }
             Seen::Fact { fact: Fact::LeaseRenewed { id, .. }, .. } => {
-                self.doubted.take_if(|(_, doubted, _)| doubted == id);
-                if let Some(life) = self.lives.get_mut(id).and_then(|lives| lives.last_mut()) {
+                // The leader may not have applied the latest grant of this id yet.
+                for life in self.lives.get_mut(id).into_iter().flatten() {
                     life.renewed = Some(scene.now);
                 }
             }
@@ -104,10 +96,8 @@ impl Checker for TimeLeft {
                     let life = self.lives.get(&id).and_then(|lives| lives.last());
                     self.asked.insert(*op, life.and_then(|life| life.promised));
                 }
-                return self.settle(scene, DOUBT);
             }
             Seen::Returned { op } => return self.returned(scene, *op),
-            Seen::Settled => return self.settle(scene, Duration::ZERO),
             _ => {}
         }
         Ok(())
@@ -123,8 +113,9 @@ impl TimeLeft {
             Op::LeaseGrant { id, ttl } => {
                 let (from, to, applied) = (step + 1, usize::MAX, BTreeMap::new());
                 let life = Life { ttl: *ttl, from, to, applied, promised: None, renewed: None };
-                self.lives.entry(*id).or_default().push(life);
-                self.grants.entry(entry).or_default().push(*id);
+                let lives = self.lives.entry(*id).or_default();
+                self.grants.entry(entry).or_default().push((*id, lives.len()));
+                lives.push(life);
             }
             Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. } => {
                 if let Some(life) = self.lives.get_mut(id).and_then(|lives| lives.last_mut()) {
@@ -198,12 +189,11 @@ impl TimeLeft {
         }
         let Some(most) = self.most(scene, record, &life) else { return Ok(()) };
         scene.compared();
-        if left > most && self.doubted.is_none() {
-            let what = format!(
+        if left > most {
+            return Err(format!(
                 "lease {id} of {} s has {most:?} left at most and is said to have {left:?}: {life:?}",
                 life.ttl
-            );
-            self.doubted = Some((scene.now, id, what));
+            ));
         }
         Ok(())
     }
@@ -230,14 +220,6 @@ impl TimeLeft {
             })
         });
         answering.max().map(|most| most.max(renewed))
-    }
-
-    /// Reports a doubtful answer if the leader has not confirmed it within `after`.
-    fn settle(&mut self, scene: &Scene<'_>, after: Duration) -> Result<(), String> {
-        match &self.doubted {
-            Some((since, _, what)) if scene.now.since(*since) >= after => Err(what.clone()),
-            _ => Ok(()),
-        }
     }
 }
 

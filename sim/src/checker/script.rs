@@ -188,7 +188,12 @@ impl Script {
             ["told", revision, ref body @ ..] => {
                 let revision = revision.strip_prefix('r').expect("a revision is r and a number");
                 let query = self.trial.history.record(op).query.clone();
-                answered(Revision(number(revision)), answer(&query, body))
+                let body = answer(&query, body);
+                // A leader reports each renewal that it confirms.
+                if let AnswerBody::LeaseKeepAlive { id, ttl } = body {
+                    self.see(&Seen::Fact { member: 0, fact: &Fact::LeaseRenewed { id, ttl } })?;
+                }
+                answered(Revision(number(revision)), body)
             }
             _ => panic!("a request does not end so: {what:?}"),
         };
