@@ -47,10 +47,13 @@ pub struct Limits {
     /// Entries applied between two checkpoints (`--snapshot-count`). More if each checkpoint
     /// writes the whole index, and that costs more than the log of so many entries.
     pub checkpoint_entries: u64,
-    /// Bytes of applied entries after which a checkpoint is made, even if the entries are few. A
-    /// restart replays them, and they are kept in memory until then. If each checkpoint writes the
-    /// whole index, and that is larger, its size counts instead.
+    /// Bytes of applied entries, or of the records that they store, after which a checkpoint is made,
+    /// even if the entries are few. A restart replays them, and they are kept in memory until then.
+    /// If each checkpoint writes the whole index, and that is larger, its size counts instead.
     pub checkpoint_bytes: u64,
+    /// Bytes of records that are in no checkpoint yet, from which on a member applies no further
+    /// entry until a checkpoint has freed them. Writers wait from three quarters of this on.
+    pub unsaved_bytes_max: u64,
     /// Most bytes of unreadable records that stay on disk, or a third of the stored bytes if that
     /// is more. A checkpoint frees them when they exceed this.
     pub garbage_bytes: u64,
@@ -126,6 +129,7 @@ impl Default for Limits {
             txn_ops_max: 128,
             checkpoint_entries: 10_000,
             checkpoint_bytes: 64 << 20,
+            unsaved_bytes_max: 1 << 30,
             garbage_bytes: 256 << 20,
             catchup_entries: 5_000,
             log_cache_bytes: 32 << 20,
@@ -162,6 +166,18 @@ impl Limits {
     /// Answers to watchers are split at the same size.
     pub fn message_bytes_max(&self) -> usize {
         self.request_bytes_max.saturating_add(512 << 10)
+    }
+
+    /// Bytes of committed entries that wait to be applied, from which on a member adds no entries to
+    /// its log. They stay in memory until they are applied.
+    pub(crate) fn unapplied_bytes_max(&self) -> u64 {
+        self.uncommitted_bytes_max.min(self.unsaved_bytes_max.div_ceil(2))
+    }
+
+    /// Most puts with `ignore_value` in an entry of several commands. Each may store a value of the
+    /// largest size, and together they stay within a quarter of [`Limits::unsaved_bytes_max`].
+    pub(crate) fn entry_kept_values_max(&self) -> u64 {
+        (self.unsaved_bytes_max / 4 / self.request_bytes_max as u64).max(1)
     }
 
     /// Refuses values that cannot work, with an explanation for the operator.
@@ -212,6 +228,7 @@ impl Limits {
             None if self.checkpoint_bytes == 0 => {
                 Err("bytes between checkpoints must be at least 1".into())
             }
+            None if self.unsaved_bytes_max == 0 => Err("unsaved bytes must be at least 1".into()),
             None if self.checkpoint_entries == 0 => {
                 Err("--snapshot-count must be at least 1".into())
             }

@@ -141,6 +141,8 @@ pub struct Machine {
     room: DraftBuffer,
     guard: Guard,
     ledger: Ledger,
+    /// Bytes that commands have stored since [`Machine::take_written_bytes`].
+    written_bytes: u64,
     /// The command in progress.
     task: Option<Task>,
     /// All alarms that are up, and whether the member concerned raised it itself.
@@ -158,6 +160,7 @@ impl Machine {
             room: DraftBuffer::new(view.mark()),
             guard: Guard::load(view),
             ledger: Ledger::load(view),
+            written_bytes: 0,
             task: None,
             raised: alarm::raised(&alarms),
             alarms,
@@ -168,6 +171,11 @@ impl Machine {
     /// applied the same entries have the same number.
     pub fn stored_bytes(&self) -> u64 {
         self.ledger.stored()
+    }
+
+    /// Bytes that commands have stored since the last call, as the quota counts them.
+    pub(crate) fn take_written_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.written_bytes)
     }
 
     /// The running digest of everything that was applied. `None` if the state was made by a version
@@ -253,6 +261,7 @@ impl Machine {
         store: &mut impl Store,
         out: &mut Applied,
     ) {
+        self.written_bytes += delta.written;
         let batch = &mut self.room.batch;
         let refused_clean = out.result.is_ok() || batch.changes().is_empty();
         assert!(refused_clean, "a refused command changes nothing (law 2)");

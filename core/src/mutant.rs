@@ -131,6 +131,8 @@ pub enum Bug {
     StateServedBeforeRelease = 210,
     IdleEdgeKeepsFiles = 211,
     TermNotStaged = 212,
+    AppliedBeyondUnsavedLimit = 220,
+    LaterRecordsCountAsSaved = 221,
     EntriesUndated = 230,
     TimePastEndRestored = 231,
     ClockJumpStays = 232,

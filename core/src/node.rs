@@ -23,6 +23,7 @@
 //! | [`Requests`] | which requests still need an answer |
 //! | [`Appends`] | up to where the log is durable |
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
+//! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared |
 //! | [`Auditor`] | when the CORRUPT alarm is raised |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
@@ -82,6 +83,7 @@ mod scripts;
 mod space;
 mod turn;
 mod unanswered;
+mod unsaved;
 
 use appends::Appends;
 use applier::{Applier, StagedSnapshot};
@@ -96,7 +98,8 @@ pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use requests::Requests;
 use space::Space;
-use turn::{LastTurn, NextPublication, checkpoint_context};
+use turn::{LastTurn, NextPublication};
+use unsaved::Unsaved;
 
 /// Identity and settings of a node.
 #[derive(Clone, Debug)]
@@ -156,6 +159,7 @@ pub struct Node {
     disputes: Disputes,
     appends: Appends,
     checkpoints: Checkpoints,
+    unsaved: Unsaved,
     leadership: Leadership,
     space: Space,
     auditor: Auditor,
@@ -200,6 +204,7 @@ impl Node {
             disputes,
             appends,
             checkpoints,
+            unsaved: Unsaved::new(&config.limits),
             leadership: Leadership::new(now),
             space: Space::new(&config),
             auditor: Auditor::default(),
@@ -240,16 +245,12 @@ impl Node {
                 self.send(released, out);
             }
             Input::Checkpointed { at } => {
-                let state = checkpoint_context(
-                    &self.config,
-                    store,
-                    &self.machine,
-                    &self.applier,
-                    &self.space,
-                );
+                let state = self.checkpoint_context(now, &self.config.limits, store);
                 self.checkpoints.saved(at, &state, &mut self.raft, out);
+                self.unsaved.saved();
+                self.space.is_checkpoint_stuck = false;
             }
-            Input::CheckpointFailed => self.checkpoints.failed(),
+            Input::CheckpointFailed => self.checkpoint_failed(now),
             Input::CheckpointPostponed => self.checkpoints.postponed(),
             Input::CheckpointUnusable => self.checkpoints.want(),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
@@ -262,7 +263,7 @@ impl Node {
             }
             Input::Installed { meta } => self.installed(now, meta, store, out),
             Input::Space { full } => {
-                self.space.is_disk_full = full;
+                self.space.has_no_room = full;
                 // A checkpoint frees log entries that are kept for slow followers, and records that
                 // nobody can read.
                 if full {
@@ -334,7 +335,7 @@ impl Node {
             applied: self.applier.published().applied,
             last: self.raft.log().last(),
             pending: self.requests.len(),
-            unsaved_bytes: self.checkpoints.log_bytes(),
+            unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
         }
     }
@@ -374,6 +375,8 @@ impl Node {
         self.applier.restart(store.mark());
         self.leases.lessor.demote();
         self.checkpoints.restart(meta.at);
+        self.unsaved.state_replaced();
+        self.space.is_checkpoint_stuck = false;
         self.appends.restart(meta.at);
         out.facts.push(Fact::SnapshotInstalled { at: meta.at });
         if !self.machine.compaction_pending() {
@@ -401,6 +404,7 @@ impl Node {
             return;
         }
         match message {
+            Message::Raft(received) if self.has_no_memory_for(&received) => {}
             Message::Raft(received) => self.receive_raft(now, from, received),
             Message::LeaseAsk(ask) => {
                 let node = NodeContext::new(now, &self.config, &self.raft);

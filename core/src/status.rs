@@ -35,7 +35,8 @@ pub struct Status {
     pub last: Position,
     /// Commands admitted and not yet answered.
     pub pending: usize,
-    /// Bytes of log entries applied since the last checkpoint began.
+    /// Bytes of the log entries applied since the last checkpoint began, or of the records that are
+    /// in no checkpoint, if these are more.
     pub unsaved_bytes: u64,
     /// Whether a checkpoint is being made.
     pub saving: bool,

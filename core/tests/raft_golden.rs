@@ -11,10 +11,12 @@
 //! ```text
 //! cluster N [checkpoint=N] [catchup=N] [cache=BYTES] [timeout=MS] [strict=0] [tell=1]
 //!         [quota=BYTES] [sticky=1] [slice=KEYS] [note=SECONDS] [spacing=MS] [large=COMMANDS]
+//!         [unsaved=BYTES]
 //!                            a new cluster; the first command of a script
 //! elect n1                   time passes on n1 alone until it leads
 //! run 500ms [n1]             time passes on all members, or on n1 alone
 //! put n1 a=1 b*100 ..        one request for each pair, all in one turn of n1; b gets 100 bytes
+//! put n1 a=                  a put with ignore_value
 //! del n1 KEY [END]   compact n1 REVISION
 //! raise n1 n2 [corrupt]      n1 is asked to raise an alarm for n2: NOSPACE, or CORRUPT
 //! clear n1 n2 [corrupt]      n1 is asked to clear it
@@ -36,6 +38,7 @@
 //! hold n1 sync|ship|install  n1 ends no flush, no snapshot transfer or no installation ..
 //! release n1 sync|ship|install   .. until this command
 //! fail n1 ship               ends the held transfers without success
+//! hold|fail|release n1 checkpoint   the checkpoints of n1 do not end, fail, or succeed again
 //! flush n1                   flushes the written batches; later ones are held back again
 //! hold n1 wake               n1 gets turns only for inputs, until `release n1 wake`
 //! turn n1 [N]                n1 gets one turn, or N

@@ -141,6 +141,11 @@ impl Member {
         Ok(Member { child, pid })
     }
 
+    /// The id of the process.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Kills the process like `kill -9`, and waits until it has ended.
     pub fn kill(mut self) {
         self.end();

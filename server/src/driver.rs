@@ -309,12 +309,13 @@ impl Driver {
 
     /// Tells the core when the log cannot grow, and when it can again. While it cannot, the core
     /// refuses writes that need space. It must know at once: the rest of the current segment is
-    /// reserved for deletes, and fast writers fill it within a fraction of a second.
+    /// reserved for deletes, and fast writers fill it within a fraction of a second. A superblock
+    /// that has no room counts, too: no checkpoint ends before it is written.
     fn observe_space(&mut self, now: Instant) {
         while let Some(event) = self.wal.take_event() {
             self.output.warnings.push(event.to_string());
         }
-        let full = self.wal.is_full();
+        let full = self.wal.is_full() || self.engine.waits_for_room();
         if full != self.full {
             self.full = full;
             self.step(now, Input::Space { full });

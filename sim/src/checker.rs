@@ -65,6 +65,7 @@
 //! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. |
 //! | E2 | An idle edge keeps no file that its member has given up. |
+//! | U1 | The records that a member has applied and not saved stay within their limit. |
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. |
 //! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. |
 //! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. |
@@ -160,6 +161,7 @@ mod script;
 mod span;
 #[cfg(test)]
 mod trial;
+mod u1_unsaved_bounded;
 mod w1_order;
 mod w2_once;
 mod w3_none_missing;
@@ -433,7 +435,7 @@ pub enum Seen<'a> {
         /// The reason.
         rejection: Rejection,
     },
-    /// A member's disk becomes full.
+    /// A member's disk becomes full, or is full when the member starts.
     Full {
         /// The member.
         member: usize,
@@ -594,6 +596,7 @@ impl Checkers {
             Box::new(w6_progress::Progress::default()),
             Box::new(w7_exact_pairs::Content),
             Box::new(w9_future_start::SilentUntilStart::default()),
+            Box::new(u1_unsaved_bounded::UnsavedBounded::default()),
             Box::new(a3_space::OnlyWhatAdds::default()),
             Box::new(a2_divergence::CorruptIffParted::default()),
             Box::new(l2_does_expire::Expires::default()),

@@ -248,7 +248,7 @@ impl SeedConfig {
         let mut quality = RngPurpose::Quality.rng(seed);
         let mut work = draw_work(&mut RngPurpose::Workload.rng(seed));
         let quotas = draw_quotas(&mut RngPurpose::Space.rng(seed), members + spares, &mut work);
-        SeedConfig {
+        let mut config = SeedConfig {
             seed,
             members,
             spares,
@@ -286,6 +286,20 @@ impl SeedConfig {
             readers: draw_readers(&mut RngPurpose::Readers.rng(seed)),
             edge_delay: Duration::from_micros(*pick(&mut edge_rng, &[100, 2_000, 40_000])),
             archives: RngPurpose::Archive.rng(seed).chance(25),
+        };
+        config.draw_unsaved(&mut memory);
+        config
+    }
+
+    /// In a quarter of the seeds the memory for unsaved records holds some fifty writes. Writers
+    /// wait for checkpoints there, so a checkpoint takes few disk operations.
+    fn draw_unsaved(&mut self, rng: &mut Rng) {
+        if rng.chance(25) {
+            self.limits.unsaved_bytes_max = 24 * self.work.value_bytes_max + 4_000;
+            let StorageMix { sizes, rewrite_bytes, .. } = &mut self.storage;
+            let Sizes { order_pieces, step_items, step_bytes, .. } = Sizes::default();
+            *sizes = Sizes { order_pieces, step_items, step_bytes, ..*sizes };
+            *rewrite_bytes = (*rewrite_bytes).min(32 << 10);
         }
     }
 

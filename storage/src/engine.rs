@@ -115,6 +115,8 @@ pub struct Engine {
     is_confirmed: bool,
     /// A superblock that the full disk has refused. It waits to be written again.
     refused: Option<(Purpose, DiskOp)>,
+    /// Such a superblock is being written again.
+    is_trying_again: bool,
     files: Files,
     operations: OperationQueue,
     sender: Sender,

@@ -63,8 +63,24 @@ impl Node {
         if self.space.has_no_room_for(&command.op, &self.machine) {
             return self.space.refuse(id, &self.machine, &mut self.requests);
         }
-        if let Err(rejection) = self.proposer.admit(&command, &self.config.limits) {
+        let admitted = match self.unsaved.is_high() && command.op.needs_space() {
+            true => self.unsaved.hold(command, &self.config.limits),
+            false => self.proposer.admit(&command, &self.config.limits),
+        };
+        if let Err(rejection) = admitted {
             self.requests.answer(id, Err(rejection));
+        }
+    }
+
+    /// Queues the writes that have waited for a checkpoint long enough. If there is no space for
+    /// them any more, they are refused.
+    pub(super) fn release_writes(&mut self, now: Instant) {
+        for command in self.unsaved.release(now, self.space.is_disk_full(), &self.config.limits) {
+            if self.space.has_no_room_for(&command.op, &self.machine) {
+                self.space.refuse(command.id, &self.machine, &mut self.requests);
+            } else if let Err(rejection) = self.proposer.admit(&command, &self.config.limits) {
+                self.requests.answer(command.id, Err(rejection));
+            }
         }
     }
 
@@ -76,7 +92,7 @@ impl Node {
             return self.raft.move_leader(*to);
         }
         self.raft.transfer_leadership(Index(0));
-        if self.checkpoints.log_bytes() >= REPLAYED_BYTES {
+        if self.replay_bytes() >= REPLAYED_BYTES {
             self.checkpoints.want();
         }
     }
@@ -87,8 +103,10 @@ impl Node {
     pub(super) fn propose(&mut self, now: Instant) {
         self.proposer.drop_unless_leader(self.raft.role());
         let limits = &self.config.limits;
-        // Forwarded proposals wait only until they are as many bytes as one turn may propose.
-        if self.proposer.is_gathering_full(limits) || self.plan(None).proposes_from <= now {
+        // Forwarded proposals wait only until they are as many bytes as one turn may propose, unless
+        // this member cannot apply them.
+        let is_full = self.proposer.is_gathering_full(limits) && !self.has_too_many_entries();
+        if is_full || self.plan(None).proposes_from <= now {
             self.proposer.propose_gathered(&mut self.raft);
         }
         let if_lost = self.members.if_lost(&self.raft);
@@ -140,6 +158,7 @@ impl Node {
         let requests = &self.requests;
         self.members.drop_late(now, requests);
         self.proposer.drop_late(requests);
+        self.unsaved.drop_late(requests);
         self.reads.retain(|reader| match reader {
             IndexWaiter::Request(id) => requests.is_open(id.sequence),
             IndexWaiter::Lease(work) => work.deadline > now,

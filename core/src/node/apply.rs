@@ -45,7 +45,7 @@ impl Node {
 
     /// Applies the next committed entry, or continues with it. Returns whether the entry is done.
     /// Also returns `false` if there is no entry, if the budget is spent, or if the entry must
-    /// begin in a later turn.
+    /// begin in a later turn or after a checkpoint.
     ///
     /// # Errors
     /// This version cannot decode the entry, or the store cannot read its data. The member must
@@ -55,7 +55,7 @@ impl Node {
         budget: &mut Budget,
         context: &mut ApplyContext<'_, impl Store>,
     ) -> Result<bool, Fault> {
-        if budget.is_spent() {
+        if budget.is_spent() || self.waits_for_checkpoint() {
             return Ok(false);
         }
         let Some(entry) = self.applier.first().cloned() else { return Ok(false) };
@@ -227,6 +227,7 @@ impl Node {
             self.auditor.note(entry.at.index, digest, &self.config.limits);
         }
         self.checkpoints.grow(entry.data.len());
+        self.unsaved.grow(self.machine.take_written_bytes());
         let own_term = entry.at.term == self.raft.term() && self.raft.role() == Role::Leader;
         if own_term && !self.leases.lessor.is_primary() {
             let mut leases = Vec::new();

@@ -6,7 +6,8 @@
 //! Laws:
 //!  1. One checkpoint is made at a time.
 //!  2. A checkpoint is due when the log has grown by the configured entries or bytes, or by about
-//!     the bytes of the index that every checkpoint writes, if these are more.
+//!     the bytes of the index that every checkpoint writes, if these are more. The same number of
+//!     unsaved bytes makes it due, and half of their limit always does (`unsaved.rs`).
 //!  3. A checkpoint to reclaim unreadable records is made once for each compaction, and again as
 //!     long as the last one has freed more than an eighth of them, or of `garbage_bytes`.
 //!  4. If a checkpoint that reclaims sparse files fails, the next one only removes dead files. If
@@ -54,6 +55,8 @@ pub(super) struct CheckpointContext<'a> {
     /// The last entry in the state.
     pub applied: Position,
     pub index_bytes: u64,
+    /// Bytes of the records that are only in memory and call for a checkpoint.
+    pub unsaved_bytes: u64,
     /// Bytes of the records that the quota counts.
     pub stored_bytes: u64,
     /// Bytes of records that nobody can read. The number is too low by the bytes that the quota
@@ -123,14 +126,15 @@ impl Checkpoints {
     }
 
     /// The checkpoint could not be made. If it was to reclaim nothing, the next one follows when it
-    /// is due. For the others see law 4.
-    pub fn failed(&mut self) {
+    /// is due. For the others see law 4. Returns whether one that does less follows at once.
+    pub fn failed(&mut self) -> bool {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {
             Reclaim::SparseFiles => Some(Reclaim::DeadFiles),
             Reclaim::DeadFiles | Reclaim::SmallFiles => Some(Reclaim::Nothing),
             Reclaim::Nothing => None,
         };
+        self.next_reclaim.is_some()
     }
 
     /// The checkpoint could not begin, but can begin now. The next one reclaims space in the same
@@ -140,15 +144,15 @@ impl Checkpoints {
         self.next_reclaim = Some(std::mem::take(&mut self.reclaim));
     }
 
-    /// Orders a checkpoint of the published state, if one is due.
-    pub fn order(&mut self, state: &CheckpointContext<'_>, raft: &Raft, out: &mut Output) {
+    /// Orders a checkpoint of the published state, if one is due. Returns whether it has.
+    pub fn order(&mut self, state: &CheckpointContext<'_>, raft: &Raft, out: &mut Output) -> bool {
         let garbage = self.garbage(state);
         let is_due = self.is_due(state)
             || self.is_wanted
             || self.next_reclaim.is_some()
             || garbage.is_some();
         if !is_due || self.is_under_way || raft.is_installing() {
-            return;
+            return false;
         }
         let (voters, learners) = (raft.voters(), raft.learners());
         let meta = SnapshotMeta { at: state.applied, voters, learners };
@@ -159,14 +163,17 @@ impl Checkpoints {
         *self =
             Checkpoints { is_under_way: true, garbage, reclaim, ..Checkpoints::new(meta.clone()) };
         out.effects.push(Effect::Checkpoint { meta, reclaim });
+        true
     }
 
     /// Law 2.
     fn is_due(&self, state: &CheckpointContext<'_>) -> bool {
         let CheckpointContext { limits, applied, index_bytes, .. } = *state;
         let entries = limits.checkpoint_entries.max(index_bytes / LOG_ENTRY_BYTES);
+        let bytes = limits.checkpoint_bytes.max(index_bytes);
         applied.index.0 >= self.ordered.0 + entries
-            || self.log_bytes >= limits.checkpoint_bytes.max(index_bytes)
+            || self.log_bytes >= bytes
+            || state.unsaved_bytes >= bytes.min(limits.unsaved_bytes_max.div_ceil(2))
     }
 
     /// The unreadable records, if they have enough bytes for a checkpoint to reclaim them (law 3).

@@ -60,9 +60,9 @@ pub(super) struct Proposals {
 /// Entries of the log that are not applied yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entries {
-    /// Committed entries wait to be applied.
+    /// Committed entries wait to be applied, and need not wait for a checkpoint.
     pub are_committed: bool,
-    /// So many bytes of them wait that nothing more may be proposed.
+    /// So many bytes of committed entries wait that nothing more may be proposed.
     pub are_too_many: bool,
     /// An entry is applied in part.
     pub is_one_begun: bool,
@@ -163,6 +163,7 @@ impl Node {
         proposals.are_waiting |= self.space.is_alarm_wanted()
             || (self.leases.is_overdue
                 && self.leases.may_expire(limits, self.machine.raised().corrupt));
+        let may_apply = !self.waits_for_checkpoint();
         TurnState {
             role: self.raft.role(),
             has_leader: self.raft.leader().is_some(),
@@ -172,10 +173,10 @@ impl Node {
             is_term_new: self.last_turn.is_term_new,
             proposals,
             entries: Entries {
-                are_committed: self.applier.has_committed(),
-                are_too_many: self.applier.bytes() >= limits.uncommitted_bytes_max,
+                are_committed: self.applier.has_committed() && may_apply,
+                are_too_many: self.has_too_many_entries(),
                 is_one_begun: self.applier.is_within_entry(),
-                is_one_ahead: self.is_one_ahead(),
+                is_one_ahead: self.is_one_ahead() && may_apply,
                 is_compaction_pending: self.machine.compaction_pending(),
                 was_compacted: self.last_turn.has_compacted,
                 was_postponed: self.last_turn.has_postponed,

@@ -206,6 +206,11 @@ impl Proposer {
         self.gathering.bytes() >= limits.turn_bytes_max
     }
 
+    /// Bytes of the forwarded commands that wait.
+    pub fn gathered_bytes(&self) -> usize {
+        self.gathering.bytes()
+    }
+
     /// Whether the queue is empty.
     pub fn is_queue_empty(&self) -> bool {
         self.queue.is_empty()

@@ -18,7 +18,7 @@ use crate::command::Command;
 use crate::id::RequestId;
 use crate::limits::Limits;
 use crate::rejection::Rejection;
-use crate::request::Op;
+use crate::request::{Op, Txn, TxnOp};
 
 /// Largest buffer that is allocated before its bytes arrive.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
@@ -42,6 +42,8 @@ pub(super) struct QueuedCommand {
     /// Whether it revokes an expired lease, or notes the remaining time of leases.
     pub is_of_lessor: bool,
     bytes: usize,
+    /// Most values that it stores again without containing them.
+    kept_values: u64,
 }
 
 /// The next entry, and what it takes from the queue.
@@ -101,7 +103,7 @@ impl Queue {
     }
 
     /// Makes the next entry: at least one command, as many as the limits allow, and `more` after
-    /// them. A command above the size limit goes alone. The entry carries `time`.
+    /// them. A command above a limit goes alone. The entry carries `time`.
     /// [`Queue::proposed`] or [`Queue::refused`] must follow.
     pub fn next(
         &mut self,
@@ -109,9 +111,13 @@ impl Queue {
         time: Option<u64>,
         limits: &Limits,
     ) -> Option<Next> {
-        let (mut count, mut bytes) = (0, 0);
+        let (mut count, mut bytes, mut kept_values) = (0, 0, 0);
+        let kept_values_max = limits.entry_kept_values_max();
         for waiting in self.waiting.iter().take(limits.entry_commands_max) {
-            if count > 0 && bytes + waiting.bytes > limits.entry_bytes_max {
+            kept_values += waiting.kept_values;
+            let is_over =
+                bytes + waiting.bytes > limits.entry_bytes_max || kept_values > kept_values_max;
+            if count > 0 && is_over {
                 break;
             }
             count += 1;
@@ -214,8 +220,23 @@ impl Queue {
     fn note(&mut self, command: &Command, before: usize) {
         let is_of_lessor = matches!(command.op, Op::LeaseExpire { .. } | Op::LeaseCheckpoint(_));
         let bytes = self.encoded.len() - before;
-        self.waiting.push_back(QueuedCommand { id: command.id, is_of_lessor, bytes });
+        let kept_values = match &command.op {
+            Op::Put(put) => u64::from(put.ignore_value),
+            Op::Txn(txn) => kept_values(txn),
+            _ => 0,
+        };
+        self.waiting.push_back(QueuedCommand { id: command.id, is_of_lessor, bytes, kept_values });
     }
+}
+
+/// Most puts with `ignore_value` that a transaction carries out.
+fn kept_values(txn: &Txn) -> u64 {
+    let of_op = |op: &TxnOp| match op {
+        TxnOp::Put(put) => u64::from(put.ignore_value),
+        TxnOp::Txn(inner) => kept_values(inner),
+        TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
+    };
+    u64::max(txn.success.iter().map(of_op).sum(), txn.failure.iter().map(of_op).sum())
 }
 
 /// A copy of commands, with room for the head of an entry before them.
@@ -267,6 +288,22 @@ mod tests {
         assert_eq!(counts, [3, 1, 1, 1, 1]);
         assert_eq!(taken, commands);
         assert_eq!(queue.bytes(), 0);
+    }
+
+    #[test]
+    fn an_entry_has_few_puts_that_keep_their_values() {
+        let limits =
+            Limits { request_bytes_max: 1000, unsaved_bytes_max: 12_000, ..Limits::default() };
+        let Op::Put(plain) = put(0, 0).op else { unreachable!("it is a put") };
+        let keep = Put { ignore_value: true, ..plain.clone() };
+        let txn = |success| Txn { compares: Vec::new(), success, failure: Vec::new() };
+        let nested = txn(vec![TxnOp::Txn(Box::new(txn(vec![TxnOp::Put(keep.clone()); 4])))]);
+        let mut ops = vec![Op::Put(keep); 7];
+        ops.extend([Op::Put(plain.clone()), Op::Txn(nested), Op::Put(plain)]);
+        let mut queue = Queue::default();
+        ops.into_iter().for_each(|op| queue.push(&Command { op, ..put(1, 0) }));
+        let counts = [(); 5].map(|()| take(&mut queue, &limits).len());
+        assert_eq!(counts, [3, 3, 2, 1, 1]);
     }
 
     #[test]

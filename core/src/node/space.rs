@@ -5,7 +5,8 @@
 //! log. From then on all members refuse requests that need space. A request may pass the first
 //! check, and exceed the quota only when it is applied. It then takes effect, but is answered
 //! "database space exceeded". etcd does the same: clients must expect that a write with this answer
-//! may have taken effect. A full disk is treated like an exceeded quota.
+//! may have taken effect. A full disk is treated like an exceeded quota, and so is a disk that takes
+//! no checkpoint while writers wait for one (`unsaved.rs`).
 //!
 //! Laws:
 //!  1. A request over the quota is answered "database space exceeded" when the alarm is raised, or
@@ -39,8 +40,10 @@ use super::{NodeConfig, NodeContext};
 pub(super) struct Space {
     member: MemberId,
     quota_bytes: Option<u64>,
-    /// The disk has no room for the log to grow.
-    pub is_disk_full: bool,
+    /// The disk has no room for the log to grow, or for a superblock.
+    pub has_no_room: bool,
+    /// Writers wait for a checkpoint that cannot be written.
+    pub is_checkpoint_stuck: bool,
     /// No alarm is raised or cleared before this time, because the last proposal may be under way.
     /// Without a leader nothing is proposed either: proposals would pile up, and be outdated when
     /// they are applied.
@@ -56,11 +59,17 @@ impl Space {
         Space {
             member: config.member,
             quota_bytes: config.limits.quota_bytes,
-            is_disk_full: false,
+            has_no_room: false,
+            is_checkpoint_stuck: false,
             quiet_until: Instant(0),
             is_alarm_wanted: false,
             refused: BTreeSet::new(),
         }
+    }
+
+    /// Whether the disk takes no more data.
+    pub fn is_disk_full(&self) -> bool {
+        self.has_no_room || self.is_checkpoint_stuck
     }
 
     /// Whether an alarm is to be proposed in the next turn.
@@ -71,7 +80,7 @@ impl Space {
     /// Whether there is no space for an operation, on the disk or within the quota. Its request is
     /// then refused with [`Space::refuse`].
     pub fn has_no_room_for(&self, op: &Op, machine: &Machine) -> bool {
-        (self.is_disk_full && op.needs_space()) || self.exceeds_quota(op, machine.stored_bytes())
+        (self.is_disk_full() && op.needs_space()) || self.exceeds_quota(op, machine.stored_bytes())
     }
 
     /// Whether an operation exceeds the quota, if `stored` bytes are stored before it.
@@ -97,7 +106,7 @@ impl Space {
     ) {
         let is_wanted = std::mem::take(&mut self.is_alarm_wanted)
             || !self.refused.is_empty()
-            || self.is_disk_full;
+            || self.is_disk_full();
         if !is_wanted || self.is_alarm_raised(machine) || self.is_quiet(node) {
             return;
         }
@@ -160,7 +169,7 @@ impl Space {
     fn has_room(&self, machine: &Machine) -> bool {
         let stored = machine.stored_bytes();
         let free = |quota: u64| stored < quota - quota / 8;
-        !self.is_disk_full && self.quota_bytes.is_none_or(free)
+        !self.is_disk_full() && self.quota_bytes.is_none_or(free)
     }
 
     /// Whether this member's own NOSPACE alarm is raised.

@@ -13,21 +13,21 @@
 
 use crate::auth::TokenChange;
 use crate::fact::Fact;
-use crate::machine::{self, Machine};
+use crate::limits::Limits;
+use crate::machine;
 use crate::output::{Effect, Output};
 use crate::raft::log::WantedEntries;
 use crate::response::{Body, Event};
 use crate::store::{Fault, Store};
 use crate::time::Instant;
 
-use super::applier::{Applier, EntryResults};
+use super::applier::EntryResults;
 use super::apply::ApplyContext;
 use super::checkpoints::CheckpointContext;
 use super::leases::{AnswerContext, LeaseReply};
 use super::members::{ChangeContext, removed};
 use super::plan::Applies;
-use super::space::Space;
-use super::{IndexWaiter, Node, NodeConfig, NodeContext};
+use super::{IndexWaiter, Node, NodeContext};
 
 /// What the turn before has done, for the next plan.
 #[derive(Default)]
@@ -100,6 +100,7 @@ impl Node {
         self.leadership.replace_leader(&node, &mut self.raft);
         self.members.decide_version(store, &self.proposer, &mut self.raft);
         self.compact(store, out);
+        self.release_writes(now);
         self.queue_own_commands(now, out);
         self.propose(now);
         self.propose_changes(now, store, out);
@@ -240,9 +241,10 @@ impl Node {
             self.checkpoints.want();
         }
         let (applied, limits) = (self.applier.published().applied, &self.config.limits);
-        let state =
-            checkpoint_context(&self.config, store, &self.machine, &self.applier, &self.space);
-        self.checkpoints.order(&state, &self.raft, out);
+        let state = self.checkpoint_context(now, limits, store);
+        if self.checkpoints.order(&state, &self.raft, out) {
+            self.unsaved.ordered();
+        }
         let cache_bytes = if self.raft.is_alone() { 0 } else { limits.log_cache_bytes };
         self.raft.log_mut().evict(applied.index, cache_bytes);
         for WantedEntries { number, from, below, bytes_max } in self.raft.log_mut().take_wanted() {
@@ -290,24 +292,25 @@ impl Node {
             self.requests.answer(request, Ok(self.response(body)));
         }
     }
-}
 
-pub(super) fn checkpoint_context<'a>(
-    config: &'a NodeConfig,
-    store: &impl Store,
-    machine: &Machine,
-    applier: &Applier,
-    space: &Space,
-) -> CheckpointContext<'a> {
-    let stored_bytes = machine.stored_bytes();
-    CheckpointContext {
-        limits: &config.limits,
-        applied: applier.published().applied,
-        index_bytes: store.index_bytes(),
-        stored_bytes,
-        garbage_bytes: store.kept_bytes().saturating_sub(stored_bytes),
-        compacted: store.mark().compacted,
-        is_compacting: machine.compaction_pending(),
-        is_disk_full: space.is_disk_full,
+    /// The state that decides about checkpoints. It borrows only `limits`.
+    pub(super) fn checkpoint_context<'a>(
+        &self,
+        now: Instant,
+        limits: &'a Limits,
+        store: &impl Store,
+    ) -> CheckpointContext<'a> {
+        let stored_bytes = self.machine.stored_bytes();
+        CheckpointContext {
+            limits,
+            applied: self.applier.published().applied,
+            index_bytes: store.index_bytes(),
+            unsaved_bytes: self.unsaved.due_bytes(now),
+            stored_bytes,
+            garbage_bytes: store.kept_bytes().saturating_sub(stored_bytes),
+            compacted: store.mark().compacted,
+            is_compacting: self.machine.compaction_pending(),
+            is_disk_full: self.space.is_disk_full(),
+        }
     }
 }

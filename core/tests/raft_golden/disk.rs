@@ -34,6 +34,10 @@ pub struct Disk {
     staged: BTreeMap<Position, Saved>,
     pub held_ships: Vec<Ship>,
     pub held_install: Option<(SnapshotMeta, HardState)>,
+    pub held_checkpoint: Option<Saved>,
+    pub hold_checkpoint: bool,
+    /// Every checkpoint fails.
+    pub fails_checkpoints: bool,
     pub hold_sync: bool,
     pub hold_ship: bool,
     pub hold_install: bool,
@@ -50,6 +54,9 @@ impl Disk {
             staged: BTreeMap::new(),
             held_ships: Vec::new(),
             held_install: None,
+            held_checkpoint: None,
+            hold_checkpoint: false,
+            fails_checkpoints: false,
             hold_sync: false,
             hold_ship: false,
             hold_install: false,
@@ -82,6 +89,7 @@ impl Disk {
         self.staged.clear();
         self.held_ships.clear();
         self.held_install = None;
+        self.held_checkpoint = None;
         (self.hold_sync, self.hold_ship, self.hold_install) = (false, false, false);
         std::mem::take(&mut self.written).len()
     }

@@ -263,6 +263,10 @@ impl Script {
                 disk.hold_install = hold;
                 world.install(id);
             }
+            ("hold" | "release" | "fail", Some("checkpoint")) => {
+                (disk.hold_checkpoint, disk.fails_checkpoints) = (hold, name == "fail");
+                world.checkpoint(id);
+            }
             ("hold" | "release", Some("wake")) => {
                 world.slots.get_mut(&id).ok_or("no such member")?.hold_wake = hold;
             }
@@ -323,6 +327,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             "tell" => tells = value == 1,
             "cache" => limits.log_cache_bytes = value as usize,
             "quota" => limits.quota_bytes = Some(value),
+            "unsaved" => limits.unsaved_bytes_max = value,
             "sticky" => limits.sticky_no_space = value == 1,
             "note" => {
                 limits.lease_checkpoint_interval = Some(Duration::from_secs(value));
@@ -361,6 +366,7 @@ fn put(pair: &str) -> Result<Ask, String> {
         let len = len.parse().map_err(|_| "a length is wanted")?;
         Ok((key.to_owned(), "x".repeat(len)))
     };
+    let ignore_value = pair.ends_with('=');
     let (key, value) = match (pair.split_once('='), pair.split_once('*')) {
         (Some((key, value)), _) => (key.to_owned(), value.to_owned()),
         (None, Some(pair)) => long(pair)?,
@@ -371,7 +377,7 @@ fn put(pair: &str) -> Result<Ask, String> {
         value: value.into(),
         lease: LeaseId::NONE,
         prev_kv: false,
-        ignore_value: false,
+        ignore_value,
         ignore_lease: false,
     })))
 }

@@ -368,10 +368,10 @@ impl World {
             Effect::Publish { .. } => slot.published = slot.store.clone(),
             Effect::Reply { id, result } => self.answers.push((id, result)),
             Effect::Checkpoint { meta, .. } => {
-                let (at, store) = (meta.at, slot.published.clone());
-                assert_eq!(at, store.mark().applied);
-                slot.disk.checkpoint = Saved { meta, store };
-                self.give(id, Input::Checkpointed { at });
+                let store = slot.published.clone();
+                assert_eq!(meta.at, store.mark().applied);
+                slot.disk.held_checkpoint = Some(Saved { meta, store });
+                self.checkpoint(id);
             }
             Effect::Purge { upto } => slot.disk.purge(upto),
             Effect::Fetch { number, from, below, .. } => {
@@ -414,6 +414,18 @@ impl World {
             }
             self.give(id, Input::Synced { seq });
         }
+    }
+
+    /// Ends the checkpoint under way, unless it is held back.
+    pub fn checkpoint(&mut self, id: MemberId) {
+        let disk = &mut self.slots.get_mut(&id).expect("a member of the cluster").disk;
+        let Some(saved) = disk.held_checkpoint.take_if(|_| !disk.hold_checkpoint) else { return };
+        if disk.fails_checkpoints {
+            return self.give(id, Input::CheckpointFailed);
+        }
+        let at = saved.meta.at;
+        disk.checkpoint = saved;
+        self.give(id, Input::Checkpointed { at });
     }
 
     /// Ends the transfers under way, unless they are held back.

@@ -10,6 +10,8 @@
 //!     Above that it shrinks.
 //!  2. The cache may always have a sixteenth of the budget. A member whose index does not fit
 //!     exceeds the budget and warns, and never refuses a request for that reason.
+//!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
+//!     checkpoint before that is used up (`core/src/node/unsaved.rs`).
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
 //! for that long.
@@ -70,6 +72,7 @@ impl Budget {
             log_cache_bytes: limits.log_cache_bytes.min(bytes / 16),
             // Records stay in memory until the checkpoint after them is complete.
             checkpoint_bytes: limits.checkpoint_bytes.min((bytes as u64 / 16).max(1 << 20)),
+            unsaved_bytes_max: (bytes as u64 / 4).max(4 << 20),
             ..limits
         }
     }

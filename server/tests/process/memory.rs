@@ -1,4 +1,4 @@
-//! Tests that a member's memory stays bounded if clients request much, or read little.
+//! Tests that a member's memory stays bounded if clients request much, read little, or write fast.
 
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::transport::Endpoint;
 
+use crate::proto::etcdserverpb as pb;
 use crate::rig::{Server, get, http_get, put, range};
 
 /// Number of lists that are requested at the same time.
@@ -118,7 +119,7 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     for number in 0..PAGES * 32 {
         kv.put(put(&format!("{:03}/{number}", number % PAGES), &value)).await.expect("is put");
     }
-    // How much a load takes depends on how fast the disk saves it.
+    // The restart empties the cache.
     server.stop().await;
     server.restart().await;
     let (mut kv, mut most) = (server.kv().await, 0);
@@ -132,4 +133,62 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     let cached = metric(&server, r#"holdfast_memory_used_bytes{use="cache"}"#);
     assert!(cached >= BUDGET / 16, "{cached} bytes are cached");
     assert!(metric(&server, "holdfast_cache_disk_reads_total") > (PAGES * 32) as u64);
+}
+
+/// The most memory that the process has had, in bytes.
+fn peak(server: &Server) -> u64 {
+    let process = server.member.as_ref().expect("it runs").pid();
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it exists");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    line.and_then(|kib| kib.trim().parse::<u64>().ok()).expect("Linux measures it") << 10
+}
+
+/// Sends `count` puts, `together` of them at a time. Each must succeed.
+async fn load(
+    server: &Server,
+    together: usize,
+    count: usize,
+    put: impl Fn(usize) -> pb::PutRequest,
+) {
+    let (kv, mut sent) = (server.kv().await, JoinSet::new());
+    for number in 0..count {
+        let (mut kv, request) = (kv.clone(), put(number));
+        sent.spawn(async move { kv.put(request).await.map(drop) });
+        while sent.len() >= together || (number + 1 == count && !sent.is_empty()) {
+            sent.join_next().await.expect("one is sent").expect("no panic").expect("is put");
+        }
+    }
+}
+
+#[tokio::test]
+async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
+    const BUDGET: u64 = 192 << 20;
+    // A request may wait for twice the election timeout, and the machine may be busy.
+    let flags = [&format!("--experimental-memory-bytes={BUDGET}"), "--election-timeout=20000"];
+    let mut server = Server::start("memory-writes", &flags).await;
+    let value = "v".repeat(1 << 20);
+    load(&server, 1, 1, |_| put("kept", &value)).await;
+    // These arrive together, and would all fit into one log entry.
+    let keep = |_| pb::PutRequest { ignore_value: true, ..put("kept", "") };
+    load(&server, 300, 300, keep).await;
+    assert!(peak(&server) <= BUDGET, "{} bytes for puts that keep a value", peak(&server));
+
+    server.kill();
+    server.restart().await;
+    let kept = server.kv().await.range(get("kept")).await.expect("is read").into_inner();
+    assert!(kept.kvs[0].version == 301 && kept.kvs[0].value == value.as_bytes());
+    load(&server, 32, 2400, |number| put(&format!("bulk/{number}"), &value[..128 << 10])).await;
+    assert!(peak(&server) <= BUDGET, "{} bytes for a restart and a bulk load", peak(&server));
+}
+
+#[tokio::test]
+async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
+    const BUDGET: u64 = 16 << 20;
+    let flags = [&format!("--experimental-memory-bytes={BUDGET}"), "--election-timeout=20000"];
+    let server = Server::start("memory-index", &flags).await;
+    let key = |number: usize| format!("{number:05}{}", "k".repeat(16 << 10));
+    load(&server, 32, 2000, |number| put(&key(number), "v")).await;
+    let index = metric(&server, r#"holdfast_memory_used_bytes{use="index"}"#);
+    assert!(index > BUDGET, "the index has only {index} bytes");
+    load(&server, 32, 500, |number| put(&key(number), "w")).await;
 }

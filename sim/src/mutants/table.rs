@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 125] = [
+pub const MUTANTS: [Mutant; 127] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -128,6 +128,8 @@ pub const MUTANTS: [Mutant; 125] = [
     row(Bug::StateServedBeforeRelease, "E1", 0, "an edge takes a state that other edges lack"),
     row(Bug::IdleEdgeKeepsFiles, "E2", 0, "a checkpoint does not wake an idle edge"),
     row(Bug::TermNotStaged, "E1", 0, "the edges learn a new term one after the other"),
+    row(Bug::AppliedBeyondUnsavedLimit, "U1", 0, "entries do not wait for a checkpoint"),
+    row(Bug::LaterRecordsCountAsSaved, "U1", 0, "records that came during a checkpoint count as saved"),
     row(Bug::EntriesUndated, "B1", 0, "an entry is dated when a member applies it"),
     row(Bug::TimePastEndRestored, "B1", 0, "a time after the end of the archive is restored"),
     row(Bug::ClockJumpStays, "B5", 0, "the times after a clock that was ahead stay ahead"),

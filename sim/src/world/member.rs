@@ -379,6 +379,9 @@ impl World {
             format!("m{member} is up at {}", holdfast_core::store::View::mark(&snapshot).applied)
         });
         self.see(&Seen::Booted { member, term, terms: &terms, view: &snapshot });
+        if self.members[member].full {
+            self.see(&Seen::Full { member });
+        }
         self.members[member].life = Some(life);
         self.members[member].is_down = false;
         self.counts.boots += 1;

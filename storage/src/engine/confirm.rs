@@ -86,6 +86,7 @@ impl Engine {
         let Some(step @ (Purpose::Confirm | Purpose::Commit | Purpose::Install)) = step else {
             return Some(result);
         };
+        self.is_trying_again = false;
         match result.map_err(NoRoom::take) {
             Ok(done) => Some(Ok(done)),
             Err(Err(error)) => Some(Err(error)),
@@ -99,7 +100,13 @@ impl Engine {
     /// Submits the waiting superblock again.
     pub(super) fn try_again(&mut self) {
         if let Some((step, op)) = self.refused.take() {
+            self.is_trying_again = true;
             self.operations.push(step, op);
         }
+    }
+
+    /// Whether the full disk has refused a superblock, and has not taken it since.
+    pub fn waits_for_room(&self) -> bool {
+        self.refused.is_some() || self.is_trying_again
     }
 }

@@ -137,6 +137,7 @@ impl Engine {
             retained_files: Vec::new(),
             is_confirmed: true,
             refused: None,
+            is_trying_again: false,
             files,
             operations: OperationQueue::default(),
             sender: Sender::new(options.chunk_bytes, numbers),
