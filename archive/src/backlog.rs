@@ -1,116 +1,127 @@
-//! Keeps the applied entries that the archive may lack.
+//! Describes the applied entries that the member's log still has. The entries stay on the disk.
+//!
+//! The name of a piece needs the revision after its last entry, which the log does not record. So
+//! the backlog keeps a note for each entry that was applied in this run.
+//!
+//! Laws:
+//!  1. The term of every entry is known.
+//!  2. An entry has no note if it was applied before the start, or if there were more than
+//!     [`NOTES_MAX`] notes. The last entry always has one.
+//!
+//! Worked example: the log has the entries 5 to 90, and the checkpoint ends with entry 80. After a
+//! start, the backlog has the terms of 4 to 80, and a note for 80. The replay adds 81 to 90.
 
 use std::collections::VecDeque;
 
-use holdfast_core::id::{Index, Position, Revision, Term};
+use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::time::Instant;
 
 use crate::name::Moment;
-use crate::segment::{Dated, ENTRY_HEAD};
+use crate::time::Time;
 
-/// An entry that waits to be archived.
-#[derive(Debug)]
-pub(crate) struct Waiting {
-    pub(crate) entry: Dated,
-    /// The store's revision after this entry.
+/// With more notes, every second one is dropped. They take 3 MiB.
+const NOTES_MAX: usize = 1 << 16;
+
+/// What applying an entry has shown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Note {
+    pub(crate) index: Index,
+    /// The store's revision after the entry.
     pub(crate) revision: Revision,
-    /// When it began to wait.
+    /// The entry's time. Unknown for the last entry of a checkpoint.
+    pub(crate) time: Option<Time>,
+    /// Whether the entry itself contains that time, so that all members agree on it.
+    pub(crate) has_own_time: bool,
+    /// When the entry began to wait for the archive.
     pub(crate) since: Instant,
 }
 
 /// Consecutive entries.
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    entries: VecDeque<Waiting>,
-    bytes: u64,
-    /// The entry before the first one.
-    before: Position,
-    /// The store's revision after that entry.
-    revision_before: Revision,
+    /// The entry before the first one, then the first entry of each later term.
+    terms: VecDeque<Position>,
+    notes: VecDeque<Note>,
 }
 
 impl Backlog {
-    /// An empty backlog. The next entry follows `before`, and `revision_before` is the newest
-    /// revision after `before`.
-    pub(crate) fn new(before: Position, revision_before: Revision) -> Backlog {
-        Backlog { entries: VecDeque::new(), bytes: 0, before, revision_before }
+    /// An empty backlog after the state with the last entry `before` and this revision.
+    pub(crate) fn new(before: Position, revision: Revision) -> Backlog {
+        let since = Instant::default();
+        let note = Note { index: before.index, revision, time: None, has_own_time: false, since };
+        Backlog { terms: [before].into(), notes: [note].into() }
     }
 
-    pub(crate) fn push(&mut self, waiting: Waiting) {
-        self.bytes += bytes_of(&waiting.entry);
-        self.entries.push_back(waiting);
+    /// Adds older entries, which wait from `now` on. `terms` has the entry before the first one of
+    /// the log, then the first entry of each later term.
+    pub(crate) fn extend_back(&mut self, terms: &[Position], now: Instant) {
+        let before = self.before();
+        for run in terms.iter().rev().filter(|run| run.index < before.index) {
+            self.terms.push_front(*run);
+        }
+        self.notes[0].since = now;
     }
 
-    /// The size of the entries in an object, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+    /// Adds the entry after the last one.
+    pub(crate) fn push(&mut self, at: Position, note: Note) {
+        if self.last().term != at.term {
+            self.terms.push_back(at);
+        }
+        if self.notes.len() >= NOTES_MAX {
+            self.notes = self.notes.iter().step_by(2).copied().collect();
+        }
+        self.notes.push_back(note);
     }
 
+    /// The entry before the first one.
     pub(crate) fn before(&self) -> Position {
-        self.before
+        self.terms[0]
     }
 
     pub(crate) fn last(&self) -> Position {
-        self.entries.back().map_or(self.before, |last| last.entry.entry.at)
+        let term = self.terms.back().expect("there is the entry before the first").term;
+        Position { term, index: self.notes.back().expect("law 2").index }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+    /// The position of an entry of the backlog, or of the entry before the first one.
+    pub(crate) fn at(&self, index: Index) -> Option<Position> {
+        let run = self.terms.partition_point(|run| run.index <= index).checked_sub(1)?;
+        (index <= self.last().index).then(|| Position { term: self.terms[run].term, index })
     }
 
-    /// Whether this member's log has the entry that leads to `moment`, and the backlog has all
-    /// entries after it.
+    /// The note of an entry, or else the next one.
+    pub(crate) fn note_from(&self, index: Index) -> Option<&Note> {
+        self.notes.get(self.notes.partition_point(|note| note.index < index))
+    }
+
+    /// The note of an entry, or else the one before.
+    pub(crate) fn note_upto(&self, index: Index) -> Option<&Note> {
+        self.notes.get(self.notes.partition_point(|note| note.index <= index).checked_sub(1)?)
+    }
+
+    /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
-        self.at(moment.at.index) == Some((moment.at.term, moment.revision))
+        let agrees = |note: &Note| {
+            // A member without a note has named the piece by an earlier revision.
+            let is_same_time = !note.has_own_time || note.time == Some(moment.time);
+            moment.revision == note.revision || (moment.revision < note.revision && is_same_time)
+        };
+        let note = self.note_from(moment.at.index).filter(|note| note.index == moment.at.index);
+        self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees)
     }
 
     /// When the first entry after `index` began to wait.
     pub(crate) fn since(&self, index: Index) -> Option<Instant> {
-        let place = index.0.saturating_sub(self.before.index.0);
-        self.entries.get(usize::try_from(place).ok()?).map(|waiting| waiting.since)
-    }
-
-    /// The term of an entry, and the newest revision after it.
-    fn at(&self, index: Index) -> Option<(Term, Revision)> {
-        match index.0.checked_sub(self.before.index.0)? {
-            0 => Some((self.before.term, self.revision_before)),
-            place => {
-                let waiting = self.entries.get(usize::try_from(place - 1).ok()?)?;
-                Some((waiting.entry.entry.at.term, waiting.revision))
-            }
-        }
+        self.note_from(index.next()).map(|note| note.since)
     }
 
     /// Drops the entries up to `upto`.
     pub(crate) fn forget(&mut self, upto: Index) {
-        while self.entries.front().is_some_and(|first| first.entry.entry.at.index <= upto) {
-            self.forget_first();
+        let Some(before) = self.at(upto.min(self.last().index)) else { return };
+        while self.terms.get(1).is_some_and(|run| run.index <= before.index) {
+            self.terms.pop_front();
         }
+        self.terms[0] = before;
+        self.notes.drain(..self.notes.partition_point(|note| note.index < before.index));
     }
-
-    pub(crate) fn forget_first(&mut self) {
-        if let Some(first) = self.entries.pop_front() {
-            self.bytes -= bytes_of(&first.entry);
-            (self.before, self.revision_before) = (first.entry.entry.at, first.revision);
-        }
-    }
-
-    /// The first entries up to `upto`, and the moment after the last of them. Their size is at most
-    /// `bytes_max`, except that the first entry always belongs to them.
-    pub(crate) fn piece(&self, upto: Index, bytes_max: u64) -> Option<(Vec<Dated>, Moment)> {
-        let (mut bytes, mut piece, mut end) = (0, Vec::new(), None);
-        for Waiting { entry, revision, .. } in &self.entries {
-            bytes += bytes_of(entry);
-            if entry.entry.at.index > upto || (bytes > bytes_max && !piece.is_empty()) {
-                break;
-            }
-            piece.push(entry.clone());
-            end = Some(Moment { at: entry.entry.at, revision: *revision, time: entry.time });
-        }
-        Some((piece, end?))
-    }
-}
-
-fn bytes_of(entry: &Dated) -> u64 {
-    (entry.entry.data.len() + ENTRY_HEAD) as u64
 }

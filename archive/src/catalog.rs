@@ -13,10 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::id::Revision;
+use holdfast_core::id::{Index, Revision};
 
 use crate::history::{History, Object, Plan, Retention, Target};
-use crate::name::{Owner, Timeline};
+use crate::name::{Content, Owner, Timeline};
 use crate::time::Time;
 
 /// The archive's objects in an object store.
@@ -26,6 +26,31 @@ pub struct Listing {
     pub objects: Vec<Object>,
     /// The members of the clusters that write the timelines.
     pub owners: Vec<Owner>,
+}
+
+impl Listing {
+    /// The part of a whole listing that a member needs to continue the archive: all objects except
+    /// the older pieces of the log. `None` selects all timelines, each with the pieces that end
+    /// after its newest snapshot. Otherwise one timeline is selected, with the pieces that end after
+    /// the given entry.
+    pub fn surveyed(mut self, scope: Option<(Timeline, Index)>) -> Listing {
+        let is_selected = |timeline| scope.is_none_or(|(selected, _)| selected == timeline);
+        let mut newest: BTreeMap<Timeline, Index> = BTreeMap::new();
+        for Object { name, .. } in &self.objects {
+            if let Content::Base(end) = name.content {
+                let index = newest.entry(name.timeline).or_default();
+                *index = end.at.index.max(*index);
+            }
+        }
+        newest.extend(scope);
+        self.owners.retain(|owner| is_selected(owner.timeline));
+        self.objects.retain(|Object { name, .. }| {
+            let is_old = matches!(name.content, Content::Log { .. })
+                && newest.get(&name.timeline).is_some_and(|after| name.end().at.index <= *after);
+            is_selected(name.timeline) && !is_old
+        });
+        self
+    }
 }
 
 /// All timelines of an archive.
@@ -146,10 +171,10 @@ fn last_written<'h>(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::id::{Index, Position};
+    use holdfast_core::id::Position;
 
     use super::*;
-    use crate::name::{Content, Moment, Name};
+    use crate::name::{Moment, Name};
 
     fn objects(timeline: u32, index: u64, revisions: (i64, i64), times: (u64, u64)) -> [Object; 2] {
         let object = |content| {

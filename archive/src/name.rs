@@ -107,7 +107,7 @@ impl fmt::Display for Owner {
 }
 
 /// The folder of the owners.
-const OWNERS: &str = "member";
+pub const OWNERS: &str = "member";
 /// The folder of the snapshots.
 pub const BASES: &str = "base";
 /// The folder of the log.

@@ -109,6 +109,9 @@ pub enum Input {
         /// Whether there is no room.
         full: bool,
     },
+    /// The archive needs a read index. [`Output::is_confirmed`](crate::output::Output) answers it,
+    /// however long that takes.
+    Confirm,
     /// The inbox is empty: propose, persist, apply and answer now. This is the last input of each
     /// turn.
     Drained,

@@ -123,6 +123,8 @@ pub struct NodeConfig {
 enum IndexWaiter {
     /// A request of a client of this member.
     Request(RequestId),
+    /// The archive ([`Input::Confirm`]).
+    Archive,
     /// A lease question of this member, or one that another member has forwarded.
     Lease(WaitingQuestion),
 }
@@ -271,6 +273,7 @@ impl Node {
                 }
             }
             Input::Shipped { to, complete } => self.raft.shipped(to, complete),
+            Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
                 if let Err(fault) = self.drain(now, store, out) {
                     out.effects.push(Effect::Halt(fault));

@@ -119,6 +119,9 @@ pub struct Output {
     /// Applied entries, each with the store revision after it. Filled only if
     /// [`NodeConfig::tells_entries`](crate::node::NodeConfig::tells_entries) is set.
     pub applied: Vec<(Entry, Revision)>,
+    /// Set when the published state has every entry that was committed before an
+    /// [`Input::Confirm`](crate::input::Input). The driver clears it.
+    pub is_confirmed: bool,
     /// The node's public state after the turn.
     pub status: Status,
 }

@@ -3,7 +3,8 @@
 //!
 //! In a process, the depot is a thread that writes to a directory or to S3 ([`courier`]). In the
 //! simulator, the depot is simulated. Both run the same decisions, on the driver's thread. The
-//! decisions need no I/O and no copies: entries share the memory of the log.
+//! decisions need no I/O. The driver keeps the entries in the log until the archive has them, and a
+//! thread of the disk reads them from there.
 //!
 //! Worked example: a turn applies three entries. Two seconds later the archiver orders an object
 //! with them, and the thread writes it. If that fails, the archiver tries again later, and clients
@@ -11,18 +12,21 @@
 
 use std::time::Duration;
 
-use holdfast_archive::archiver::{Archiver, Counts, Done, Order, Pace, Seen};
+use holdfast_archive::archiver::{Archiver, Counts, Done, Gap, Order, Pace, Question, Seen};
 use holdfast_archive::history::Retention;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::entry::Entry;
+use holdfast_core::history::History;
 use holdfast_core::id::{ClusterId, Index, Revision};
 use holdfast_core::machine;
 use holdfast_core::status::{Role, Status};
 use holdfast_core::store::{Mark, View};
 use holdfast_core::time::Instant;
 use holdfast_storage::snapshot::Snapshot;
-use tracing::info;
+use tracing::{info, warn};
+
+use crate::driver::Driver;
 
 mod bucket;
 pub mod courier;
@@ -60,16 +64,59 @@ pub struct Archive {
     done: Vec<Done>,
     /// The timeline that the last message has named.
     timeline: Timeline,
+    /// The most bytes of log files that are kept for the archive.
+    waiting_bytes: u64,
 }
 
 impl Archive {
     /// Creates the connection for a member with the state `before`.
     pub fn new(config: ArchiveConfig, cluster: ClusterId, before: &Mark) -> Archive {
         let archiver = Archiver::new(cluster, before, config.retention, config.pace);
-        Archive { archiver, depot: config.depot, done: Vec::new(), timeline: Timeline::FIRST }
+        let (depot, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
+        Archive { archiver, depot, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
     }
 
-    /// Takes the applied entries out of `entries`. Each comes with the newest revision after it.
+    /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
+    /// deadline may be earlier afterwards.
+    pub fn tend(&mut self, now: Instant, driver: &mut Driver) {
+        self.applied(now, &mut driver.output.applied);
+        let durable = driver.node().durable_last().index;
+        let first = driver.wal().first_index().unwrap_or(durable.next());
+        self.archiver.log_begins(now, first, &|| driver.wal().terms());
+        if let Some(read) = driver.take_read() {
+            let told = |fault| warn!(%fault, "entries for the archive cannot be read from the log");
+            self.archiver.read(now, read.map_err(told));
+        }
+        if driver.take_confirmed() {
+            self.archiver.confirmed();
+        }
+        self.turned(now, (&driver.output.status, durable), &|| driver.engine().snapshot());
+        while let Some(question) = self.archiver.take_question() {
+            match question {
+                Question::Entries { from, below, bytes_max } => {
+                    driver.read_log(from..below, bytes_max);
+                }
+                Question::ReadIndex => driver.confirm(),
+            }
+        }
+        driver.keep_log(self.archiver.kept_after(), self.waiting_bytes);
+        match self.archiver.take_gap() {
+            Some(Gap::After(end)) => warn!(
+                after_revision = end.revision.0,
+                after_time = %end.time,
+                "the archive has a gap: this member's log no longer has the next changes. Unless \
+                 another member has them, no moment before the next snapshot can be restored"
+            ),
+            Some(Gap::Emptied) => warn!(
+                "the archive was emptied or replaced: it begins again with a snapshot, and no \
+                 earlier moment can be restored"
+            ),
+            None => {}
+        }
+    }
+
+    /// A step of [`Archive::tend`]: takes the applied entries out of `entries`. Each comes with the
+    /// newest revision after it.
     pub fn applied(&mut self, now: Instant, entries: &mut Vec<(Entry, Revision)>) {
         if entries.is_empty() {
             return;
@@ -80,8 +127,8 @@ impl Archive {
         }
     }
 
-    /// Starts the orders that are due. The driver calls this after each turn. `state` returns the
-    /// published state, and the log is durable up to `durable`.
+    /// A step of [`Archive::tend`]: starts the orders that are due. `state` returns the published
+    /// state, and the log is durable up to `durable`.
     pub fn turned(
         &mut self,
         now: Instant,
@@ -95,6 +142,8 @@ impl Archive {
             return;
         }
         let mark = state().mark();
+        let history = History::of(&machine::membership(&state()));
+        self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
         let seen = Seen {
             now,
             time: self.depot.time(),
@@ -114,7 +163,7 @@ impl Archive {
         }
     }
 
-    /// The time at which the driver must call [`Archive::turned`], even if it has no other work.
+    /// The time at which the driver must call [`Archive::tend`], even if it has no other work.
     pub fn deadline(&self) -> Instant {
         self.archiver.deadline()
     }
@@ -129,10 +178,15 @@ impl Archive {
         self.archiver.lacks_since().map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Tells the archiver that the member is about to stop. Then it writes the waiting entries
-    /// without pauses.
+    /// Tells the archiver that the member has answered its last client. Then it writes the waiting
+    /// entries without pauses.
     pub fn stop(&mut self) {
         self.archiver.stop();
+    }
+
+    /// Whether the member should wait for the archive before it ends.
+    pub fn delays_stop(&self) -> bool {
+        self.archiver.delays_stop()
     }
 
     /// Whether the archive has all data that this member must write.

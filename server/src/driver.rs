@@ -29,10 +29,12 @@ use holdfast_storage::wal::Wal;
 
 use crate::boot::{Booted, old_copy};
 
+mod archiving;
 mod fetches;
 mod formats;
 mod interface;
 
+use archiving::Archiving;
 use fetches::Fetches;
 use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
@@ -57,6 +59,7 @@ pub struct Driver {
     /// Inputs for the beginning of the next turn: results of effects that ended at once.
     known: VecDeque<Input>,
     fetches: Fetches,
+    archiving: Archiving,
     formats: PeerFormats,
     /// The snapshot that is being installed, and the number of the log batch that must be durable
     /// first.
@@ -87,6 +90,7 @@ impl Driver {
             transfers: Vec::new(),
             known: VecDeque::new(),
             fetches: Fetches::default(),
+            archiving: Archiving::default(),
             formats,
             installing: None,
             postponed: false,
@@ -156,7 +160,7 @@ impl Driver {
 
     /// The latest time for the next turn, even if no event arrives.
     pub fn deadline(&self) -> Instant {
-        match self.known.is_empty() {
+        match self.known.is_empty() && self.ops.is_empty() {
             true => self.node.deadline().min(self.next_retry),
             false => Instant(0),
         }
@@ -318,6 +322,7 @@ impl Driver {
         let full = self.wal.is_full() || self.engine.waits_for_room();
         if full != self.full {
             self.full = full;
+            self.continue_purge();
             self.step(now, Input::Space { full });
         }
     }
@@ -325,6 +330,15 @@ impl Driver {
     /// Passes the result of a read of the log to the core.
     fn fetched(&mut self, now: Instant, token: Token) {
         let Some((input, fault)) = self.fetches.completed(token, &self.wal) else { return };
+        let input = match input {
+            Input::Fetched { number: archiving::READ, entries } => {
+                return self.archiving.read = Some(Ok(entries));
+            }
+            Input::Unreadable { number: archiving::READ, .. } => {
+                return self.archiving.read = fault.map(Err);
+            }
+            input => input,
+        };
         // The state includes these entries, so a snapshot can replace them.
         let warning = |fault| format!("a follower gets a snapshot instead of entries: {fault}");
         self.output.warnings.extend(fault.map(warning));
@@ -386,13 +400,14 @@ impl Driver {
             Effect::Checkpoint { meta, reclaim } => {
                 self.postponed = !self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
             }
-            Effect::Purge { upto } => self.wal.purge(upto, &mut self.ops),
+            Effect::Purge { upto } => self.purge(upto),
             Effect::Fetch { number, from, below, bytes_max } => {
                 let read = self.wal.locate(from, below, bytes_max);
                 self.ops.push(self.fetches.begin(number, from..below, read, self.disk.clone()));
             }
             Effect::Ship { to, meta, term } => self.ship(to, &meta, term),
             Effect::Install { meta, hard_state } => {
+                self.finish_purge();
                 let number = self.wal.restart_at(meta.at, hard_state, &mut self.ops);
                 self.installing = Some((meta, number));
             }

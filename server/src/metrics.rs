@@ -526,13 +526,16 @@ impl Metrics {
         let help = "How long the archive has lacked a change that this member is to write.";
         page.gauge("holdfast_archive_lag_seconds", help)
             .value(archive.lag(self.now.get()).as_secs_f64());
-        let help = "Times that changes were given up before the archive could be written.";
+        let help =
+            "Times that this member has found a gap in the archive, or has found it emptied.";
         page.counter("holdfast_archive_gaps_total", help).value(counts.gaps);
         page.counter(
             "holdfast_archive_failures_total",
             "Requests to the archive that have failed.",
         )
         .value(counts.failures);
+        let help = "Requests to delete objects of the archive that have failed.";
+        page.counter("holdfast_archive_failed_deletes_total", help).value(counts.failed_deletes);
         page.counter("holdfast_archive_objects_total", "Objects written to the archive.")
             .value(counts.objects);
         page.counter("holdfast_archive_bytes_total", "Their bytes.").value(counts.bytes);

@@ -212,14 +212,14 @@ async fn stop(member: &Member<TokioRuntime>, threads: &EdgeThreads) {
     threads.stop();
     let leads = || member.sessions.borrow().view().status().role == Role::Leader;
     let alone = member.peers.connected() == 0;
-    let archive = member.archive.as_ref();
-    archive.inspect(|archive| archive.borrow_mut().stop());
     wait_until(HANDOVER, || alone || !leads()).await;
     wait_until(DRAIN, || member.streams.connections() + threads.connections() == 0).await;
+    let archive = member.archive.as_ref();
+    archive.inspect(|archive| archive.borrow_mut().stop());
     wait_until(SAVE, || member.sessions.borrow().view().status().is_saved()).await;
-    // Another member continues the archive. If there is none, the missing entries stay missing
-    // until the next start.
-    wait_until(SAVE, || !alone || archive.is_none_or(|one| one.borrow().is_complete())).await;
+    // All members may be stopping, so each one writes the entries that the archive lacks. What is
+    // left stays in the log until the next start.
+    wait_until(SAVE, || archive.is_none_or(|one| !one.borrow().delays_stop())).await;
 }
 
 async fn wait_until(patience: Duration, done: impl Fn() -> bool) {

@@ -144,9 +144,7 @@ impl<R: Runtime> Worker<R> {
         self.observer.measured(&status, times);
         sessions.deliver();
         if let Some(archive) = &self.archive {
-            let mut archive = archive.borrow_mut();
-            archive.applied(now, &mut output.applied);
-            archive.turned(now, (&status, times.durable), &|| driver.engine().snapshot());
+            archive.borrow_mut().tend(now, driver);
         }
     }
 

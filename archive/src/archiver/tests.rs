@@ -5,8 +5,13 @@ use std::collections::BTreeMap;
 use holdfast_core::entry::EntryKind;
 use holdfast_core::rng::Rng;
 
+use super::timelines::LISTINGS_MIN;
 use super::*;
+use crate::catalog::{Catalog, Listing};
 use crate::history::{Object, Target};
+use crate::segment::Segment;
+
+mod queue;
 
 const PACE: Pace = Pace {
     pause: Duration::from_secs(2),
@@ -28,14 +33,23 @@ struct Place {
     owners: Vec<Owner>,
     log: Vec<Entry>,
     seconds: u64,
+    /// Whether a listing of the whole archive never ends.
+    is_listing_endless: bool,
+    refuses_deletes: bool,
 }
 
 struct Member {
     archiver: Archiver,
     applied: u64,
+    /// The log has dropped the entries up to this one.
+    purged: u64,
+    /// The most entries that the log keeps for the archive.
+    kept_max: u64,
     /// The snapshot that is being written.
     saving: Option<Name>,
     birth: u64,
+    /// Whether a majority answers its requests for a read index.
+    has_majority: bool,
 }
 
 impl Place {
@@ -70,9 +84,17 @@ impl Place {
         match order {
             Order::List(_) if fails => Done::Listed(Err(())),
             Order::List(after) => Done::Listed(Ok(self.listed(after))),
-            Order::Remove(_) if fails => Done::Removed(Err(())),
+            Order::Survey(_) if fails => Done::Surveyed(Err(())),
+            Order::Survey(scope) => Done::Surveyed(Ok(self.listed(None).surveyed(scope))),
+            Order::Complete { .. } if fails => Done::Written(Err(())),
+            Order::Complete { name, replaces } => {
+                self.put(name, 0, None);
+                self.remove(&replaces);
+                Done::Written(Ok(0))
+            }
+            Order::Remove(_) if fails || self.refuses_deletes => Done::Removed(Err(())),
             Order::Remove(names) => {
-                names.iter().for_each(|name| drop(self.objects.remove(&name.to_string())));
+                self.remove(&names);
                 Done::Removed(Ok(()))
             }
             Order::Write { name, segment, replaces } => {
@@ -83,7 +105,7 @@ impl Place {
                 if fails {
                     return Done::Written(Err(()));
                 }
-                replaces.map(|name| self.objects.remove(&name.to_string()));
+                self.remove(replaces.as_slice());
                 Done::Written(Ok(bytes))
             }
             Order::Sign(_) if fails => Done::Signed(Err(())),
@@ -93,6 +115,24 @@ impl Place {
             }
             Order::Save(_) => unreachable!("snapshots end later"),
         }
+    }
+
+    fn remove(&mut self, names: &[Name]) {
+        for name in names.iter().filter(|_| !self.refuses_deletes) {
+            self.objects.remove(&name.to_string());
+        }
+    }
+
+    /// The history of the newest timeline.
+    fn history(&self) -> History {
+        let catalog = Catalog::new(self.listed(None));
+        catalog.timelines().next_back().map(|(_, history)| history.clone()).unwrap_or_default()
+    }
+
+    /// The first and the last entry of each stretch that can be restored.
+    fn stretches(&self) -> Vec<(u64, u64)> {
+        let stretches = self.history().stretches();
+        stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect()
     }
 
     /// The index of the last entry that a restore of the newest moment gives. Checks every entry on
@@ -124,7 +164,34 @@ impl Member {
         let revision = Revision(applied as i64);
         let before = Mark { applied: applied_last, revision, ..Mark::EMPTY };
         let archiver = Archiver::new(ClusterId(7), &before, Retention::default(), PACE);
-        Member { archiver, applied, saving: None, birth: 1 }
+        let (purged, kept_max) = (applied, u64::MAX);
+        Member { archiver, applied, purged, kept_max, saving: None, birth: 1, has_majority: true }
+    }
+
+    /// The member after a restart from a checkpoint that ends with the entry `applied`.
+    fn restarted(&self, applied: u64, place: &Place) -> Member {
+        let new = Member::new(applied.max(self.purged), place);
+        Member { purged: self.purged, kept_max: self.kept_max, birth: self.birth, ..new }
+    }
+
+    /// Answers the archiver's questions. Returns whether there was one.
+    fn answer(&mut self, place: &Place) -> bool {
+        match self.archiver.take_question() {
+            Some(Question::Entries { from, below, bytes_max }) => {
+                assert!(from.0 > self.purged, "the log has entry {from}");
+                let mut bytes = 0;
+                let entries = place.log[from.0 as usize - 1..below.0 as usize - 1].iter();
+                let entries = entries.take_while(|entry| {
+                    bytes += (entry.data.len() + ENTRY_HEAD) as u64;
+                    entry.at.index == from || bytes <= bytes_max
+                });
+                self.archiver.read(place.now(), Ok(entries.cloned().collect()));
+            }
+            Some(Question::ReadIndex) if self.has_majority => self.archiver.confirmed(),
+            Some(Question::ReadIndex) => {}
+            None => return false,
+        }
+        true
     }
 
     fn apply(&mut self, place: &Place) {
@@ -133,6 +200,18 @@ impl Member {
             self.archiver.applied(entry.clone(), revision, (place.now(), place.time()));
         }
         self.applied = place.log.len() as u64;
+        let terms = || {
+            let first = (self.purged == 0).then(Position::default);
+            let entries = place.log[self.purged.saturating_sub(1) as usize..].iter();
+            let mut terms: Vec<_> = first.into_iter().chain(entries.map(|one| one.at)).collect();
+            terms.dedup_by_key(|at| at.term);
+            terms
+        };
+        self.archiver.log_begins(place.now(), Index(self.purged + 1), &terms);
+        // A checkpoint follows every turn, so the log keeps only what the archive needs.
+        let kept_after = self.archiver.kept_after().0.min(self.applied);
+        self.purged = self.purged.max(kept_after).max(self.applied.saturating_sub(self.kept_max));
+        self.archiver.log_begins(place.now(), Index(self.purged + 1), &Vec::new);
     }
 
     fn turn(&mut self, place: &mut Place, leads: bool, chance: &mut dyn FnMut() -> (bool, bool)) {
@@ -151,14 +230,22 @@ impl Member {
         let is_current = true;
         let births = vec![self.birth];
         let seen = Seen { now, time: place.time(), is_current, durable, applied, revision, births };
-        while let Some(order) = self.archiver.next(&seen) {
-            if let Order::Save(name) = order {
-                self.saving = Some(name);
-                continue;
+        loop {
+            match self.archiver.next(&seen) {
+                Some(Order::Save(name)) => self.saving = Some(name),
+                Some(Order::List(None)) if place.is_listing_endless => {}
+                Some(order) => {
+                    let replaces = matches!(order, Order::Write { replaces: Some(_), .. });
+                    let (fails, leaves) = chance();
+                    let done = place.carry_out(order, fails, leaves);
+                    self.archiver.done(now, done);
+                    if replaces && !fails && place.refuses_deletes {
+                        self.archiver.done(now, Done::Left);
+                    }
+                }
+                None if self.answer(place) => {}
+                None => return,
             }
-            let (fails, leaves) = chance();
-            let done = place.carry_out(order, fails, leaves);
-            self.archiver.done(now, done);
         }
     }
 }
@@ -178,16 +265,16 @@ fn a_longer_piece_replaces_the_one_before() {
         leader.turn(&mut place, true, &mut well);
     }
     assert_eq!(place.restore(), Some(12));
-    assert!(place.objects.len() <= 4, "{:?}", place.objects.keys());
+    assert!(place.history().objects().count() <= 4, "{:?}", place.objects.keys());
     assert_eq!(leader.archiver.lacks_since(), None);
     assert_eq!(leader.archiver.counts().gaps, 0);
 }
 
 #[test]
-fn what_does_not_fit_into_memory_is_a_gap_and_a_snapshot_ends_it() {
+fn what_the_log_cannot_keep_is_a_gap_and_a_snapshot_ends_it() {
     let mut place = Place::default();
     place.append(1);
-    let mut leader = Member::new(0, &place);
+    let mut leader = Member { kept_max: 40, ..Member::new(0, &place) };
     (1..4).for_each(|seconds| {
         place.seconds = seconds * 2;
         leader.turn(&mut place, true, &mut well);
@@ -199,6 +286,7 @@ fn what_does_not_fit_into_memory_is_a_gap_and_a_snapshot_ends_it() {
         leader.turn(&mut place, true, &mut || (true, false));
     }
     assert_eq!((leader.archiver.counts().gaps, place.restore()), (1, before));
+    assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
     let since = leader.archiver.lacks_since().expect("much is missing");
     assert!(place.now().since(since) > Duration::from_secs(20));
     for _ in 0..10 {
@@ -206,7 +294,7 @@ fn what_does_not_fit_into_memory_is_a_gap_and_a_snapshot_ends_it() {
         leader.turn(&mut place, true, &mut well);
     }
     assert_eq!((leader.archiver.lacks_since(), place.restore()), (None, Some(61)));
-    assert_eq!(History::new(place.listed(None).objects).stretches().len(), 2);
+    assert_eq!((place.stretches().len(), leader.archiver.counts().gaps), (2, 1));
 }
 
 #[test]
@@ -238,7 +326,7 @@ fn a_new_leader_does_not_wait() {
 }
 
 /// Members fail to write, stop, start again, and take over the lead. After the last failure the
-/// archive becomes complete, and all its entries are those of the log.
+/// archive becomes complete, has no gap, and all its entries are those of the log.
 #[test]
 fn the_archive_becomes_whole_again() {
     for seed in 0..300 {
@@ -258,7 +346,7 @@ fn the_archive_becomes_whole_again() {
                 // The member applies the entries after its checkpoint again.
                 let one = rng.below(3) as usize;
                 let checkpoint = members[one].applied.saturating_sub(rng.below(20));
-                members[one] = Member::new(checkpoint, &place);
+                members[one] = members[one].restarted(checkpoint, &place);
             }
             let bad = rng.below(3) == 0;
             for (number, member) in members.iter_mut().enumerate() {
@@ -275,6 +363,7 @@ fn the_archive_becomes_whole_again() {
         }
         assert_eq!(place.restore(), Some(place.log.len() as u64), "seed {seed}");
         assert_eq!(members[leader].archiver.lacks_since(), None, "seed {seed}");
+        assert_eq!(place.stretches().len(), 1, "seed {seed}: {:?}", place.stretches());
     }
 }
 

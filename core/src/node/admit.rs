@@ -161,6 +161,7 @@ impl Node {
         self.unsaved.drop_late(requests);
         self.reads.retain(|reader| match reader {
             IndexWaiter::Request(id) => requests.is_open(id.sequence),
+            IndexWaiter::Archive => true,
             IndexWaiter::Lease(work) => work.deadline > now,
         });
         self.leases.drop_late(now, requests);

@@ -273,6 +273,7 @@ impl Node {
                 IndexWaiter::Request(id) => {
                     self.requests.answer(id, Ok(self.response(Body::ReadIndex)));
                 }
+                IndexWaiter::Archive => out.is_confirmed = true,
                 IndexWaiter::Lease(lease) => work.push(lease),
             }
         }

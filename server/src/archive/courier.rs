@@ -3,10 +3,10 @@
 //! Laws:
 //!  1. The driver's thread never waits for this thread.
 //!  2. The member's messages report the first failure, and the first success after it. They do so
-//!     for snapshots and for all other orders separately. The metrics count every failure.
+//!     for each [`Topic`] separately. The metrics count every failure.
 //!  3. A snapshot takes bounded memory, whatever its size.
-//!  4. Orders for a directory have no time limit. Nothing can cancel such I/O, so an order that was
-//!     given up would go on and keep its memory.
+//!  4. No order has a time limit, because a slow store may need any time. A request to a bucket
+//!     fails by itself when it makes no progress.
 //!
 //! Worked example: the bucket cannot be reached for a minute. The messages are one warning, and
 //! then "the archive can be written again".
@@ -25,17 +25,13 @@ use holdfast_storage::snapshot::Snapshot;
 use object_store::buffered::BufWriter;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::ArchiveStore;
 use super::keys::{PublicKeys, Sealing};
 use super::place::Folder;
 use crate::backup::making::Making;
 use crate::edge::ThreadWake;
-
-/// The time limit for an order. In a snapshot, each part has this limit.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The pause between two attempts to open the archive.
 const RETRY: Duration = Duration::from_secs(10);
@@ -73,13 +69,7 @@ impl ArchiveThread {
             // If the system refuses this, the priority stays equal.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
             let folder = wait_for(open);
-            let work = Work {
-                folder,
-                keys,
-                done: shared,
-                wake,
-                fails: [false, false].map(AtomicBool::new),
-            };
+            let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
             runtime.block_on(Arc::new(work).run(taken));
             // A name server that does not answer must not hold up the end of the process.
             runtime.shutdown_background();
@@ -127,8 +117,17 @@ struct Work {
     keys: Option<PublicKeys>,
     done: Finished,
     wake: ThreadWake,
-    /// Whether the last snapshot has failed, and whether the last other order has.
-    fails: [AtomicBool; 2],
+    /// Whether the last request has failed, for each topic.
+    fails: [AtomicBool; 4],
+}
+
+/// Requests that can fail while the others work.
+#[derive(Clone, Copy)]
+enum Topic {
+    Listings,
+    Writes,
+    Snapshots,
+    Deletes,
 }
 
 impl Work {
@@ -138,47 +137,50 @@ impl Work {
             // A snapshot may take long, and pieces of the log are written meanwhile.
             tokio::spawn(async move {
                 let done = work.carry_out(order, state).await;
-                work.done.lock().unwrap_or_else(PoisonError::into_inner).push(done);
+                work.done.lock().unwrap_or_else(PoisonError::into_inner).extend(done);
                 (work.wake)();
             });
         }
     }
 
-    async fn carry_out(&self, order: Order, state: Option<Snapshot>) -> Done {
-        match order {
+    async fn carry_out(&self, order: Order, state: Option<Snapshot>) -> Vec<Done> {
+        let done = match order {
             Order::List(after) => {
-                let listed = self.in_time(self.folder.list(after)).await;
-                Done::Listed(self.told(OTHERS, listed.map(|contents| contents.listing())))
+                let listed = self.folder.list(after).await;
+                Done::Listed(self.told(Topic::Listings, listed.map(|contents| contents.listing())))
+            }
+            Order::Survey(scope) => {
+                Done::Surveyed(self.told(Topic::Listings, self.folder.survey(scope).await))
             }
             Order::Write { name, segment, replaces } => {
-                let written = self.in_time(self.write(&name, segment.encode())).await;
-                if let (Ok(_), Some(old)) = (&written, replaces)
-                    && let Err(error) = self.in_time(self.folder.remove(&[old])).await
-                {
-                    // The object does no harm. It is removed later, together with the expired ones.
-                    debug!(%error, "an object of the archive that is not needed any more stays");
-                }
-                Done::Written(self.told(OTHERS, written))
+                let written = self.write(&name, segment.encode()).await;
+                return self.replace(written, replaces.as_slice()).await;
+            }
+            Order::Complete { name, replaces } => {
+                let written = self.folder.put(&name, Bytes::new(), false).await;
+                return self.replace(written.map(|()| 0), &replaces).await;
             }
             Order::Remove(names) => {
-                Done::Removed(self.told(OTHERS, self.in_time(self.folder.remove(&names)).await))
+                Done::Removed(self.told(Topic::Deletes, self.folder.remove(&names).await))
             }
             Order::Sign(owners) => {
-                Done::Signed(self.told(OTHERS, self.in_time(self.folder.sign(&owners)).await))
+                Done::Signed(self.told(Topic::Writes, self.folder.sign(&owners).await))
             }
             Order::Save(name) => {
                 let state = state.expect("a snapshot has a content");
-                Done::Saved(self.told(SNAPSHOTS, self.save(&name, state).await))
+                Done::Saved(self.told(Topic::Snapshots, self.save(&name, state).await))
             }
-        }
+        };
+        vec![done]
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-        if self.folder.is_directory() {
-            return work.await;
-        }
-        let late = |_| Err(format!("no answer within {} seconds", PATIENCE.as_secs()));
-        timeout(PATIENCE, work).await.unwrap_or_else(late)
+    /// Removes the objects that a new one replaces, if that one was written.
+    async fn replace(&self, written: Result<u64, String>, replaced: &[Name]) -> Vec<Done> {
+        let written = self.told(Topic::Writes, written);
+        let is_left = written.is_ok()
+            && !replaced.is_empty()
+            && self.told(Topic::Deletes, self.folder.remove(replaced).await).is_err();
+        [Done::Written(written)].into_iter().chain(is_left.then_some(Done::Left)).collect()
     }
 
     async fn write(&self, name: &Name, content: Bytes) -> Result<u64, String> {
@@ -191,19 +193,18 @@ impl Work {
 
     async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
         // If the store cannot be reached, reading all data first would be wasted.
-        self.in_time(self.folder.list(Some((name.timeline, name.end().at.index)))).await?;
+        self.folder.list(Some((name.timeline, name.end().at.index))).await?;
         let mut writer = self.folder.write(name, self.keys.is_some());
         let bytes = match self.make(state, &mut writer).await {
             Ok(bytes) => bytes,
             Err(error) => {
                 // If the abort fails, too, the parts stay until a rule of the bucket removes them.
-                let abort = async { writer.abort().await.map_err(|error| error.to_string()) };
-                drop(self.in_time(abort).await);
+                drop(writer.abort().await);
                 return Err(error);
             }
         };
         // After the shutdown has begun, the writer takes no more data, and cannot be aborted.
-        self.in_time(async { writer.shutdown().await.map_err(|error| error.to_string()) }).await?;
+        writer.shutdown().await.map_err(|error| error.to_string())?;
         info!(%name, bytes, "wrote a snapshot to the archive");
         Ok(bytes)
     }
@@ -232,28 +233,34 @@ impl Work {
     async fn store(&self, writer: &mut BufWriter, part: Bytes) -> Result<u64, String> {
         let bytes = part.len() as u64;
         if bytes > 0 {
-            self.in_time(async { writer.put(part).await.map_err(|error| error.to_string()) })
-                .await?;
+            writer.put(part).await.map_err(|error| error.to_string())?;
         }
         Ok(bytes)
     }
 
     /// Reports the first failure, and the first success after it (law 2).
-    fn told<T>(&self, what: usize, result: Result<T, String>) -> Result<T, ()> {
-        let failed = self.fails[what].swap(result.is_err(), Ordering::Relaxed);
-        match (&result, what) {
-            (Err(error), SNAPSHOTS) if !failed => {
-                warn!(error, "no snapshot can be written to the archive")
-            }
-            (Err(error), _) if !failed => warn!(error, "the archive cannot be written"),
-            (Ok(_), SNAPSHOTS) if failed => info!("snapshots can be written to the archive again"),
-            (Ok(_), _) if failed => info!("the archive can be written again"),
+    fn told<T>(&self, topic: Topic, result: Result<T, String>) -> Result<T, ()> {
+        let failed = self.fails[topic as usize].swap(result.is_err(), Ordering::Relaxed);
+        let (failure, recovery) = match topic {
+            Topic::Listings => (
+                "the archive cannot be written, because it cannot be listed",
+                "the archive can be listed again",
+            ),
+            Topic::Writes => ("the archive cannot be written", "the archive can be written again"),
+            Topic::Snapshots => (
+                "no snapshot can be written to the archive",
+                "snapshots can be written to the archive again",
+            ),
+            Topic::Deletes => (
+                "objects of the archive cannot be deleted, so it grows beyond its limits",
+                "objects of the archive can be deleted again",
+            ),
+        };
+        match &result {
+            Err(error) if !failed => warn!(error, "{failure}"),
+            Ok(_) if failed => info!("{recovery}"),
             _ => {}
         }
         result.map_err(drop)
     }
 }
-
-/// Indexes into [`Work::fails`].
-const SNAPSHOTS: usize = 0;
-const OTHERS: usize = 1;

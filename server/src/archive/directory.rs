@@ -97,6 +97,10 @@ impl Directory {
         let (root, folder) = (self.root.clone(), folder.cloned().unwrap_or_default());
         blocking(root.join(folder.as_ref()), move |folder| {
             let mut all = nothing();
+            // As in a bucket, nothing lies below the name of an object.
+            if folder != root.as_path() && folder.is_file() {
+                return Ok(all);
+            }
             walk(folder, depth, &mut |path, is_folder| {
                 let name = path.strip_prefix(&root).ok().and_then(Path::to_str);
                 let Some(Ok(location)) = name.map(ObjectPath::parse) else { return Ok(()) };

@@ -33,6 +33,11 @@ use super::bucket::{self, Bucket, STALL, Settings};
 use super::directory::Directory;
 use super::keys::ENDING;
 
+mod survey;
+
+/// The objects of a listing, as the store sends them.
+type Listed = futures_util::stream::BoxStream<'static, object_store::Result<ObjectMeta>>;
+
 /// The directory or bucket of `--experimental-archive-url`.
 #[derive(Clone)]
 pub struct ArchiveLocation {
@@ -201,7 +206,7 @@ impl Folder {
     /// The directory or bucket cannot be read.
     pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
         let store = &self.place.store;
-        let mut listed = match after {
+        let listed = match after {
             None => store.list(Some(&self.path)),
             Some((timeline, index)) => {
                 let folder = self.at(&format!("{}{LOGS}", timeline.folder()));
@@ -209,14 +214,23 @@ impl Folder {
             }
         };
         let mut contents = Contents::default();
+        self.collect(listed, &mut contents).await?;
+        Ok(contents)
+    }
+
+    async fn collect(&self, mut listed: Listed, contents: &mut Contents) -> Result<(), String> {
         while let Some(meta) = listed.next().await {
             let meta = meta.map_err(|error| self.place.failed(&error))?;
-            let name = meta.location.as_ref().strip_prefix(self.path.as_ref()).unwrap_or_default();
-            let name = name.trim_start_matches('/');
+            let name = self.name_of(&meta.location);
             contents.owners.extend(Owner::parse(name));
             contents.found.extend(found(name, &meta));
         }
-        Ok(contents)
+        Ok(())
+    }
+
+    /// The part of a path after the cluster's folder.
+    fn name_of<'p>(&self, path: &'p ObjectPath) -> &'p str {
+        path.as_ref().strip_prefix(self.path.as_ref()).unwrap_or_default().trim_start_matches('/')
     }
 
     fn at(&self, name: &str) -> ObjectPath {

@@ -27,11 +27,15 @@ use crate::ctl::go;
 use crate::restore::archived::{Archived, RestoredState};
 use crate::restore::past::Until;
 
-/// Prints the moments that can be restored.
+/// Prints the moments that can be restored. Fails if there are none.
 pub fn list(flags: &Archive) -> Result<String, Failure> {
     let archived = Archived::open(&flags.from, flags.archive_keys.as_deref())?;
     let catalog = &archived.catalog;
     let snapshots: usize = catalog.timelines().map(|(_, history)| history.bases().len()).sum();
+    if snapshots == 0 {
+        let why = "there is no snapshot in the archive yet, so nothing can be restored";
+        return Err(format!("{}: {why}", flags.from).into());
+    }
     let (cluster, size) = (archived.cluster.0, go::size(catalog.bytes()));
     let mut text = format!("cluster {cluster:x}: snapshots: {snapshots}, {size}\n");
     for (timeline, history) in catalog.timelines().filter(|(_, one)| one.last().is_some()) {

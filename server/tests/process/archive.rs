@@ -12,6 +12,8 @@ use serde_json::Value;
 
 use crate::rig::{Scratch, Server, ctl, has_all, http_get, run, util};
 
+mod queue;
+
 /// All keys with their revisions, versions and leases.
 fn keys(server: &Server, flags: &[&str]) -> Value {
     let text = ctl(server, &[&["get", "", "--prefix", "-w", "json"], flags].concat());
@@ -198,8 +200,9 @@ async fn an_encrypted_archive_needs_its_key() {
         for entry in fs::read_dir(folder).expect("it is listed") {
             let path = entry.expect("it is listed").path();
             if path.is_dir() {
-                // Names of members are random numbers, and their objects are empty.
-                folders.extend((!path.ends_with("member")).then_some(path));
+                // The objects of members and the completion records are empty.
+                let is_empty = path.ends_with("member") || path.ends_with("complete");
+                folders.extend((!is_empty).then_some(path));
                 continue;
             }
             assert!(path.extension().is_some_and(|ending| ending == "age"), "{}", path.display());

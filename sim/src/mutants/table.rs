@@ -134,6 +134,10 @@ pub const MUTANTS: [Mutant; 127] = [
     row(Bug::TimePastEndRestored, "B1", 0, "a time after the end of the archive is restored"),
     row(Bug::ClockJumpStays, "B5", 0, "the times after a clock that was ahead stay ahead"),
     row(Bug::RetentionTrustsClock, "B4", 0, "retention believes a clock that has jumped ahead"),
+    row(Bug::LogNotKeptForArchive, "B5", 0, "the log drops entries that the archive lacks"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 0, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::EmptiedArchiveUnnoticed, "B6", 37, "the leader never looks whether its archive is still there"),
+    row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

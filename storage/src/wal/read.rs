@@ -7,7 +7,7 @@
 //! one.
 
 use holdfast_core::entry::Entry;
-use holdfast_core::id::Index;
+use holdfast_core::id::{Index, Position};
 use holdfast_core::store::Fault;
 
 use super::Wal;
@@ -59,6 +59,25 @@ impl Wal {
         bytes_max: u64,
     ) -> Result<Vec<Entry>, Fault> {
         self.locate(from, below, bytes_max).entries(disk)
+    }
+
+    /// The entry before the first one whose term is known, then the first entry of each later term.
+    pub fn terms(&self) -> Vec<Position> {
+        self.terms.runs()
+    }
+
+    /// The segments that [`Wal::purge`] would give up for `upto`, the oldest first: the last entry
+    /// of each, and its size in bytes.
+    pub fn purgeable(&self, upto: Index) -> Vec<(Index, u64)> {
+        let (mut spans, mut last) = (self.spans.iter().peekable(), Index(0));
+        let closed = self.segments.iter().take(self.segments.len().saturating_sub(1));
+        let ends = closed.map(|segment| {
+            while let Some(span) = spans.next_if(|span| span.sequence == segment.sequence) {
+                last = span.last;
+            }
+            (last, segment.geometry.len)
+        });
+        ends.take_while(|(last, _)| *last <= upto).collect()
     }
 
     /// Whether the log has a durable entry.

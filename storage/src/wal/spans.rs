@@ -68,6 +68,11 @@ impl Spans {
         self.0.range(if holds { at } else { self.0.len() }..)
     }
 
+    /// All spans, the oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Span> {
+        self.0.iter()
+    }
+
     /// Removes the spans of the oldest segment, if it has no entry above `upto`. Returns whether
     /// that was so.
     pub fn purge(&mut self, sequence: u64, upto: Index) -> bool {

@@ -33,6 +33,11 @@ impl Terms {
         self.runs[0]
     }
 
+    /// The base, then the first position of each later term.
+    pub fn runs(&self) -> Vec<Position> {
+        self.runs.iter().copied().collect()
+    }
+
     /// The last position.
     pub fn last(&self) -> Position {
         let run = self.runs.back().expect("law 1: there is the base");

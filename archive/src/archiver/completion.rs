@@ -1,0 +1,114 @@
+//! Records up to which time the archive is complete while the cluster is idle.
+//!
+//! Laws:
+//!  1. The leader reads its clock first, and asks for a read index afterwards. So a leader that was
+//!     replaced without noticing it records nothing.
+//!  2. A record is written only when the archive has every entry up to that read index.
+//!  3. A record replaces all others of its timeline. While they cannot be removed, records become
+//!     rare.
+//!
+//! Worked example: the last put is archived at 10:00:00. A record follows every two seconds. From
+//! 10:01:20 on, a record follows every ten seconds.
+
+use holdfast_core::time::Instant;
+
+use super::{Archiver, Order, Pace, Question, Seen, UnderWay};
+use crate::history::Object;
+use crate::name::{Content, Moment, Name};
+use crate::time::Time;
+
+/// With more records in the archive, their removal has failed (law 3).
+const STORED_MAX: usize = 16;
+
+/// The state of the completion records.
+#[derive(Debug, Default)]
+pub(super) struct Completion {
+    claim: Option<Claim>,
+    /// The records that the archive has, as far as the member knows.
+    stored: Vec<Name>,
+    /// When the last piece of the log was written.
+    idle_since: Instant,
+    next: Instant,
+    /// A record is wanted whose claim has not begun yet.
+    is_wanted: bool,
+}
+
+/// A reading of the clock that is to become a record.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    time: Time,
+    /// Whether the member has applied its log up to a later read index.
+    is_confirmed: bool,
+}
+
+impl Completion {
+    /// Asks for a record with a time from now on.
+    pub(super) fn renew(&mut self) {
+        self.is_wanted = true;
+    }
+
+    /// Whether the archive has that record.
+    pub(super) fn is_renewed(&self) -> bool {
+        !self.is_wanted && self.claim.is_none()
+    }
+
+    /// A piece of the log was written. Its entries show how far the archive is complete.
+    pub(super) fn postpone(&mut self, now: Instant, pace: &Pace) {
+        (self.idle_since, self.next) = (now, now + pace.pause);
+    }
+
+    pub(super) fn set_stored(&mut self, records: &[Object]) {
+        self.stored = records.iter().map(|record| record.name).collect();
+    }
+}
+
+impl Archiver {
+    /// Takes the answer to [`Question::ReadIndex`].
+    pub fn confirmed(&mut self) {
+        if let Some(claim) = &mut self.completion.claim {
+            claim.is_confirmed = true;
+        }
+        if self.failures == 0 {
+            self.next = Instant::default();
+        }
+    }
+
+    /// Orders a record for a confirmed claim, or begins a claim if one is due.
+    pub(super) fn complete(&mut self, seen: &Seen) -> Option<Order> {
+        let is_idle = self.has_base() && self.archived.at == seen.applied;
+        let completion = &mut self.completion;
+        match completion.claim {
+            Some(Claim { is_confirmed: false, .. }) => None,
+            Some(Claim { time, .. }) if is_idle => {
+                let end = Moment { at: seen.applied, revision: seen.revision, time };
+                let name = self.name(Content::Complete(end));
+                let others = self.completion.stored.iter().filter(|other| **other != name);
+                let replaces = others.copied().collect();
+                self.under_way = Some(UnderWay::Complete(name));
+                Some(Order::Complete { name, replaces })
+            }
+            Some(_) => {
+                // The next piece has later times than the claim.
+                (completion.claim, completion.is_wanted) = (None, self.stop.is_some());
+                None
+            }
+            None => {
+                if self.leads && is_idle && (completion.is_wanted || seen.now >= completion.next) {
+                    completion.claim = Some(Claim { time: seen.time, is_confirmed: false });
+                    completion.is_wanted = false;
+                    self.questions.push(Question::ReadIndex);
+                }
+                None
+            }
+        }
+    }
+
+    pub(super) fn completed(&mut self, now: Instant, name: Name) {
+        let (completion, pace) = (&mut self.completion, &self.pace);
+        // Each record costs two requests, so a cluster that stays idle writes fewer.
+        let pause = (now.since(completion.idle_since) / 8).clamp(pace.pause, pace.pause * 5);
+        let pause = if completion.stored.len() > STORED_MAX { pace.clean } else { pause };
+        (completion.claim, completion.next) = (None, now + pause);
+        completion.stored = vec![name];
+    }
+}

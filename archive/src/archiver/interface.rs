@@ -1,0 +1,172 @@
+//! The archiver's interface: its settings, its orders, and their results.
+//!
+//! Worked example: [`Question::Entries`] brings the entries 5 to 7 from the log. [`Order::Write`]
+//! carries them to the object store, and [`Done::Written`] reports the object's size.
+
+use std::time::Duration;
+
+use holdfast_core::id::{Index, Position, Revision};
+use holdfast_core::time::Instant;
+
+use crate::catalog::Listing;
+use crate::name::{Moment, Name, Owner, Timeline};
+use crate::segment::Segment;
+use crate::time::Time;
+
+/// The archiver's pauses and sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// The pause between two objects of the log. There is none if the waiting entries fill an
+    /// object.
+    pub pause: Duration,
+    /// An object of the log is replaced by longer ones until it has this size.
+    pub piece_bytes: u64,
+    /// The largest number of versions that an object of the log has, each longer than the one
+    /// before.
+    pub piece_versions: u32,
+    /// The largest size of the log files that a member keeps only because the archive lacks their
+    /// entries. A small disk lowers it.
+    pub waiting_bytes: u64,
+    /// A snapshot is made when the log after the last snapshot has at least this size, and at least
+    /// the size of that snapshot.
+    pub base_bytes: u64,
+    /// A snapshot is also made when the last one is this old and the log has grown since.
+    pub base_age: Duration,
+    /// The longest pause after a failure.
+    pub patience: Duration,
+    /// The pause between two looks at the end of the archive.
+    pub look: Duration,
+    /// How long the archive may lack an entry before a member that does not lead writes it.
+    pub late: Duration,
+    /// The pause between two searches for objects that can be deleted.
+    pub clean: Duration,
+}
+
+impl Default for Pace {
+    fn default() -> Pace {
+        Pace {
+            pause: Duration::from_secs(2),
+            piece_bytes: 4 << 20,
+            piece_versions: 64,
+            waiting_bytes: 16 << 30,
+            base_bytes: 64 << 20,
+            base_age: Duration::from_secs(24 * 60 * 60),
+            patience: Duration::from_secs(30),
+            look: Duration::from_secs(30),
+            late: Duration::from_secs(60),
+            clean: Duration::from_secs(60 * 60),
+        }
+    }
+}
+
+/// The member's state after a turn.
+#[derive(Clone, Debug)]
+pub struct Seen {
+    /// Its monotonic clock.
+    pub now: Instant,
+    /// Its wall clock.
+    pub time: Time,
+    /// Whether it has applied an entry of its own term.
+    pub is_current: bool,
+    /// The last entry of the log on its disk.
+    pub durable: Index,
+    /// The last entry that its published state has applied.
+    pub applied: Position,
+    /// The newest revision in that state.
+    pub revision: Revision,
+    /// The births of the cluster's members in that state.
+    pub births: Vec<u64>,
+}
+
+/// A task for the object store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// List all objects, or only the pieces of one timeline's log that end after an entry.
+    List(Option<(Timeline, Index)>),
+    /// Write an object, then remove the one that it replaces.
+    Write {
+        /// Its name.
+        name: Name,
+        /// Its content.
+        segment: Segment,
+        /// The object to remove.
+        replaces: Option<Name>,
+    },
+    /// Remove these objects.
+    Remove(Vec<Name>),
+    /// Write an empty object for each of these names.
+    Sign(Vec<Owner>),
+    /// Write the currently published state as an object of this name.
+    Save(Name),
+    /// List the objects that [`Listing::surveyed`] selects.
+    Survey(Option<(Timeline, Index)>),
+    /// Write a completion record, then remove those that it replaces. The result is
+    /// [`Done::Written`].
+    Complete {
+        /// Its name.
+        name: Name,
+        /// The records to remove.
+        replaces: Vec<Name>,
+    },
+}
+
+/// A question for the member itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// Read durable entries from the log, and pass them to
+    /// [`Archiver::read`](super::Archiver::read).
+    Entries {
+        /// The first entry.
+        from: Index,
+        /// The end of the range, exclusive.
+        below: Index,
+        /// The largest size of the entries. The first entry is read whatever its size.
+        bytes_max: u64,
+    },
+    /// Ask for a read index. Call [`Archiver::confirmed`](super::Archiver::confirmed) when the
+    /// published state has reached it.
+    ReadIndex,
+}
+
+/// The result of an order. `Err` stands for a failure that the caller has reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Done {
+    /// For [`Order::List`].
+    Listed(Result<Listing, ()>),
+    /// For [`Order::Write`]: the size.
+    Written(Result<u64, ()>),
+    /// For [`Order::Remove`].
+    Removed(Result<(), ()>),
+    /// For [`Order::Sign`].
+    Signed(Result<(), ()>),
+    /// For [`Order::Save`]: the size.
+    Saved(Result<u64, ()>),
+    /// For [`Order::Survey`].
+    Surveyed(Result<Listing, ()>),
+    /// Follows [`Done::Written`] if a replaced object could not be removed.
+    Left,
+}
+
+/// Why some moments cannot be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    /// The member's log no longer has the entries after this moment, and the archive lacks them.
+    After(Moment),
+    /// The archive has lost all its snapshots, or another archive has replaced it.
+    Emptied,
+}
+
+/// Counters for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Objects written.
+    pub objects: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Orders that have failed.
+    pub failures: u64,
+    /// How often the member has found a [`Gap`].
+    pub gaps: u64,
+    /// Requests to remove objects that have failed. They are among the `failures`.
+    pub failed_deletes: u64,
+}

@@ -1,0 +1,146 @@
+//! Reads entries from the member's log, and writes them as pieces of the archive's log.
+//!
+//! Laws:
+//!  1. Memory holds one piece: at most [`Pace::piece_bytes`](super::Pace) and one more entry.
+//!  2. A small piece is replaced by a longer one, however long the pause between them was. So the
+//!     number of objects is far below the number of writes. The price is that an entry is uploaded
+//!     up to [`Pace::piece_versions`](super::Pace) times.
+//!  3. The revision in a piece's name is never too high. It is too low if the backlog has no note
+//!     for any entry of the piece.
+//!
+//! Worked example: the entries 5 to 7 are written as one object. A minute later there is entry 8.
+//! An object with the entries 5 to 8 replaces the first one.
+
+use holdfast_core::entry::Entry;
+use holdfast_core::id::Index;
+use holdfast_core::time::Instant;
+
+use super::{Archiver, Order, Question, UnderWay};
+use crate::name::{Content, Moment, Name};
+use crate::segment::{Dated, ENTRY_HEAD, Segment};
+
+/// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
+const READS_MAX: u32 = 6;
+
+/// The last object of the log.
+#[derive(Debug)]
+pub(super) struct Piece {
+    segment: Segment,
+    /// The moment after its last entry.
+    end: Moment,
+    /// The size of its entries.
+    bytes: u64,
+    /// Whether the next entry did not fit.
+    is_full: bool,
+    /// The version that the archive has, and its size.
+    stored: Option<(Name, u64)>,
+    versions: u32,
+}
+
+impl Piece {
+    pub(super) fn last(&self) -> Index {
+        self.end.at.index
+    }
+}
+
+impl Archiver {
+    /// Orders the write of the entries that were read, or asks for the next entries.
+    pub(super) fn write(&mut self, durable: Index) -> Option<Order> {
+        let piece = self.charge.as_ref()?.piece.as_ref();
+        if let Some(piece) = piece.filter(|piece| piece.last() > self.archived()) {
+            let first = piece.segment.before.index.next();
+            let name = self.name(Content::Log { first, end: piece.end });
+            let (segment, replaces) = (piece.segment.clone(), piece.stored.map(|(name, _)| name));
+            self.under_way = Some(UnderWay::Write(name));
+            return Some(Order::Write { name, segment, replaces });
+        }
+        let (from, upto) = (self.archived().next(), durable.min(self.backlog.last().index));
+        if from <= upto {
+            let bytes_max = self.pace.piece_bytes.saturating_sub(piece.map_or(0, |one| one.bytes));
+            self.questions.push(Question::Entries { from, below: upto.next(), bytes_max });
+            (self.under_way, self.fresh_bytes) = (Some(UnderWay::Read(upto)), 0);
+        }
+        None
+    }
+
+    /// Takes the answer to [`Question::Entries`]: no entries if the log has dropped the first one
+    /// meanwhile, and `Err` if the read has failed.
+    pub fn read(&mut self, now: Instant, entries: Result<Vec<Entry>, ()>) {
+        let Some(UnderWay::Read(upto)) = self.under_way.take() else {
+            unreachable!("the entries were asked for")
+        };
+        let Ok(mut entries) = entries else {
+            self.read_failures = (self.read_failures + 1) % READS_MAX;
+            return if self.read_failures == 0 { self.lose(now, upto) } else { self.failed(now) };
+        };
+        self.read_failures = 0;
+        let before = self.backlog.at(self.archived());
+        let follows = |first: &Entry| first.at.index == self.archived().next();
+        let is_applied = |last: &Entry| self.backlog.at(last.at.index) == Some(last.at);
+        let fits = entries.first().is_some_and(follows) && entries.last().is_some_and(is_applied);
+        let (Some(before), true, true) = (before, fits, self.charge.is_some()) else {
+            self.next = now + self.pace.pause / 40;
+            return;
+        };
+        let last = entries.last().expect("they fit").at.index;
+        // The piece ends at a note if it can, so that its name has the exact revision.
+        let note = self.backlog.note_upto(last).filter(|note| note.index > before.index);
+        entries.retain(|entry| note.is_none_or(|note| entry.at.index <= note.index));
+        let revision = note.map_or(self.archived.revision, |note| note.revision);
+        let bytes: u64 = entries.iter().map(|entry| (entry.data.len() + ENTRY_HEAD) as u64).sum();
+        let mut entries = self.dated(entries);
+        let last = entries.last().expect("the note is among them");
+        let end = Moment { at: last.entry.at, revision, time: last.time };
+        let segment = Segment { cluster: self.cluster, before, entries: Vec::new() };
+        let new = Piece { segment, end, bytes: 0, is_full: false, stored: None, versions: 0 };
+        let piece = self.charge.as_mut().expect("it was checked").piece.get_or_insert(new);
+        piece.segment.entries.append(&mut entries);
+        (piece.end, piece.bytes) = (end, piece.bytes + bytes);
+        piece.is_full = end.at.index < upto || piece.bytes >= self.pace.piece_bytes;
+    }
+
+    /// Gives times to the entries that follow the archive's end.
+    fn dated(&self, entries: Vec<Entry>) -> Vec<Dated> {
+        let mut before = self.archived.time;
+        let dated = entries.into_iter().map(|entry| {
+            // An entry without a time of its own is no later than the next applied entry.
+            let applied = self.backlog.note_from(entry.at.index).and_then(|note| note.time);
+            let dated = Dated::new(entry, Some(before), applied.unwrap_or(self.time));
+            before = dated.time;
+            dated
+        });
+        dated.collect()
+    }
+
+    pub(super) fn written(&mut self, now: Instant, name: Name, bytes: u64) {
+        self.count(bytes);
+        self.completion.postpone(now, &self.pace);
+        let Some(charge) = &mut self.charge else { return };
+        let Some(piece) = &mut charge.piece else { return };
+        let replaced = piece.stored.replace((name, bytes));
+        if charge.base.is_none_or(|base| base.at < piece.end.at) {
+            charge.log_bytes += bytes.saturating_sub(replaced.map_or(0, |(_, bytes)| bytes));
+        }
+        piece.versions += 1;
+        // Other members may have written the entries after those that the archive lacked.
+        let later = charge.ahead.as_ref().and_then(|ahead| ahead.pieces_after(piece.end.at).pop());
+        self.archived = later.map_or(piece.end, |later| later.name.end());
+        charge.ahead.take_if(|ahead| ahead.last().is_none_or(|last| last.at <= self.archived.at));
+        let has_more = piece.is_full || later.is_some() || self.failures > 0;
+        if piece.is_full || later.is_some() || piece.versions >= self.pace.piece_versions {
+            charge.piece = None;
+        }
+        let is_urgent = has_more || self.fresh_bytes >= self.pace.piece_bytes || self.delays_stop();
+        self.next = if is_urgent { now } else { now + self.pace.pause };
+    }
+
+    /// A replaced object stays until it expires. The next entries begin a new piece, because each
+    /// further version would stay, too.
+    pub(super) fn left(&mut self) {
+        self.counts.failures += 1;
+        self.counts.failed_deletes += 1;
+        if let Some(charge) = &mut self.charge {
+            charge.piece.take_if(|piece| piece.last() == self.archived.at.index);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Finds out from short listings which of the member's entries the archive lacks.
+//!
+//! A member that begins to write first surveys all timelines, to find its own. Then it surveys that
+//! timeline from the beginning of its log, or from the newest snapshot if that is older. Later looks
+//! survey only the end of the timeline.
+//!
+//! Law: a member skips entries that the archive lacks only if the archive also lacks the entry
+//! before them. No restore could reach them.
+//!
+//! Worked example: the log has the entries 600 to 1000. The archive has the entries up to 700, a
+//! snapshot at 900, and the entries up to 950. The member writes 701 to 900, and goes on with 951.
+
+use std::time::Duration;
+
+use holdfast_core::id::Index;
+use holdfast_core::time::Instant;
+
+use super::{Archiver, Base, Charge, Gap, Order, UnderWay};
+use crate::catalog::{Catalog, Listing};
+use crate::history::{History, Object};
+use crate::name::{Content, Moment, Name, Timeline};
+
+impl Archiver {
+    /// The survey that the member in charge needs before it writes, if there is one.
+    pub(super) fn survey(&mut self, now: Instant) -> Option<Order> {
+        if let Some((timeline, after)) = self.resume.take() {
+            self.under_way = Some(UnderWay::Resume(timeline));
+            return Some(Order::Survey(Some((timeline, after))));
+        }
+        // The search would not find a first snapshot that is under way.
+        let is_due = now >= self.next_search && (self.has_base() || self.saving.is_none());
+        if self.charge.is_none() || is_due {
+            self.under_way = Some(UnderWay::Search { may_begin: self.may_begin(now) });
+            // If the survey fails, writes go on until the next attempt.
+            self.next_search = self.after_look(now);
+            return Some(Order::Survey(None));
+        }
+        if !self.has_base() || now < self.next_look {
+            return None;
+        }
+        self.next_look = self.after_look(now);
+        Some(self.look())
+    }
+
+    /// When a survey that begins now is repeated. A failure leaves time for a write before that.
+    fn after_look(&self, now: Instant) -> Instant {
+        now + self.pace.look + if self.failures > 0 { self.pace.patience } else { Duration::ZERO }
+    }
+
+    /// Surveys the end of the member's timeline, or looks for that timeline.
+    pub(super) fn look(&mut self) -> Order {
+        let after = Index(self.archived().0.saturating_sub(1));
+        let search = UnderWay::Search { may_begin: false };
+        self.under_way = Some(self.timeline().map_or(search, UnderWay::Look));
+        Order::Survey(self.timeline().map(|timeline| (timeline, after)))
+    }
+
+    pub(super) fn surveyed(&mut self, now: Instant, survey: &UnderWay, listing: Listing) {
+        let catalog = Catalog::new(listing);
+        if self.is_emptied(&catalog) && self.may_begin(now) {
+            self.report(Gap::Emptied);
+        }
+        match *survey {
+            UnderWay::Search { may_begin } => self.searched(now, &catalog, may_begin),
+            // `--force-new-cluster` was applied meanwhile.
+            _ if self.timeline().is_none() => {}
+            UnderWay::Resume(timeline) => self.resumed(now, timeline, &catalog),
+            UnderWay::Look(timeline) => self.looked(now, timeline, &catalog),
+            _ => unreachable!("{survey:?} is no survey"),
+        }
+    }
+
+    /// Whether the member's timeline has lost signatures and its oldest snapshot. It may have a
+    /// snapshot again, because the member has written one since.
+    fn is_emptied(&self, catalog: &Catalog) -> bool {
+        let Some((own, oldest)) = self.timeline().zip(self.oldest_base) else { return false };
+        let has_oldest = catalog.history(own).and_then(oldest_base) == Some(oldest);
+        !(has_oldest || self.timelines.still_owns(catalog))
+    }
+
+    fn searched(&mut self, now: Instant, catalog: &Catalog, may_begin: bool) {
+        let may_begin = may_begin && self.may_begin(now);
+        let known = self.timeline();
+        let Some(timeline) = self.timelines.choose(catalog, &self.backlog, may_begin) else {
+            self.forget_archive();
+            self.next = now + if self.leads { self.pace.pause } else { self.pace.look };
+            return self.give_up_stop();
+        };
+        self.charge.take_if(|_| known != Some(timeline));
+        let newest = catalog.history(timeline).and_then(|history| history.bases().last());
+        let before = Index(self.backlog.before().index.0.saturating_sub(1));
+        let after = newest.map_or(before, |base| base.name.end().at.index.min(before));
+        self.resume = Some((timeline, after));
+    }
+
+    /// Continues the archive with the first entry that it lacks, if this member's log leads from the
+    /// newest snapshot to its last entry. Otherwise the archive needs a snapshot.
+    fn resumed(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
+        if !self.timelines.continues(catalog, &self.backlog) {
+            // The archive has changed since the search, or is ahead of this member.
+            self.charge = None;
+            self.next = now + self.pace.pause;
+            return self.give_up_stop();
+        }
+        let history = catalog.history(timeline).cloned().unwrap_or_default();
+        (self.next_look, self.next_search) = (now + self.pace.look, now + self.pace.clean);
+        self.completion.set_stored(history.completions());
+        let (before, end) = (self.backlog.before(), history.end());
+        let usable = end.zip(history.bases().last()).filter(|(end, _)| end.at >= before);
+        let Some(((end, newest), archived)) = usable.zip(reach(&history, before.index)) else {
+            self.forget_archive();
+            self.charge = Some(Charge::default());
+            match end {
+                _ if !self.may_begin(now) => self.give_up_stop(),
+                Some(end) => self.report(Gap::After(end)),
+                None if self.oldest_base.is_some() => self.report(Gap::Emptied),
+                None => {}
+            }
+            return;
+        };
+        let (oldest, first) = (oldest_base(&history), newest.name.end());
+        let made = now - Duration::from_millis(end.time.since(first.time));
+        self.charge = Some(Charge {
+            base: Some(Base { at: first.at, made, bytes: newest.bytes }),
+            log_bytes: history.pieces_after(first.at).iter().map(|log| log.bytes).sum(),
+            ahead: history.last().is_some_and(|last| last.at > archived.at).then_some(history),
+            ..Charge::default()
+        });
+        (self.archived, self.oldest_base) = (archived, oldest);
+        (self.incomplete_since, self.is_gap_counted) = (None, false);
+    }
+
+    fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
+        let history = catalog.history(timeline).filter(|_| self.timelines.still_owns(catalog));
+        if history.is_none() && self.charge.is_none() {
+            self.timelines.forget_own();
+        }
+        let reached = history.and_then(|history| reach(history, self.archived()));
+        self.oldest_base = history.and_then(oldest_base).or(self.oldest_base);
+        let Some(base) = self.charge.as_ref().and_then(|charge| charge.base) else {
+            self.archived = reached.unwrap_or(self.archived);
+            self.failures = 0;
+            // The member may have become the leader meanwhile, or may be stopping.
+            let is_urgent = self.is_in_charge(now);
+            self.next = if is_urgent { now } else { now + self.pace.look };
+            return;
+        };
+        self.next_look = now + self.pace.look;
+        let has_base = |history: &&History| {
+            history.bases().last().is_some_and(|newest| newest.name.end().at >= base.at)
+        };
+        match history.filter(has_base) {
+            Some(history) if with_entry(history, self.archived()).is_some() => {
+                self.completion.set_stored(history.completions());
+            }
+            // Objects have disappeared. A search shows which.
+            _ => self.forget_archive(),
+        }
+    }
+}
+
+fn oldest_base(history: &History) -> Option<Name> {
+    history.bases().first().map(|base| base.name)
+}
+
+/// The moment up to which a history needs nothing from a log that begins after the entry `before`.
+/// `None` if the history has neither that entry nor a later snapshot.
+fn reach(history: &History, before: Index) -> Option<Moment> {
+    let is_later = |base: &&Object| base.name.end().at.index > before;
+    // The log before the first snapshot has expired.
+    let first = history.bases().first().filter(is_later);
+    let next = || history.bases().iter().find(is_later);
+    let start = first.or_else(|| with_entry(history, before)).or_else(next)?;
+    Some(history.pieces_after(start.name.end().at).last().unwrap_or(start).name.end())
+}
+
+/// The object that leads furthest among those that end with an entry, contain it, or begin right
+/// after it.
+fn with_entry(history: &History, index: Index) -> Option<&Object> {
+    let has_it = |object: &&Object| match object.name.content {
+        Content::Log { first, end } => first <= index.next() && index <= end.at.index,
+        _ => object.name.end().at.index == index,
+    };
+    history.objects().filter(has_it).max_by_key(|object| object.name.end().at)
+}

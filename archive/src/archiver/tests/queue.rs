@@ -1,0 +1,255 @@
+//! Tests that the log is the archive's queue, and that the archiver tells what the archive lacks.
+
+use holdfast_core::command::Command;
+use holdfast_core::id::{Incarnation, MemberId};
+use holdfast_core::membership::MemberChange;
+use holdfast_core::request::Op;
+
+use super::*;
+
+fn away() -> (bool, bool) {
+    (true, false)
+}
+
+/// A leader that has archived the first entry.
+fn begun() -> (Place, Member) {
+    let mut place = Place::default();
+    place.append(1);
+    let mut leader = Member::new(0, &place);
+    idle(&mut place, &mut leader, 4);
+    assert_eq!(place.stretches(), [(1, 1)]);
+    (place, leader)
+}
+
+/// Runs a leader for some seconds in which the log does not grow.
+fn idle(place: &mut Place, leader: &mut Member, seconds: u64) {
+    for _ in 0..seconds {
+        place.seconds += 1;
+        leader.turn(place, true, &mut well);
+    }
+}
+
+#[test]
+fn a_burst_is_written_without_pauses() {
+    let (mut place, mut leader) = begun();
+    for _ in 0..20 {
+        (0..50).for_each(|_| place.append(1));
+        leader.turn(&mut place, true, &mut well);
+        assert_eq!(place.restore(), Some(place.log.len() as u64));
+    }
+    assert_eq!((place.stretches(), leader.archiver.counts().gaps), (vec![(1, 1001)], 0));
+}
+
+#[test]
+fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
+    let (mut place, mut leader) = begun();
+    for second in 0..300 {
+        place.seconds += 1;
+        place.append(1 + second / 100);
+        leader.turn(&mut place, true, &mut away);
+    }
+    let mut leader = leader.restarted(301, &place);
+    idle(&mut place, &mut leader, 2);
+    assert_eq!((place.stretches(), leader.archiver.counts().gaps), (vec![(1, 301)], 0));
+    assert_eq!(leader.purged, 301, "the log is released");
+    for revision in 2..=301 {
+        let plan = place.history().plan(Target::Revision(Revision(revision))).expect("it is there");
+        let last = plan.logs.last().expect("no snapshot has it").name.end();
+        assert!(last.at.index.0 >= revision as u64 && last.revision.0 <= last.at.index.0 as i64);
+    }
+}
+
+#[test]
+fn a_follower_fills_the_gap_of_a_leader_without_the_entries() {
+    let (mut place, mut old) = begun();
+    (0..30).for_each(|_| place.append(1));
+    old.turn(&mut place, true, &mut away);
+    // The new leader has received a snapshot.
+    let mut new = Member::new(20, &place);
+    idle(&mut place, &mut new, 2);
+    assert_eq!(place.stretches(), [(1, 1), (31, 31)]);
+    for _ in 0..40 {
+        place.append(2);
+        idle(&mut place, &mut new, 1);
+        old.turn(&mut place, false, &mut well);
+    }
+    assert_eq!(place.stretches().len(), 1);
+}
+
+/// A member replays its log from the beginning, and is elected while its listing is under way.
+#[test]
+fn a_listing_from_before_the_election_begins_no_timeline() {
+    let (mut place, _) = begun();
+    let mut member = Member::new(0, &place);
+    member.apply(&place);
+    let (now, time, applied) = (place.now(), place.time(), place.log[0].at);
+    let (durable, revision, births) = (applied.index, Revision(1), Vec::new());
+    let seen = Seen { now, time, is_current: false, durable, applied, revision, births };
+    let order = member.archiver.next(&seen).expect("it looks at the archive");
+    member.archiver.leads(true, applied.index);
+    member.archiver.done(now, place.carry_out(order, false, false));
+    run(&mut place, &mut member, true);
+    assert_eq!(member.archiver.timeline(), Some(Timeline::FIRST));
+}
+
+#[test]
+fn a_gap_before_a_snapshot_is_reported_once() {
+    let (mut place, _) = begun();
+    (0..30).for_each(|_| place.append(1));
+    let end = Moment { at: place.log[30].at, revision: Revision(31), time: place.time() };
+    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    let mut leader = Member::new(31, &place);
+    idle(&mut place, &mut leader, 150);
+    assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
+    assert_eq!(leader.archiver.counts().gaps, 1);
+}
+
+#[test]
+fn a_follower_that_stops_writes_the_rest() {
+    let (mut place, _) = begun();
+    let mut follower = Member::new(0, &place);
+    (0..30).for_each(|_| place.append(1));
+    follower.turn(&mut place, false, &mut well);
+    follower.archiver.stop();
+    assert!(follower.archiver.delays_stop());
+    follower.turn(&mut place, false, &mut well);
+    assert_eq!((place.stretches(), follower.archiver.delays_stop()), (vec![(1, 31)], false));
+
+    place.append(1);
+    let mut follower = follower.restarted(31, &place);
+    follower.apply(&place);
+    follower.archiver.stop();
+    follower.turn(&mut place, false, &mut away);
+    assert!(!follower.archiver.delays_stop(), "the entry stays in the log");
+}
+
+#[test]
+fn an_emptied_or_replaced_archive_begins_again() {
+    for (is_busy, is_replaced) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (mut place, mut leader) = begun();
+        run(&mut place, &mut leader, true);
+        (place.objects, place.owners) = Default::default();
+        if is_replaced {
+            let end = Moment { at: Position::new(3, 1), ..Moment::default() };
+            place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+            place.owners.push(Owner { timeline: Timeline::FIRST, birth: 99 });
+        }
+        for _ in 0..PACE.look.as_secs() + 4 {
+            (0..u8::from(is_busy)).for_each(|_| place.append(2));
+            idle(&mut place, &mut leader, 1);
+        }
+        idle(&mut place, &mut leader, 2);
+        assert_eq!(place.restore(), Some(place.log.len() as u64));
+        assert_eq!(leader.archiver.timeline(), Some(Timeline(1 + u32::from(is_replaced))));
+        assert_eq!(leader.archiver.take_gap(), Some(Gap::Emptied));
+        assert_eq!(leader.archiver.counts().gaps, 1);
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_due_does_not_hide_that_the_archive_was_emptied() {
+    let (mut place, mut leader) = begun();
+    (place.objects, place.owners) = Default::default();
+    (0..100).for_each(|_| place.append(1));
+    (0..2).for_each(|_| leader.turn(&mut place, true, &mut well));
+    assert_eq!((place.restore(), leader.archiver.take_gap()), (Some(101), None));
+    idle(&mut place, &mut leader, 10);
+    assert_eq!((leader.archiver.take_gap(), place.owners.len()), (Some(Gap::Emptied), 1));
+}
+
+#[test]
+fn rare_writes_share_an_object() {
+    let (mut place, mut leader) = begun();
+    for _ in 0..12 {
+        place.append(1);
+        idle(&mut place, &mut leader, 7);
+    }
+    let history = place.history();
+    assert_eq!((history.logs().len(), history.completions().len()), (3, 1));
+    assert_eq!(place.restore(), Some(13));
+}
+
+#[test]
+fn no_write_waits_for_the_whole_listing() {
+    let (mut place, leader) = begun();
+    place.is_listing_endless = true;
+    let mut leader = leader.restarted(1, &place);
+    (0..10).for_each(|_| run(&mut place, &mut leader, true));
+    assert_eq!(place.restore(), Some(61));
+}
+
+#[test]
+fn failed_deletes_are_counted_and_delay_no_write() {
+    let (mut place, mut leader) = begun();
+    leader.archiver.retention = Retention { age: None, bytes: Some(1) };
+    place.refuses_deletes = true;
+    run(&mut place, &mut leader, true);
+    let replaced = leader.archiver.counts().failed_deletes;
+    assert_eq!(replaced, 3, "each piece has two versions");
+    (0..20).for_each(|_| run(&mut place, &mut leader, true));
+    assert_eq!(place.restore(), Some(127));
+    let expired = leader.archiver.counts().failed_deletes;
+    idle(&mut place, &mut leader, 110);
+    assert!(leader.archiver.counts().failed_deletes > expired && place.history().bases().len() > 1);
+    place.refuses_deletes = false;
+    idle(&mut place, &mut leader, 110);
+    assert_eq!(place.history().bases().len(), 1);
+}
+
+#[test]
+fn only_a_leader_with_a_majority_records_that_the_archive_is_complete() {
+    let (mut place, mut leader) = begun();
+    let complete = |place: &Place| place.history().stretches()[0].last.time;
+    idle(&mut place, &mut leader, 1000);
+    assert!(place.time().since(complete(&place)) <= 12_000);
+    leader.archiver.stop();
+    leader.turn(&mut place, true, &mut well);
+    assert_eq!((complete(&place), leader.archiver.delays_stop()), (place.time(), false));
+    let cut_off = place.time();
+    leader.has_majority = false;
+    idle(&mut place, &mut leader, 100);
+    assert_eq!((complete(&place), place.history().completions().len()), (cut_off, 1));
+}
+
+/// Appends the two entries of `--force-new-cluster`.
+fn force(place: &mut Place) {
+    (0..2).for_each(|_| place.append(2));
+    let op = Op::Member(MemberChange::ForceNew { id: MemberId(1) });
+    let data = codec::encode_entry(&[Command::own(MemberId(1), Incarnation(1), op)]);
+    let last = place.log.last_mut().expect("it was appended");
+    (last.kind, last.data) = (EntryKind::ConfChange, data);
+}
+
+/// The new entries have the terms and the revisions of the lost ones, and the member restarts before
+/// it reaches the archive.
+#[test]
+fn a_forced_cluster_never_continues_lost_entries() {
+    for kept_max in [5, u64::MAX] {
+        let mut place = archived();
+        place.log.truncate(20);
+        force(&mut place);
+        (0..40).for_each(|_| place.append(2));
+        let mut leader = Member { kept_max, ..Member::new(0, &place) };
+        leader.turn(&mut place, true, &mut away);
+        for _ in 0..2 {
+            leader = leader.restarted(leader.applied, &place);
+            leader.archiver.forced(Some(77));
+            run(&mut place, &mut leader, true);
+            assert_eq!(leader.archiver.timeline(), Some(Timeline(2)));
+            assert_eq!(place.restore(), Some(place.log.len() as u64));
+        }
+    }
+}
+
+#[test]
+fn a_forced_cluster_that_has_lost_nothing_keeps_its_timeline() {
+    let mut place = archived();
+    let mut leader = Member::new(30, &place);
+    force(&mut place);
+    for _ in 0..2 {
+        leader.archiver.forced(Some(77));
+        run(&mut place, &mut leader, true);
+        assert_eq!((leader.archiver.timeline(), place.stretches().len()), (Some(Timeline(1)), 1));
+        leader = leader.restarted(leader.applied, &place);
+    }
+}

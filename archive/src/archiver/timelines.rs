@@ -1,0 +1,209 @@
+//! Decides which timeline of the archive a member writes.
+//!
+//! Laws:
+//!  1. A timeline holds one history. A member begins a new timeline if no timeline has the birth of
+//!     a member of its cluster.
+//!  2. After `--force-new-cluster`, the cluster signs its timeline with the id of its new history, as
+//!     if that were a birth. It continues a timeline without this signature only if it knows that
+//!     the timeline ends before the entries of the forced start.
+//!  3. A leader also begins a new timeline if its own has entries that its log lacks. But a leader
+//!     that was replaced and has not noticed it lacks entries, too. So a leader first waits until it
+//!     commits an entry that it appended after the listing, or until it has seen [`LISTINGS_MIN`]
+//!     listings.
+//!
+//! Worked example: timeline 1 ends with entry 600. A member that has the entries up to 500 is forced
+//! to continue alone, with entry 501. However late it reaches the archive, it begins timeline 2.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::codec;
+use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::id::Index;
+use holdfast_core::membership::MemberChange;
+use holdfast_core::request::Op;
+
+use crate::backlog::Backlog;
+use crate::catalog::Catalog;
+use crate::history::History;
+use crate::name::{Owner, Timeline};
+
+/// A leader begins a new timeline after this number of listings, even if it has committed nothing,
+/// because its cluster may be idle. A leader without a majority steps down long before.
+pub(super) const LISTINGS_MIN: u32 = 20;
+
+/// What a member knows about its timeline.
+#[derive(Debug, Default)]
+pub(super) struct Timelines {
+    /// The timeline with this cluster's history, once it is known.
+    own: Option<Timeline>,
+    /// The births with which that timeline is signed.
+    signed: BTreeSet<u64>,
+    /// A timeline of this cluster that may hold another history (law 3).
+    suspect: Option<Suspect>,
+    /// The births of the cluster's members.
+    births: Vec<u64>,
+    /// The id that the last `--force-new-cluster` has given the history.
+    forced: Option<u64>,
+    /// The last entry before that start, if this run has applied it. Otherwise 0.
+    before_forced: Index,
+    /// The end of the member's log, whether it is committed or not, while the member leads.
+    leader_last: Option<Index>,
+}
+
+/// A timeline of this cluster with entries that the leader lacks.
+#[derive(Clone, Copy, Debug)]
+struct Suspect {
+    timeline: Timeline,
+    /// The end of the leader's log when a listing first had these entries.
+    log_last: Index,
+    listings: u32,
+}
+
+impl Timelines {
+    pub(super) fn own(&self) -> Option<Timeline> {
+        self.own
+    }
+
+    pub(super) fn set_births(&mut self, births: &[u64]) {
+        births.clone_into(&mut self.births);
+    }
+
+    /// Returns whether the history has changed. Then the timeline is unknown again.
+    pub(super) fn set_forced(&mut self, forced: Option<u64>) -> bool {
+        let is_new = std::mem::replace(&mut self.forced, forced) != forced;
+        self.own.take_if(|_| is_new);
+        is_new
+    }
+
+    /// The next look searches the member's timeline again.
+    pub(super) fn forget_own(&mut self) {
+        self.own = None;
+    }
+
+    pub(super) fn applied(&mut self, entry: &Entry) {
+        let change = || codec::decode_change(&entry.data).map(|command| command.op);
+        if entry.kind == EntryKind::ConfChange
+            && matches!(change(), Ok(Op::Member(MemberChange::ForceNew { .. })))
+        {
+            // A forced start appends two entries, and this is the second one.
+            self.before_forced = Index(entry.at.index.0.saturating_sub(2));
+        }
+    }
+
+    pub(super) fn leads(&mut self, leads: bool, log_last: Index) {
+        self.leader_last = leads.then_some(log_last);
+        self.suspect.take_if(|_| !leads);
+    }
+
+    /// Whether a leader that commits this entry has proven that it still leads (law 3).
+    pub(super) fn is_proven_by(&self, index: Index) -> bool {
+        self.suspect.is_some_and(|suspect| index == suspect.log_last.next())
+    }
+
+    /// The owners that the member's timeline lacks.
+    pub(super) fn unsigned(&self) -> Option<Vec<Owner>> {
+        let timeline = self.own?;
+        let births = self.births.iter().copied().chain(self.forced);
+        let unsigned = births.filter(|birth| !self.signed.contains(birth));
+        let unsigned: Vec<Owner> = unsigned.map(|birth| Owner { timeline, birth }).collect();
+        (!unsigned.is_empty()).then_some(unsigned)
+    }
+
+    pub(super) fn signed(&mut self, owners: Vec<Owner>) {
+        self.signed.extend(owners.iter().map(|owner| owner.birth));
+    }
+
+    /// Chooses the timeline among all. `None` while that is uncertain (law 3), or if a new timeline
+    /// is needed and the member must not begin one.
+    pub(super) fn choose(
+        &mut self,
+        catalog: &Catalog,
+        backlog: &Backlog,
+        may_begin: bool,
+    ) -> Option<Timeline> {
+        let timeline = match self.continued(catalog, backlog) {
+            Some(timeline) => timeline,
+            None if may_begin => self.begin(catalog, backlog)?,
+            None => return None,
+        };
+        (self.own, self.suspect) = (Some(timeline), None);
+        self.signed = catalog.owners_of(timeline).collect();
+        Some(timeline)
+    }
+
+    /// Whether the member can write its timeline, which is all that `catalog` has.
+    pub(super) fn continues(&self, catalog: &Catalog, backlog: &Backlog) -> bool {
+        catalog.timelines().next().is_none() || self.continued(catalog, backlog) == self.own
+    }
+
+    /// Whether the member's timeline is still this cluster's, and has lost no signature.
+    pub(super) fn still_owns(&self, catalog: &Catalog) -> bool {
+        self.own.is_some_and(|own| {
+            let is_there = |birth: &u64| catalog.owners_of(own).any(|owner| owner == *birth);
+            self.may_own(catalog, own) && self.signed.iter().all(is_there)
+        })
+    }
+
+    /// Whether this cluster may own a timeline. Archives of the first release name no owners.
+    fn may_own(&self, catalog: &Catalog, timeline: Timeline) -> bool {
+        let mut owners = catalog.owners_of(timeline).peekable();
+        let was_own = |birth| self.own == Some(timeline) && self.signed.contains(&birth);
+        let is_owner = owners.peek().is_none()
+            || owners.any(|birth| self.births.contains(&birth) || was_own(birth));
+        is_owner && !self.is_given_up(catalog, timeline)
+    }
+
+    /// Whether a timeline has entries that `--force-new-cluster` has given up (law 2).
+    fn is_given_up(&self, catalog: &Catalog, timeline: Timeline) -> bool {
+        let last = catalog.history(timeline).and_then(History::last);
+        self.forced.zip(last).is_some_and(|(history, last)| {
+            last.at.index > self.before_forced
+                && catalog.owners_of(timeline).all(|birth| birth != history)
+        })
+    }
+
+    /// The timeline that this member's log continues.
+    fn continued(&self, catalog: &Catalog, backlog: &Backlog) -> Option<Timeline> {
+        let before = backlog.before();
+        let own = catalog.timelines().filter(|(timeline, _)| self.may_own(catalog, *timeline));
+        let newest = own.clone().map(|(timeline, _)| timeline).max();
+        let rank = |(timeline, history): (Timeline, &History)| {
+            let is_known = self.own == Some(timeline);
+            let is_owned = catalog.owners_of(timeline).next().is_some();
+            let rank = match history.last() {
+                Some(end) if backlog.follows(&end) => 4,
+                // The member no longer has the timeline's last entry, and cannot compare it.
+                Some(end) if end.at.index < before.index && end.at.term <= before.term => {
+                    if is_known {
+                        3
+                    } else {
+                        u32::from(is_owned)
+                    }
+                }
+                // The owners of the newest timeline were written, and nothing else yet. An older
+                // empty timeline has expired.
+                None if newest == Some(timeline) => 2,
+                _ => 0,
+            };
+            (rank, timeline)
+        };
+        own.map(rank).filter(|(rank, _)| *rank > 0).max().map(|(_, timeline)| timeline)
+    }
+
+    /// The number of a new timeline. `None` while it is uncertain whether one is needed (law 3).
+    fn begin(&mut self, catalog: &Catalog, backlog: &Backlog) -> Option<Timeline> {
+        let newest = catalog.timelines().next_back();
+        let new = newest.map_or(Timeline::FIRST, |(newest, _)| newest.next());
+        // In an archive that was emptied, the other members look for the same timeline as before.
+        let new = new.max(self.own.unwrap_or(new));
+        let mut newest_first = catalog.timelines().rev().map(|(timeline, _)| timeline);
+        let Some(timeline) = newest_first.find(|timeline| self.may_own(catalog, *timeline)) else {
+            return Some(new);
+        };
+        let first = Suspect { timeline, log_last: self.leader_last?, listings: 0 };
+        let known = self.suspect.filter(|known| known.timeline == timeline).unwrap_or(first);
+        let listings = known.listings + 1;
+        self.suspect = Some(Suspect { listings, ..known });
+        (backlog.last().index > known.log_last || listings >= LISTINGS_MIN).then_some(new)
+    }
+}

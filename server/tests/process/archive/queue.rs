@@ -1,0 +1,200 @@
+//! Tests that a member's log keeps what the archive lacks, and that the member tells what is wrong
+//! with the archive.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use holdfast_storage::disk::rename_file;
+
+use super::{await_revision, restored};
+use crate::client;
+use crate::member::{Layout, Member};
+use crate::proto::etcdserverpb::KvClient;
+use crate::rig::{Scratch, Server, binary, ctl, has_all, http_get, put, run, util};
+
+/// The directory of an archive.
+struct Place {
+    url: String,
+    scratch: Scratch,
+}
+
+impl Place {
+    fn new(name: &str) -> Place {
+        let scratch = Scratch::new(name);
+        Place { url: scratch.0.join("objects").to_string_lossy().into_owned(), scratch }
+    }
+
+    /// Starts a member, and waits for its first snapshot.
+    async fn member(&self, name: &str) -> Server {
+        let flags = ["--experimental-archive-url", &self.url, "--snapshot-count", "10"];
+        let server = Server::start(name, &flags).await;
+        self.awaits(1);
+        server
+    }
+
+    fn awaits(&self, revision: u32) {
+        await_revision(&["--from", &self.url], revision);
+    }
+
+    /// Waits until the archive has all revisions up to this one.
+    fn awaits_all(&self, revision: i64) {
+        let start = Instant::now();
+        loop {
+            let listed = self.list();
+            let rest = listed.split_once("revisions 1 to ").map(|(_, rest)| rest);
+            let last = rest.and_then(|rest| rest.split_once(',')?.0.parse().ok());
+            if last >= Some(revision) {
+                return;
+            }
+            assert!(start.elapsed() < Duration::from_secs(45), "not up to {revision}: {listed}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    fn list(&self) -> String {
+        util(&["snapshot", "list", "--from", &self.url])
+    }
+
+    /// Puts a file in the place of the directory.
+    fn leave(&self) {
+        rename_file(self.url.as_ref(), &self.scratch.0.join("away")).expect("it is ours");
+        fs::write(&self.url, "no directory").expect("is written");
+    }
+
+    fn come_back(&self) {
+        fs::remove_file(&self.url).expect("it is ours");
+        rename_file(&self.scratch.0.join("away"), self.url.as_ref()).expect("it is ours");
+    }
+
+    /// A folder of the first timeline.
+    fn folder(&self, name: &str) -> PathBuf {
+        let mut clusters = fs::read_dir(&self.url).expect("it is there");
+        clusters.next().expect("there is one").expect("is read").path().join(name)
+    }
+}
+
+async fn put_all(server: &Server, values: impl Iterator<Item = String>) {
+    let mut kv = server.kv().await;
+    for value in values {
+        kv.put(put("a", &value)).await.expect("it is stored");
+    }
+}
+
+/// The puts fill more than one file of the log, and checkpoints contain all of them.
+#[tokio::test]
+async fn the_log_keeps_what_the_archive_lacks_across_a_restart() {
+    let place = Place::new("archive-queue");
+    let mut server = place.member("archive-queued").await;
+    place.leave();
+    put_all(&server, (2..=80).map(|revision| format!("{revision:02}").repeat(500_000))).await;
+    server.stop().await;
+    place.come_back();
+    server.restart().await;
+    place.awaits_all(80);
+    has_all(&http_get(server.layout.ports[0].0, "/metrics"), &["_archive_gaps_total 0\n"]);
+    let new = restored("archive-dequeued", &["--from", &place.url], &["--to-revision", "11"]).await;
+    assert!(ctl(&new, &["get", "a"]) == format!("a\n{}\n", "11".repeat(500_000)));
+}
+
+/// Stops three members at once while a client writes. Returns the last acknowledged revision.
+async fn stop_under_load(layout: &Layout, members: &mut [Member]) -> i64 {
+    let began = Instant::now();
+    let mut kv = loop {
+        match client::channel(&layout.client_url(0)).await {
+            Ok(channel) => break KvClient::new(channel),
+            Err(_) => assert!(began.elapsed() < Duration::from_secs(60), "it does not listen"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    // With this much log, a member makes a checkpoint when it stops.
+    let (value, mut revisions) = ("1".repeat(50_000), Vec::new());
+    while let Ok(answer) = kv.put(put("a", &value)).await {
+        revisions.push(answer.into_inner().header.expect("it has one").revision);
+        if revisions.len() == 30 {
+            members.iter().for_each(Member::terminate);
+        }
+    }
+    drop(kv);
+    assert!(revisions.len() >= 30, "a put has failed: {}", layout.last_lines(0, 20));
+    while !members.iter_mut().all(|member| member.ended().is_some()) {
+        assert!(began.elapsed() < Duration::from_secs(90), "they do not stop");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    revisions[revisions.len() - 1]
+}
+
+/// They write the rest before they end. If the archive is away, they write it after their start.
+#[tokio::test]
+async fn members_that_stop_together_leave_no_gap() {
+    for is_away in [false, true] {
+        let place = Place::new("archive-all-stop");
+        let mut layout = Layout::local(binary(), &place.scratch.0, 3).expect("ports are free");
+        layout.flags = vec!["--experimental-archive-url".to_owned(), place.url.clone()];
+        let start = |at| Member::start(&layout, at).expect("the binary runs");
+        let mut members: Vec<Member> = (0..3).map(start).collect();
+        place.awaits(1);
+        if is_away {
+            place.leave();
+        }
+        let acknowledged = stop_under_load(&layout, &mut members).await;
+        if is_away {
+            place.come_back();
+            members = (0..3).map(start).collect();
+        }
+        place.awaits_all(acknowledged);
+        drop(members);
+    }
+}
+
+/// The new changes have the indexes and the revisions of the lost ones.
+#[tokio::test]
+async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive() {
+    let place = Place::new("archive-forced");
+    let mut server = place.member("archive-forcing").await;
+    server.stop().await;
+    let (data, copy) = (server.layout.data_dir(0), place.scratch.0.join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("runs").success());
+    server.restart().await;
+    put_all(&server, (0..10).map(|_| "lost".to_owned())).await;
+    server.stop().await;
+    place.awaits(11);
+
+    fs::remove_dir_all(&data).expect("it is ours");
+    rename_file(&copy, &data).expect("it is ours");
+    place.leave();
+    server.layout.flags.push("--force-new-cluster".to_owned());
+    server.restart().await;
+    put_all(&server, (0..40).map(|_| "new".to_owned())).await;
+    server.stop().await;
+    server.layout.flags.pop();
+    place.come_back();
+    server.restart().await;
+    place.awaits(41);
+    has_all(&place.list(), &["timeline 1:\nrevisions 1 to 11, ", "timeline 2:\nrevisions 41 to "]);
+}
+
+#[tokio::test]
+async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning() {
+    let place = Place::new("archive-undeleted");
+    let mut server = place.member("archive-undeleting").await;
+    ctl(&server, &["put", "a", "1"]);
+    place.awaits(2);
+    // A member also deletes the encrypted form of a name, and cannot delete a folder.
+    for piece in fs::read_dir(place.folder("log")).expect("it is there") {
+        let piece = piece.expect("is read").path();
+        fs::create_dir_all(piece.with_extension("log.age")).expect("is made");
+    }
+    ctl(&server, &["put", "a", "2"]);
+    server.says("objects of the archive cannot be deleted").await;
+    ctl(&server, &["put", "a", "3"]);
+    place.awaits(4);
+    let page = http_get(server.layout.ports[0].0, "/metrics");
+    has_all(&page, &["\nholdfast_archive_failed_deletes_total 1\n"]);
+
+    server.kill();
+    fs::remove_dir_all(place.folder("base")).expect("it is ours");
+    let (succeeded, said) = run("util", &["snapshot", "list", "--from", &place.url]);
+    assert!(!succeeded && said.contains("nothing can be restored"), "{said}");
+}
