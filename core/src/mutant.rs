@@ -137,6 +137,10 @@ pub enum Bug {
     TimePastEndRestored = 231,
     ClockJumpStays = 232,
     RetentionTrustsClock = 233,
+    LogNotKeptForArchive = 240,
+    ArchiveSkipsOldLog = 241,
+    EmptiedArchiveUnnoticed = 242,
+    GapNotCounted = 243,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

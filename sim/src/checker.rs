@@ -61,6 +61,7 @@
 //! | B3 | The archive is complete once faults have ended. |
 //! | B4 | The archive keeps all objects that a restore within the retention time needs. |
 //! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. |
+//! | B6 | An archive that is emptied begins again, and a gap is counted. |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. |
 //! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. |
@@ -529,9 +530,9 @@ pub fn law_named(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 20] = [
-    "B1", "B2", "B3", "B4", "B5", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22", "V1",
-    "V2", "V3", "V4", "V5", "V6",
+const LAWS_WITHOUT_CHECKER: [&str; 21] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22",
+    "V1", "V2", "V3", "V4", "V5", "V6",
 ];
 
 /// All checkers of a run.

@@ -6,7 +6,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 127] = [
+pub const MUTANTS: [Mutant; 131] = [
     row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 13, "a vote is answered before its flush"),
@@ -136,8 +136,8 @@ pub const MUTANTS: [Mutant; 127] = [
     row(Bug::RetentionTrustsClock, "B4", 0, "retention believes a clock that has jumped ahead"),
     row(Bug::LogNotKeptForArchive, "B5", 0, "the log drops entries that the archive lacks"),
     row(Bug::ArchiveSkipsOldLog, "B5", 0, "after a restart, the log before the checkpoint is not archived"),
-    row(Bug::EmptiedArchiveUnnoticed, "B6", 37, "the leader never looks whether its archive is still there"),
-    row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
+    row(Bug::EmptiedArchiveUnnoticed, "B6", 0, "the leader never looks whether its archive is still there"),
+    row(Bug::GapNotCounted, "B6", 0, "a gap in the archive is not counted"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

@@ -51,9 +51,11 @@ use crate::model::Model;
 use crate::nemesis::schedule;
 use crate::swarm::{SeedConfig, WorkMix};
 
+mod gaps;
 mod truth;
 mod wall;
 
+use gaps::Losses;
 use wall::WallClocks;
 
 /// Small objects and short pauses, so that a short run has many objects.
@@ -61,7 +63,7 @@ const PACE: Pace = Pace {
     pause: Duration::from_millis(300),
     piece_bytes: 6 << 10,
     piece_versions: 6,
-    waiting_bytes: 64 << 10,
+    waiting_bytes: 64 << 20,
     base_bytes: 40 << 10,
     base_age: Duration::from_secs(30),
     patience: Duration::from_secs(2),
@@ -94,12 +96,14 @@ pub(super) struct ArchiveChecks {
     entry_times: Vec<Time>,
     /// The archive as it was at some moments of the run.
     copies: Vec<(Moment, Objects)>,
+    losses: Losses,
 }
 
 impl ArchiveChecks {
     /// For a run whose faults end after `chaos`.
     pub(super) fn new(rng: Rng, chaos: Duration) -> ArchiveChecks {
         let clocks = WallClocks::new(rng.fork(11), chaos);
+        let losses = Losses::new(rng.fork(12));
         let place = Place {
             objects: BTreeMap::new(),
             owners: Vec::new(),
@@ -122,6 +126,7 @@ impl ArchiveChecks {
             clocks,
             entry_times: Vec::new(),
             copies: Vec::new(),
+            losses,
         }
     }
 
@@ -229,6 +234,18 @@ impl Place {
                 let owners = if after.is_none() { self.owners.clone() } else { Vec::new() };
                 Done::Listed(Ok(Listing { objects: self.list(after), owners }))
             }
+            Order::Survey(_) if fails => Done::Surveyed(Err(())),
+            Order::Survey(scope) => {
+                let all = Listing { objects: self.list(None), owners: self.owners.clone() };
+                Done::Surveyed(Ok(all.surveyed(scope)))
+            }
+            Order::Complete { name, replaces } => {
+                let written = self.put(name, Bytes::new(), fails);
+                if written.is_ok() && (self.is_calm || self.rng.chance(95)) {
+                    replaces.iter().for_each(|old| drop(self.objects.remove(&old.to_string())));
+                }
+                Done::Written(written)
+            }
             Order::Sign(_) if fails => Done::Signed(Err(())),
             Order::Sign(owners) => {
                 self.check_owners(&owners);
@@ -308,7 +325,9 @@ impl ArchiveStore for SimDepot {
 
     fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {
         let mut place = self.place.borrow_mut();
-        let most = if place.rng.chance(5) && !place.is_calm { 5_000 } else { 200 };
+        let most = if place.rng.chance(5) { 5_000 } else { 200 };
+        // Members must have time to catch up after the faults.
+        let most = if place.is_calm { 50 } else { most };
         let due = place.now.after(Duration::from_millis(1 + place.rng.below(most)));
         place.due = place.due.min(due);
         let state = matches!(order, Order::Save(_)).then(state);
@@ -345,7 +364,8 @@ impl World {
         self.swarm.archives.then(|| {
             let depot = SimDepot { member, place: self.shelf.place.clone(), orders: Vec::new() };
             let retention = Retention { age: Some(KEPT_MS), bytes: None };
-            let config = ArchiveConfig { depot: Box::new(depot), retention, pace: PACE };
+            let pace = Pace { waiting_bytes: self.shelf.losses.waiting_bytes, ..PACE };
+            let config = ArchiveConfig { depot: Box::new(depot), retention, pace };
             Archive::new(config, CLUSTER, &state.mark())
         })
     }
@@ -357,7 +377,13 @@ impl World {
 
     /// Lets a member's archiver work after a turn. Returns when it needs the next turn: once by the
     /// member's clock, once by the time of the run.
-    pub(super) fn tend_archive(&mut self, life: &mut Life, now: Instant) -> (Instant, Moment) {
+    pub(super) fn tend_archive(
+        &mut self,
+        member: usize,
+        life: &mut Life,
+        now: Instant,
+    ) -> (Instant, Moment) {
+        let is_stopping = life.is_stopping();
         let Some(archive) = &mut life.archive else { return (Instant::NEVER, Moment::NEVER) };
         {
             let mut place = self.shelf.place.borrow_mut();
@@ -368,11 +394,14 @@ impl World {
                 self.shelf.copies.push((self.now, place.objects.clone()));
             }
         }
-        archive.applied(now, &mut life.driver.output.applied);
-        let (driver, status) = (&life.driver, life.driver.output.status);
-        let durable = driver.node().durable_last().index;
-        archive.turned(now, (&status, durable), &|| driver.engine().snapshot());
-        (archive.deadline(), self.shelf.place.borrow().due)
+        if is_stopping {
+            archive.stop();
+        }
+        archive.tend(now, &mut life.driver);
+        let deadline = archive.deadline();
+        self.observe_losses(member, life);
+        self.empty_archive(life);
+        (deadline, self.shelf.place.borrow().due)
     }
 
     /// Checks the laws B1 to B5 ([`crate::checker`]).

@@ -531,7 +531,7 @@ impl World {
                 if acted.is_ok() {
                     self.run_edges(member, &mut life, now);
                 }
-                let (archive_deadline, archive_due) = self.tend_archive(&mut life, now);
+                let (archive_deadline, archive_due) = self.tend_archive(member, &mut life, now);
                 let mut deadline = life.driver.deadline().min(life.edges.first.deadline());
                 deadline = deadline.min(archive_deadline);
                 if life.edges.first.is_woken() || life.edges.has_offered() {

@@ -153,7 +153,8 @@ impl World {
         let Some(times) = self.owed_times() else { return Ok(()) };
         let stretches = history.stretches();
         // The last stretch is always owed. So a gap excuses only what lies before it.
-        let excused = stretches.last().filter(|_| self.may_have_gap()).map(|last| last.first);
+        let excused =
+            stretches.last().filter(|_| self.may_have_gap(&stretches)).map(|last| last.first);
         for revision in self.owed_revisions() {
             let has = stretches
                 .iter()
@@ -174,11 +175,6 @@ impl World {
             }
         }
         Ok(())
-    }
-
-    /// Whether the faults of this run can destroy entries before they are archived.
-    fn may_have_gap(&self) -> bool {
-        true
     }
 
     /// An acknowledged revision that the archive must have and offers.

@@ -1,0 +1,145 @@
+//! Decides from the faults of a run whether its archive may have a gap, and empties the archive in
+//! some runs.
+//!
+//! Laws, as [`crate::checker`] lists them:
+//!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
+//!    A member loses its log by a snapshot from the leader, by a full disk, or by the small limit
+//!    that some seeds set.
+//!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and its leader counts
+//!    a gap.
+//!
+//! Worked example: the store is away for 20 seconds, and all members restart meanwhile. None has
+//! lost its log, so the archive must have every revision of those seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_archive::history::Stretch;
+use holdfast_archive::name::Content;
+use holdfast_core::id::{Index, Term};
+use holdfast_core::rng::Rng;
+use holdfast_core::status::Role;
+use holdfast_storage::disk::Disk;
+
+use super::{Life, PACE, Phase, World};
+use crate::clock::Moment;
+use crate::world::member_id;
+
+/// The limit for the log that is kept for the archive, in some seeds. Outages exceed it.
+const SMALL_WAITING_BYTES: u64 = 64 << 10;
+
+/// The longest time until an emptied archive has a snapshot again. It covers the pause after
+/// snapshots that have failed.
+const NOTICED: Duration = Duration::from_secs(10);
+
+/// The losses of a run.
+pub(super) struct Losses {
+    /// The most bytes of log that a member keeps for the archive.
+    pub waiting_bytes: u64,
+    /// For each member that has lost its log, an entry after which it has lost none.
+    kept_after: BTreeMap<usize, Index>,
+    /// The members that could lose entries in their last turn.
+    losing: BTreeSet<usize>,
+    emptying: Emptying,
+}
+
+/// The fault that empties the archive, after all other faults.
+#[derive(Clone, Copy)]
+enum Emptying {
+    None,
+    /// It happens when the archive is complete, but not after this moment.
+    Planned(Moment),
+    /// It has happened under the leader of this term, which had counted so many gaps.
+    Done {
+        when: Moment,
+        term: Term,
+        gaps: u64,
+    },
+}
+
+impl Losses {
+    pub fn new(mut rng: Rng) -> Losses {
+        Losses {
+            waiting_bytes: if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes },
+            kept_after: BTreeMap::new(),
+            losing: BTreeSet::new(),
+            emptying: if rng.chance(12) {
+                Emptying::Planned(Moment::NEVER)
+            } else {
+                Emptying::None
+            },
+        }
+    }
+}
+
+impl World {
+    /// Notes after a turn whether the member may have lost entries.
+    pub(super) fn observe_losses(&mut self, member: usize, life: &Life) {
+        let (driver, losses) = (&life.driver, &mut self.shelf.losses);
+        let space = self.members[member].disk.space().expect("a simulated disk knows its size");
+        let is_small =
+            space.total < self.swarm.storage.capacity || losses.waiting_bytes < PACE.waiting_bytes;
+        let is_losing = is_small || driver.wal().is_full() || driver.node().is_installing();
+        if losses.losing.remove(&member) || is_losing {
+            let last = driver.node().durable_last().index.max(driver.output.status.applied.index);
+            let kept_after = losses.kept_after.entry(member).or_default();
+            *kept_after = last.max(*kept_after);
+        }
+        losses.losing.extend(is_losing.then_some(member));
+    }
+
+    /// Whether there are gaps between these stretches, and the faults of the run excuse all.
+    pub(super) fn may_have_gap(&self, stretches: &[Stretch]) -> bool {
+        let members = self.members.iter().filter(|slot| slot.life.is_some() && !slot.over);
+        let members =
+            members.filter(|slot| self.model.members().contains_key(&member_id(slot.number)));
+        let kept_after =
+            members.map(|slot| self.shelf.losses.kept_after.get(&slot.number).copied());
+        let kept_after = kept_after.map(Option::unwrap_or_default).min();
+        let is_excused =
+            |pair: &[Stretch]| kept_after.is_none_or(|kept| kept >= pair[0].first.at.index);
+        stretches.len() > 1 && stretches.windows(2).all(is_excused)
+    }
+
+    /// Empties the archive in a turn of the leader if that is planned, and checks B6 later.
+    pub(super) fn empty_archive(&mut self, life: &Life) {
+        let (status, Some(archive)) = (life.driver.output.status, &life.archive) else { return };
+        if let (Emptying::Planned(latest), Phase::Settle) =
+            (&mut self.shelf.losses.emptying, self.phase)
+        {
+            *latest = self.now.after(Duration::from_secs(2)).min(*latest);
+        }
+        // The copies of a restored cluster's archive must keep the numbers of their timelines.
+        if self.phase != Phase::Settle || status.role != Role::Leader || self.shelf.is_restored() {
+            return;
+        }
+        let has_snapshot = |world: &World| {
+            let place = world.shelf.place.borrow();
+            place.objects.values().any(|(one, _)| matches!(one.name.content, Content::Base(_)))
+        };
+        match self.shelf.losses.emptying {
+            Emptying::Planned(_) if !archive.is_complete() || !has_snapshot(self) => return,
+            // A later fault would leave too little time for the final checks.
+            Emptying::Planned(latest) if self.now > latest => {}
+            Emptying::Planned(_) => {
+                self.say(|| "the archive is emptied".to_owned());
+                let mut place = self.shelf.place.borrow_mut();
+                (place.objects, place.owners, place.begun) = Default::default();
+                let (when, term, gaps) = (self.now, status.term, archive.counts().gaps);
+                self.shelf.losses.emptying = Emptying::Done { when, term, gaps };
+                return;
+            }
+            Emptying::Done { when, .. } if self.now < when.after(NOTICED) => return,
+            Emptying::Done { .. } if !has_snapshot(self) => {
+                self.broke("B6", format!("the archive has been empty for {NOTICED:?}"));
+            }
+            Emptying::Done { term, gaps, .. } => {
+                if term == status.term && gaps == archive.counts().gaps {
+                    self.broke("B6", "the archive was emptied, and its leader has counted no gap");
+                }
+            }
+            Emptying::None => {}
+        }
+        self.shelf.losses.emptying = Emptying::None;
+    }
+}
