@@ -72,8 +72,18 @@ groups:
         annotations:
           summary: The archive of the cluster has a gap.
           description: >-
-            {{ $labels.instance }} found that changes are missing from the archive. You cannot restore to a moment inside the
-            gap. After the next snapshot, later moments can be restored again.
+            {{ $labels.instance }} found that changes are missing from the archive, or that the archive was emptied. You
+            cannot restore to a moment inside the gap. After the next snapshot, later moments can be restored again.
+
+      - alert: HoldfastArchiveDeletesFail
+        expr: increase(holdfast_archive_failed_deletes_total[2h]) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: A member cannot delete objects of the archive.
+          description: >-
+            The archive that {{ $labels.instance }} writes grows beyond its limits. The member's log shows the cause.
+            Check its permission to delete objects.
 
       - alert: HoldfastCertificateEnds
         expr: holdfast_tls_certificate_end_seconds - time() < 7 * 24 * 3600
