@@ -433,7 +433,8 @@ impl World {
         };
         // If all members are replaced while the archive is away, the new ones do not know whose it
         // is, and may begin another timeline.
-        let needless = self.shelf.place.borrow().needless;
+        // A forced member that restarts before it reaches the archive cannot compare their ends.
+        let needless = self.shelf.place.borrow().needless.filter(|_| self.counts.forced == 0);
         if let Some(needless) = needless {
             return self.broke("B3", format!("the cluster has begun the timeline {}", needless.0));
         }
