@@ -128,9 +128,14 @@ impl DataDir {
         }
     }
 
-    /// Logs what deleting `member` means while it has etcd's files.
-    pub(crate) fn tell_of_etcd(&self) {
-        if self.state() == Ok(State::Beside) {
+    /// Notes that a takeover is complete, if there was one. Logs what deleting `member` means while
+    /// it has etcd's files.
+    pub(crate) fn conclude_takeover(&self) {
+        if self.state() == Ok(State::Beside) && self.layout.side.join(layout::SUPERBLOCK).exists() {
+            let done = self.layout.side.join(origin::DONE);
+            if let Some(Err(error)) = (!done.exists()).then(|| write_file(&done, b"")) {
+                warn!(%error, "it could not be noted that the takeover is complete");
+            }
             let (member, side) = (self.layout.member.display(), self.layout.side.display());
             info!(
                 "{member} is not used any more: Holdfast has taken the data over into {side}. To \

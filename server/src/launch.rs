@@ -191,7 +191,7 @@ fn open_disk(config: &Config) -> Result<(DataDir, Arc<FileDisk>), Fault> {
         let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
         takeover::take_over(config, &disk, &etcd).map_err(refused)?;
     }
-    directory.tell_of_etcd();
+    directory.conclude_takeover();
     Ok((directory, disk))
 }
 

@@ -12,7 +12,8 @@
 //!
 //! Laws:
 //!  1. etcd's files are never changed.
-//!  2. The superblock is made last. Without it, the next start begins again.
+//!  2. The superblock is made last. Without it, the next start begins again, unless the member has
+//!     run since.
 //!  3. Only the data of a member without others is taken over, because members of etcd and Holdfast
 //!     do not understand each other. If there are several members, the refusal contains the
 //!     commands that move them. Members that etcd has restored but never run all have the same
@@ -40,7 +41,7 @@ use tracing::{info, warn};
 use crate::config::Config;
 use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
 use crate::datadir::log::is_marked;
-use crate::datadir::origin::{self, NOTE};
+use crate::datadir::origin::{self, DONE, NOTE};
 use crate::identity::Hex;
 use crate::logging::took;
 use crate::restore::etcd_dir::EtcdDir;
@@ -174,8 +175,11 @@ fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
     let Layout { member, side, .. } = layout;
     Ok(match layout.state(wal_dir)? {
         State::Beside if side.join(SUPERBLOCK).exists() => false,
-        // Without the note, a log belongs to a member that has lost its superblock.
-        State::Beside => side.join(NOTE).exists() || !has_file(&side.join("wal"), &["seg"])?,
+        // Unless a takeover was interrupted, a log belongs to a member that has lost its superblock.
+        State::Beside => {
+            let is_interrupted = side.join(NOTE).exists() && !side.join(DONE).exists();
+            is_interrupted || !has_file(&side.join("wal"), &["seg"])?
+        }
         State::Replaced => layout.has_data_of_etcd()?,
         // A log of etcd without its database must be refused, unless it was taken over before.
         State::InMember => {

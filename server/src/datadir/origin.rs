@@ -26,6 +26,10 @@ use crate::restore::etcd_dir::EtcdDir;
 /// In the side folder: the note that etcd's data was taken over, or that this has begun.
 pub(crate) const NOTE: &str = "taken-over";
 
+/// In the side folder: the note that the takeover is complete. It must not begin again if the
+/// superblock is lost, because etcd's files lack all later writes.
+pub(crate) const DONE: &str = "takeover-done";
+
 /// The tag's name in both folders.
 pub(super) const TAG: &str = "holdfast-tag";
 

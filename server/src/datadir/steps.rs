@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use holdfast_storage::disk::{make_folder, rename_file, sync_name, write_file};
 
 use super::layout::{DATABASE, FENCE, Layout, MIGRATED, MIGRATING, NEW_LOG, RETIRING, exists};
-use super::origin::{NOTE, TAG};
+use super::origin::{DONE, NOTE, TAG};
 use super::{DISOWNED, log};
 
 /// The folder for data that a restore or a reset has replaced. It has only the latest such data.
@@ -136,7 +136,7 @@ pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, String> {
     let (retiring, migrated) = (layout.side.join(RETIRING), layout.member.join(MIGRATED));
     let mut steps = fence_side(layout);
     steps.push(Step::Folder(retiring.clone()));
-    for name in ["data", "wal", NOTE, TAG, NEW_LOG, "probe"] {
+    for name in ["data", "wal", NOTE, DONE, TAG, NEW_LOG, "probe"] {
         let path = layout.side.join(name);
         if name == "wal" && path.is_symlink() {
             // The directory of `--wal-dir` goes on with the member's new log.

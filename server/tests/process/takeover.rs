@@ -125,6 +125,16 @@ async fn an_interrupted_takeover_starts_over() {
 }
 
 #[tokio::test]
+async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_etcd() {
+    let (mut server, data_dir) = etcd("takeover-lost", "3.7");
+    start(&mut server).await;
+    assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
+    server.kill();
+    fs::remove_file(data_dir.join("holdfast/data/superblock")).expect("is there");
+    has_all(&server.refuses(), &["data/superblock is missing"]);
+}
+
+#[tokio::test]
 async fn the_log_may_be_in_a_directory_of_its_own() {
     let (mut server, data_dir) = etcd("takeover-wal-dir", "3.7");
     let wal_dir = data_dir.with_extension("wal");
