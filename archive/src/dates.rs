@@ -21,8 +21,9 @@ use holdfast_core::entry::EntryKind;
 use holdfast_core::id::Position;
 use holdfast_core::time::SKEW_MS_MAX;
 
+use crate::catalog::Catalog;
 use crate::history::{History, Object, Plan, Retention, Stretch, told};
-use crate::name::Moment;
+use crate::name::{Moment, Timeline};
 use crate::segment::{Dated, Segment};
 use crate::time::Time;
 
@@ -317,6 +318,18 @@ fn unknown(time: Time) -> String {
         "the leader's clock was wrong around {time}, so the times of the changes are unknown; \
          choose another time, or use --to-revision"
     )
+}
+
+impl Catalog {
+    /// The timeline with the newest state. `now` is the clock of the machine that restores. A
+    /// timeline that has ended while its clock was far ahead must not hide the later ones.
+    pub fn newest_at(&self, now: Time) -> Option<Timeline> {
+        let (newest, history) = self.newest()?;
+        if history.last()?.time.since(now) <= FAR_MS {
+            return Some(newest);
+        }
+        self.timelines().rfind(|(_, one)| one.last().is_some()).map(|(timeline, _)| timeline)
+    }
 }
 
 impl Plan {

@@ -81,6 +81,8 @@ impl Archived {
     /// # Errors
     /// The archive cannot restore the moment. The text says which moments it has.
     pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
+        let newest = self.catalog.newest_at(crate::runtime::wall_clock());
+        let timeline = timeline.or(newest.filter(|_| target == Target::Newest));
         self.catalog.plan(target, timeline).map_err(|why| {
             let told = |timeline: Timeline, stretch: &Stretch| {
                 let Stretch { first, last } = stretch;
