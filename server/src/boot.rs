@@ -127,7 +127,8 @@ fn first_log(
     let Some((file, _)) = files.iter().find(|(file, _)| file.name().ends_with(".seg")) else {
         return Ok((Wal::create(disk, identity, options)?, RecoveredLog::default()));
     };
-    if Wal::was_used(disk, identity)? {
+    // A log that is damaged, or has another identity than the flags give, may have been used.
+    if Wal::was_used(disk, identity).unwrap_or(true) {
         return Err(Fault::new(
             "starting a new member",
             file.to_string(),
