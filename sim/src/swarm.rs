@@ -291,11 +291,13 @@ impl SeedConfig {
         config
     }
 
-    /// In a quarter of the seeds the memory for unsaved records holds some fifty writes. Writers
-    /// wait for checkpoints there, so a checkpoint takes few disk operations.
+    /// In a quarter of the seeds the memory for unsaved records holds some forty entries. A member
+    /// that catches up from the log gets more than that. Writers wait for checkpoints in these seeds,
+    /// so a checkpoint takes few disk operations.
     fn draw_unsaved(&mut self, rng: &mut Rng) {
         if rng.chance(25) {
-            self.limits.unsaved_bytes_max = 24 * self.work.value_bytes_max + 4_000;
+            self.limits.unsaved_bytes_max = 5 * self.work.value_bytes_max + 1_200;
+            self.limits.catchup_entries = self.limits.catchup_entries.max(50);
             let StorageMix { sizes, rewrite_bytes, .. } = &mut self.storage;
             let Sizes { order_pieces, step_items, step_bytes, .. } = Sizes::default();
             *sizes = Sizes { order_pieces, step_items, step_bytes, ..*sizes };

@@ -99,6 +99,7 @@ impl Trial {
         // Settings under which every checker examines the events, and all clocks are exact.
         (swarm.transport, swarm.work.users, swarm.faults.clock) = (None, true, 0);
         swarm.rates.fill(RATE_TRUE);
+        swarm.limits.unsaved_bytes_max = 5_000;
         let scene = Scene {
             now: self.now,
             swarm: &swarm,

@@ -89,3 +89,35 @@ impl UnsavedBounded {
         self.sums[..changes].last().copied().unwrap_or(0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::id::{LeaseId, Position, Revision};
+    use holdfast_core::request::{Op, Put};
+
+    use super::*;
+    use crate::checker::trial::Trial;
+
+    #[test]
+    fn kept_values_count_until_a_checkpoint_has_them() {
+        let (mut trial, mut checker) = (Trial::default(), UnsavedBounded::default());
+        for bytes in [3_000, 0, 0, 0] {
+            trial.commit(Op::Put(Put {
+                key: "a".into(),
+                value: vec![7; bytes].into(),
+                lease: LeaseId::NONE,
+                prev_kv: false,
+                ignore_value: bytes == 0,
+                ignore_lease: false,
+            }));
+        }
+        let mut see = |fact| trial.see(&mut checker, &Seen::Fact { member: 0, fact: &fact });
+        let at = |index| Position::new(index, 1);
+        let applied = |index| Fact::Applied { at: at(index), digest: 0, revision: Revision(0) };
+        see(Fact::CheckpointSaved { at: at(1) }).expect("a checkpoint breaks no law");
+        see(applied(3)).expect("one value is unsaved before it");
+        assert!(see(applied(4)).is_err(), "two values are unsaved before it");
+        see(Fact::CheckpointSaved { at: at(2) }).expect("a checkpoint breaks no law");
+        see(applied(4)).expect("the checkpoint has saved one of them");
+    }
+}
