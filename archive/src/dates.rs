@@ -332,21 +332,5 @@ impl Catalog {
     }
 }
 
-impl Plan {
-    /// The time of the state after the entry `last`, which this plan restores.
-    ///
-    /// # Errors
-    /// The piece with that entry cannot be read.
-    pub fn time_after(&self, last: Position, read: &ReadPiece<'_>) -> Result<Time, String> {
-        let base = self.base.name.end();
-        let log = self.logs.iter().find(|log| log.name.end().at >= last);
-        let Some(log) = log.filter(|_| last != base.at) else { return Ok(base.time) };
-        let segment = read(log)?;
-        let dated = segment.entries.iter().find(|dated| dated.entry.at == last);
-        let dated = dated.ok_or_else(|| format!("{}: it lacks entry {last}", log.name))?;
-        Ok(Reading::of_entry(dated).time)
-    }
-}
-
 #[cfg(test)]
 mod tests;

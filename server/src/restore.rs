@@ -248,8 +248,8 @@ fn make(
         Source::Archive(archived, plan, until, _) => {
             let folder = directory.holdfast().join("past");
             let mut past = archived.restore(&plan.base, &folder, progress)?;
-            let last = past.go_on(archived, plan, *until, (&order.config.limits, progress))?;
-            time = Some(plan.time_after(last, &|log| archived.segment(log))?);
+            let log = past.replay(archived, plan, *until, (&order.config.limits, progress))?;
+            time = Some(log.time().unwrap_or(plan.base.name.end().time));
             let bump =
                 order.bump_revision.unwrap_or_else(|| archived.raise(past.store.mark().revision));
             (timeline, raised) = (Some(plan.base.name.timeline), bump);
@@ -328,6 +328,17 @@ impl Logs<'_> {
         store: &mut impl Store,
         progress: &mut Progress<'_>,
     ) -> Result<Position, String> {
+        self.replay((limits, at), state, store, progress).map(|past| past.last())
+    }
+
+    /// Like [`Logs::apply`], and also tells the time of the last entry.
+    fn replay(
+        &self,
+        (limits, at): (&Limits, Position),
+        state: &State,
+        store: &mut impl Store,
+        progress: &mut Progress<'_>,
+    ) -> Result<LogReplay, String> {
         let Logs { segment, plan, until } = self;
         let base = plan.base.name.end().at;
         if (state.consistent_index, state.term) != (base.index.0, base.term.0) {
@@ -354,7 +365,7 @@ impl Logs<'_> {
         }
         site.clear_alarms()?;
         site.end()?;
-        Ok(past.last())
+        Ok(past)
     }
 }
 

@@ -25,7 +25,7 @@ use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::{EngineIdentity, Import};
 use tokio::runtime::Runtime;
 
-use super::past::Until;
+use super::past::{LogReplay, Until};
 use super::{Logs, Progress, begin, check, take_base};
 use crate::archive::keys::SecretKeys;
 use crate::archive::place::{ArchiveLocation, Folder, Found};
@@ -311,9 +311,20 @@ impl RestoredState {
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<Position, String> {
+        self.replay(archived, plan, until, (limits, progress)).map(|past| past.last())
+    }
+
+    /// Like [`RestoredState::go_on`], and also tells the time of the last entry.
+    pub(super) fn replay(
+        &mut self,
+        archived: &Archived,
+        plan: &Plan,
+        until: Until,
+        (limits, progress): (&Limits, &mut Progress<'_>),
+    ) -> Result<LogReplay, String> {
         let segment = |log: &Object| archived.segment(log);
         let logs = Logs { segment: &segment, plan, until };
-        logs.apply((limits, AT), &self.state, &mut self.store, progress)
+        logs.replay((limits, AT), &self.state, &mut self.store, progress)
     }
 }
 

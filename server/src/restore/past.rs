@@ -44,6 +44,8 @@ pub struct LogReplay {
     until: Until,
     /// The last entry that is applied, or that the snapshot contains.
     last: Position,
+    /// The time of that entry, if it is from the log.
+    time: Option<Time>,
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
 }
@@ -51,12 +53,17 @@ pub struct LogReplay {
 impl LogReplay {
     /// Begins after a snapshot that ends with the entry `last`.
     pub fn new(last: Position, until: Until) -> LogReplay {
-        LogReplay { until, last, granted: BTreeMap::new() }
+        LogReplay { until, last, time: None, granted: BTreeMap::new() }
     }
 
     /// The last entry that was applied, at least in part.
     pub fn last(&self) -> Position {
         self.last
+    }
+
+    /// The time of that entry. `None` if no entry was applied.
+    pub(super) fn time(&self) -> Option<Time> {
+        self.time
     }
 
     /// Applies a piece of the log. Returns whether the wanted moment is reached.
@@ -82,6 +89,8 @@ impl LogReplay {
                     return Ok(true);
                 }
                 self.last = at;
+                // Earlier releases have archived an entry with the time at which they applied it.
+                self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
                 let applied = self.apply_entry(dated, site);
                 if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
                     return Ok(true);
