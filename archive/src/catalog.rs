@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::id::{Index, Revision};
 
+use crate::history::dates::FAR_MS;
 use crate::history::{History, Object, Plan, Retention, Target};
 use crate::name::{Content, Owner, Timeline};
 use crate::time::Time;
@@ -126,6 +127,16 @@ impl Catalog {
         last_written(self.timelines())
     }
 
+    /// The timeline with the newest state. `now` is the clock of the machine that restores. A
+    /// timeline that has ended while its clock was far ahead must not hide the later ones.
+    pub fn newest_at(&self, now: Time) -> Option<Timeline> {
+        let (newest, history) = self.newest()?;
+        if history.last()?.time.since(now) <= FAR_MS {
+            return Some(newest);
+        }
+        self.timelines().rfind(|(_, one)| one.last().is_some()).map(|(timeline, _)| timeline)
+    }
+
     /// The objects that can be deleted by `retention`, for the cluster that writes the timeline
     /// `own`. `time` is the member's clock.
     ///
@@ -209,6 +220,17 @@ mod tests {
         assert!(late.contains("ends with revision 700"), "{late}");
         assert_eq!((catalog.bytes(), catalog.newest_revision()), (400, Revision(900)));
     }
+
+    #[test]
+    fn a_timeline_that_has_ended_in_a_jump_is_not_the_newest() {
+        let newest = |end| {
+            let both = [objects(1, 50, (1, 900), (0, end)), objects(2, 2, (500, 700), (20, 30))];
+            let catalog = Catalog::new(Listing { objects: both.concat(), owners: Vec::new() });
+            catalog.newest_at(Time(50)).map(|timeline| timeline.0)
+        };
+        assert_eq!([10, 40, Time::DAY].map(newest), [2, 1, 2].map(Some));
+    }
+
     #[test]
     fn old_timelines_are_removed_as_a_whole() {
         let day = 24 * 60 * 60 * 1000;

@@ -17,9 +17,12 @@ use std::collections::BinaryHeap;
 
 use holdfast_core::id::{Index, Position, Revision};
 
-use crate::dates::Dates;
 use crate::name::{Content, Moment, Name};
 use crate::time::Time;
+
+pub mod dates;
+
+use dates::Dates;
 
 /// An object in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -330,7 +333,7 @@ fn reaches(moment: &Moment, target: Target) -> bool {
 }
 
 /// The moment as messages show it.
-pub(crate) fn told(moment: &Moment) -> String {
+fn told(moment: &Moment) -> String {
     format!("revision {} at {}", moment.revision.0, moment.time)
 }
 

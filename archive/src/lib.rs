@@ -5,7 +5,6 @@
 //! | [`name`] | the names of the objects |
 //! | [`segment`] | the format of a piece of the log |
 //! | [`history`] | which objects of a timeline restore a moment, and which are no longer needed |
-//! | [`dates`] | which entry a time stands for |
 //! | [`catalog`] | all timelines, and which one has a moment |
 //! | [`archiver`] | when a member writes which object |
 //!
@@ -15,7 +14,6 @@
 pub mod archiver;
 mod backlog;
 pub mod catalog;
-pub mod dates;
 pub mod history;
 pub mod name;
 pub mod segment;

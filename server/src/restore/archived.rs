@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::dates::Located;
+use holdfast_archive::history::dates::Located;
 use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::segment::Segment;

@@ -4,9 +4,8 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::{ClusterId, Index, Revision};
 
 use super::*;
-use crate::catalog::Listing;
 use crate::history::Target;
-use crate::name::{Content, Name};
+use crate::name::{Content, Name, Timeline};
 
 const YEAR: u64 = 365 * 24 * 60 * 60;
 
@@ -137,17 +136,6 @@ fn a_clock_that_jumps_ahead_and_returns_spoils_no_later_time() {
     let archive = Example::default().base(0).piece(&[10]).complete(YEAR);
     archive.refuses(20, "clock was wrong");
     assert_eq!(archive.complete(30).entry(20), 1);
-}
-
-#[test]
-fn a_timeline_that_has_ended_in_a_jump_is_not_the_newest() {
-    let newest = |end| {
-        let mut objects = Example::default().base(20).piece(&[30]).objects;
-        objects.iter_mut().for_each(|object| object.name.timeline = Timeline(2));
-        objects.extend(Example::default().base(0).piece(&[end]).objects);
-        Catalog::new(Listing { objects, owners: Vec::new() }).newest_at(at(1000))
-    };
-    assert_eq!([10, 40, YEAR].map(newest), [2, 1, 2].map(|number| Some(Timeline(number))));
 }
 
 #[test]

@@ -21,14 +21,13 @@ use holdfast_core::entry::EntryKind;
 use holdfast_core::id::Position;
 use holdfast_core::time::SKEW_MS_MAX;
 
-use crate::catalog::Catalog;
-use crate::history::{History, Object, Plan, Retention, Stretch, told};
-use crate::name::{Moment, Timeline};
+use super::{History, Object, Plan, Retention, Stretch, told};
+use crate::name::Moment;
 use crate::segment::{Dated, Segment};
 use crate::time::Time;
 
 /// A clock that differs from another one by more than this is broken, not just inexact.
-const FAR_MS: u64 = 60 * 60 * 1000;
+pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
 /// Reads a piece of the log.
 pub type ReadPiece<'a> = dyn Fn(&Object) -> Result<Segment, String> + 'a;
@@ -261,7 +260,7 @@ impl History {
             };
             // A clock that was still ahead when the archive ended has left no fall in it.
             let is_ahead = time <= now && proof.since(now) > FAR_MS;
-            if is_ahead || between.any(|one| !one.is_known) {
+            if is_ahead || between.any(|one| !one.is_known && one.at > last.at) {
                 return Err(unknown(time));
             }
         }
@@ -318,18 +317,6 @@ fn unknown(time: Time) -> String {
         "the leader's clock was wrong around {time}, so the times of the changes are unknown; \
          choose another time, or use --to-revision"
     )
-}
-
-impl Catalog {
-    /// The timeline with the newest state. `now` is the clock of the machine that restores. A
-    /// timeline that has ended while its clock was far ahead must not hide the later ones.
-    pub fn newest_at(&self, now: Time) -> Option<Timeline> {
-        let (newest, history) = self.newest()?;
-        if history.last()?.time.since(now) <= FAR_MS {
-            return Some(newest);
-        }
-        self.timelines().rfind(|(_, one)| one.last().is_some()).map(|(timeline, _)| timeline)
-    }
 }
 
 #[cfg(test)]
