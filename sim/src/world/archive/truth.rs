@@ -20,6 +20,7 @@ use std::time::Duration;
 use holdfast_archive::history::{History, Object, Target};
 use holdfast_archive::time::Time;
 use holdfast_core::id::{Position, Revision};
+use holdfast_core::request::Op;
 use holdfast_core::rng::Rng;
 
 use super::wall::{BEHIND_MAX, JUMP_MIN};
@@ -51,7 +52,10 @@ impl World {
     }
 
     fn told(&self) -> impl Iterator<Item = Told> {
-        self.requests.steps.iter().map(|(op, step)| {
+        // A restore ignores changes of members, and their entries have no time.
+        let is_restored = |step: usize| !matches!(self.model.steps()[step].op, Op::Member(_));
+        let steps = self.requests.steps.iter().filter(move |(_, step)| is_restored(**step));
+        steps.map(|(op, step)| {
             let record = self.history.record(*op);
             let answer = match (&record.outcome, record.returned) {
                 (Outcome::Answered(answer), Some(returned)) => {
