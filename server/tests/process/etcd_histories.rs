@@ -6,7 +6,16 @@
 //!
 //! `CONTRIBUTING.md` says how to get etcd, and lists the variables of this test. Without etcd, only
 //! the recorded cases in `server/tests/fixtures/etcd-histories` run. Each has the files of one
-//! member, and etcd's answers.
+//! member, and etcd's answers:
+//!
+//! ```text
+//! 3.4.16-seed-5   a restored cluster, whose database still has the old members
+//! 3.5.16-seed-3   the only member has joined as a learner
+//! 3.5.16-seed-4   etcd has accepted a transaction that 3.7 refuses
+//! 3.5.16-seed-6   the log has the whole history, and the database almost nothing
+//! 3.6.18-seed-8   a snapshot from the leader, and a database that is not installed
+//! 3.7.1-seed-9    the same
+//! ```
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -26,7 +35,7 @@ mod files;
 mod gateway;
 mod history;
 
-use files::Files;
+use files::{DATABASE, Files};
 use gateway::Gateway;
 
 /// The files of a killed member, and what etcd serves from them.
@@ -65,14 +74,44 @@ fn random_histories_of_real_etcds_arrive_whole() {
 
 #[test]
 fn recorded_histories_of_real_etcds_arrive_whole() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-histories");
-    let files = fs::read_dir(folder).expect("the fixtures are there");
+    let files = fs::read_dir(records()).expect("the fixtures are there");
     let files: Vec<PathBuf> = files.map(|file| file.expect("is listed").path()).collect();
     assert!(!files.is_empty());
     for file in files {
         let name = file.file_name().expect("it has a name").to_string_lossy();
         Case::load(&file).compare(&format!("recorded-{name}"));
     }
+}
+
+/// With the nearly empty database of another case, the first case has a snapshot to install, and the
+/// second one has its transaction only in the log. Both must end with the same state as before.
+#[test]
+fn an_older_database_makes_no_difference() {
+    let load = |seed: u64| Case::load(&records().join(format!("3.5.16-seed-{seed}.json.gz")));
+    let older = load(6).files.0.remove(DATABASE).expect("etcd has a database");
+    for seed in [3, 4] {
+        let mut case = load(seed);
+        case.files.turn_back(&older);
+        case.compare(&format!("older-database-{seed}"));
+    }
+}
+
+/// The member has joined with a snapshot, so its log alone does not name the members. etcd's
+/// database lists it as a learner.
+#[test]
+fn a_damaged_v2_store_is_a_warning() {
+    let mut case = Case::load(&records().join("3.5.16-seed-3.json.gz"));
+    for (_, bytes) in case.files.0.iter_mut().filter(|(name, _)| name.ends_with(".snap")) {
+        bytes[100] ^= 1;
+    }
+    let mut server = Server::prepare("damaged-v2-store", &[]);
+    case.files.write(&server.layout.data_dir(0));
+    case.is_served("a damaged v2 store", &mut server);
+    has_all(&server.said(), &["v2 store cannot be read", ".snap: it does not have its checksum"]);
+}
+
+fn records() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-histories")
 }
 
 impl Case {
