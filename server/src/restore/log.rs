@@ -199,6 +199,10 @@ fn was_permitted(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
 /// etcd compares a new permission only with the first one that has the same key. If their ranges
 /// differ, etcd adds the new permission, even if a later one has the same range. Holdfast has one
 /// permission for each range, so it is granted the union.
+///
+/// Permissions with the same key stay in the order of their grants here. etcd's sort keeps that order
+/// only for up to 12 permissions. In a larger role, a later grant may so add where etcd replaces, or
+/// the reverse.
 struct Grants(BTreeMap<Vec<u8>, Vec<Permission>>);
 
 impl Grants {
