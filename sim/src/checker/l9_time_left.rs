@@ -72,9 +72,9 @@ impl Checker for TimeLeft {
                 self.leaders.push(Leader { member, term, elected, primary: None });
             }
             Seen::Fact { member, fact: Fact::Applied { at, .. } } => {
-                if let Some(leader) = self.leaders.last_mut()
-                    && (leader.member, leader.term) == (*member, at.term)
-                {
+                // A leader may apply its first entry after another one was elected.
+                let is_author = |one: &&mut Leader| (one.member, one.term) == (*member, at.term);
+                if let Some(leader) = self.leaders.iter_mut().rfind(is_author) {
                     leader.primary.get_or_insert(scene.now);
                 }
                 for (id, place) in self.grants.get(&at.index).into_iter().flatten() {
