@@ -19,7 +19,7 @@ use holdfast_core::id::Index;
 use super::{Checker, Scene, Seen};
 
 /// The least memory of a record beside its encoded pair, in bytes.
-const RECORD_BYTES: u64 = 16;
+const RECORD_BYTES: u64 = 32;
 
 /// The sizes of the changes, and the checkpoints of the members.
 #[derive(Default)]
