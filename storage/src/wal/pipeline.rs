@@ -160,6 +160,7 @@ impl Wal {
             first_number: header.number,
             first: header.first,
             chain: header.chain,
+            has_witness: true,
         }
     }
 

@@ -227,6 +227,7 @@ impl<'a> Recovery<'a> {
     fn resume(mut self, judgement: &LogRange) -> Result<(Wal, RecoveredLog), Fault> {
         let history = self.replay(judgement)?;
         self.check(&history.replay)?;
+        self.check_unwitnessed()?;
         self.clean(judgement)?;
         self.notes.extend(self.witnessed.is_none().then_some(RecoveryNote::Unwitnessed));
         self.hand_out(history)
@@ -401,6 +402,29 @@ impl<'a> Recovery<'a> {
              member that is alone is restored from a backup"
         );
         Fault::new("recover the log", place, cause)
+    }
+
+    /// Refuses a log that has lost its witness and may have gone on in a further file. The last
+    /// batch of a segment gets its descriptor when the next segment begins.
+    fn check_unwitnessed(&self) -> Result<(), Fault> {
+        let Some(scan) = self.live.last().filter(|_| self.witnessed.is_none()) else {
+            return Ok(());
+        };
+        let Some((head, (_, last))) = scan.head.as_ref().zip(scan.found.last_key_value()) else {
+            return Ok(());
+        };
+        let had_witness = head.has_witness && last.header.watermark >= head.first_number;
+        if !had_witness || last.descriptor == Descriptor::Absent {
+            return Ok(());
+        }
+        let cause = format!(
+            "it is missing or damaged, and so probably is the file after {}: acknowledged writes \
+             may be lost. Put the files back if they were moved. Otherwise restore this member \
+             from the others: remove its data and add it again as a new member; a member that is \
+             alone is restored from a backup",
+            scan.file
+        );
+        Err(Fault::new("recover the log", Witness::file().to_string(), cause))
     }
 
     /// The fault if the segment that the witness names is not part of the log.

@@ -126,6 +126,8 @@ pub struct SegmentHeader {
     pub first: Index,
     /// Checksum of the header of the batch before it.
     pub chain: u32,
+    /// Whether its writer keeps a [`witness`](super::witness).
+    pub has_witness: bool,
 }
 
 /// Why a block contains no header.
@@ -154,6 +156,7 @@ impl SegmentHeader {
         writer.u64(self.first_number);
         writer.u64(self.first.0);
         writer.u32(self.chain);
+        writer.u32(u32::from(self.has_witness));
         let crc = crc32fast::hash(&bytes[12..USED]);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -180,6 +183,7 @@ impl SegmentHeader {
             first_number: reader.u64(),
             first: Index(reader.u64()),
             chain: reader.u32(),
+            has_witness: reader.u32() == 1,
         })
     }
 }

@@ -144,6 +144,16 @@ impl Wal {
         self.name(self.witness.newest, ops);
     }
 
+    /// The batch that [`Wal::witness`] notes if it is called now.
+    pub fn to_witness(&self) -> u64 {
+        self.witness.newest.number
+    }
+
+    /// Whether recovery would notice the loss of this batch.
+    pub fn is_witnessed(&self, number: u64) -> bool {
+        self.witness.covers(number)
+    }
+
     /// Lets the witness name a durable batch, now or after the running write.
     pub(super) fn name(&mut self, reached: Reached, ops: &mut Vec<(Token, DiskOp)>) {
         let witness = &mut self.witness;

@@ -75,6 +75,15 @@ fn the_fault_names_the_lost_file_and_says_what_to_do() {
 }
 
 #[test]
+fn the_loss_of_the_witness_together_with_the_newest_file_is_refused() {
+    let world = with_entries(12);
+    let mut image = world.disk.image();
+    image.retain(|file, _| ![file_name(2), Witness::file()].contains(file));
+    let fault = reopen(&world, image).expect_err("the first file is full");
+    assert!(fault.cause.contains("the file after wal/0000000000000001.seg"), "{fault}");
+}
+
+#[test]
 fn a_log_without_any_file_is_refused_although_there_is_no_checkpoint() {
     let fault = reopen(&with_entries(3), Image::new()).expect_err("it is gone");
     assert!(fault.cause.contains("the log is missing"), "{fault}");
