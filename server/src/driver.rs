@@ -140,6 +140,13 @@ impl Driver {
         self.node.set_wall_clock(now.0);
     }
 
+    /// Notes the end of the log in the next turn, without waiting for its period. Returns the batch
+    /// to pass to [`Wal::is_witnessed`].
+    pub(crate) fn witness_log(&mut self) -> u64 {
+        self.wal.witness(&mut self.ops);
+        self.wal.to_witness()
+    }
+
     /// Whether [`Driver::idle`] has work.
     pub fn looks_ahead(&self) -> bool {
         self.node.looks_ahead()

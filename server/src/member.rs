@@ -45,7 +45,7 @@ use crate::slow::SlowOptions;
 use crate::spans::{Sink, Spans, Traced};
 use crate::tls::MemberTls;
 use crate::tls::accept::Session;
-use crate::worker::{DiskQueue, Worker};
+use crate::worker::{DiskQueue, LogEnd, Worker};
 
 /// Unsent bytes at which a stream is full.
 pub(crate) const STREAM_BYTES_MAX: usize = 4 << 20;
@@ -162,6 +162,10 @@ pub struct Member<R: Runtime> {
     observer: Rc<dyn Observer>,
     /// The member's archive, if it has one.
     pub archive: Option<Rc<RefCell<Archive>>>,
+    /// Set when the member stops. The driver's task looks at it in each turn.
+    pub(crate) log_end: Rc<Cell<LogEnd>>,
+    /// Starts a turn of the driver.
+    pub(crate) wake: Arc<Notify>,
 }
 
 /// The disk of a member: its blocking form for recovery, its queued form for running.
@@ -244,6 +248,8 @@ impl<R: Runtime> Member<R> {
             config: Rc::new(config),
             observer,
             archive: archive.map(|archive| Rc::new(RefCell::new(archive))),
+            log_end: Rc::default(),
+            wake: disks.wake.clone(),
         };
         member.listen_to_peers().await?;
         let driver = Driver::new(booted, member.runtime.now());
@@ -271,8 +277,9 @@ impl<R: Runtime> Member<R> {
             runtime: self.runtime.clone(),
         };
         let (fault, stopped) = (self.fault.clone(), self.stopped.clone());
+        let log_end = self.log_end.clone();
         self.runtime.spawn(async move {
-            fault.set(Some(worker.run(driver).await));
+            fault.set(Some(worker.run_noting(driver, &log_end).await));
             stopped.notify_one();
         });
     }

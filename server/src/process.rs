@@ -28,6 +28,7 @@ use crate::observer::Observer;
 use crate::probe::{HttpGate, MemberProbe, accept, bind};
 use crate::tokio_runtime::TokioRuntime;
 use crate::web::Web;
+use crate::worker::LogEnd;
 
 /// How long a leader that stops waits for another to take over.
 const HANDOVER: Duration = Duration::from_millis(1200);
@@ -203,7 +204,7 @@ fn open_archive(
 }
 
 /// Stops a member in this order: it accepts no more clients and hands over the leadership, the open
-/// calls end, and the applied state is saved.
+/// calls end, the applied state is saved, and the end of the log is noted.
 async fn stop(member: &Member<TokioRuntime>, threads: &EdgeThreads) {
     member.close();
     member.sessions.borrow_mut().hand_over();
@@ -220,7 +221,13 @@ async fn stop(member: &Member<TokioRuntime>, threads: &EdgeThreads) {
     // All members may be stopping, so each one writes the entries that the archive lacks. What is
     // left stays in the log until the next start.
     wait_until(SAVE, || archive.is_none_or(|one| !one.borrow().delays_stop())).await;
+    member.log_end.set(LogEnd::Wanted);
+    member.wake.notify_one();
+    wait_until(NOTE_LOG_END, || member.log_end.get() == LogEnd::Noted).await;
 }
+
+/// The longest wait for one small write. A full disk may refuse it.
+const NOTE_LOG_END: Duration = Duration::from_secs(1);
 
 async fn wait_until(patience: Duration, done: impl Fn() -> bool) {
     let start = std::time::Instant::now();

@@ -6,7 +6,7 @@
 //! Threads exchange disk operations, and in batches the requests of those further edges and their
 //! answers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +37,28 @@ fn is_command(input: &DriverInput) -> bool {
     matches!(input, DriverInput::Request(Request { ask: Ask::Propose(_), .. }))
 }
 
+/// The last step of an orderly stop: the log's end is noted, so that the next start notices damage
+/// to the very last writes, too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LogEnd {
+    #[default]
+    Open,
+    Wanted,
+    /// The witness is being written for this batch.
+    Noting(u64),
+    Noted,
+}
+
+impl LogEnd {
+    fn advanced(self, driver: &mut Driver) -> LogEnd {
+        match self {
+            LogEnd::Wanted => LogEnd::Noting(driver.witness_log()).advanced(driver),
+            LogEnd::Noting(batch) if driver.wal().is_witnessed(batch) => LogEnd::Noted,
+            other => other,
+        }
+    }
+}
+
 /// The parts of a member around its driver.
 pub struct Worker<R: Runtime> {
     /// The client sessions of this thread.
@@ -59,7 +81,12 @@ pub struct Worker<R: Runtime> {
 
 impl<R: Runtime> Worker<R> {
     /// Runs `driver` until a fault stops it.
-    pub async fn run(&self, mut driver: Driver) -> Fault {
+    pub async fn run(&self, driver: Driver) -> Fault {
+        self.run_noting(driver, &Cell::default()).await
+    }
+
+    /// As [`Worker::run`]. Also notes the end of the log when `log_end` asks for that.
+    pub(crate) async fn run_noting(&self, mut driver: Driver, log_end: &Cell<LogEnd>) -> Fault {
         let (mut inbox, mut completions) = (Vec::new(), Vec::new());
         let mut writes = LogWrites::new();
         let access = |edge: &Arc<EdgeMailboxes>| -> Rc<dyn MailboxAccess> { Rc::new(edge.clone()) };
@@ -91,6 +118,7 @@ impl<R: Runtime> Worker<R> {
             let published = !driver.output.publications.is_empty();
             let times = TurnTimes { began, ended, asked, durable, published };
             self.deliver(&mut driver, &mut router, &times);
+            log_end.set(log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;
             }

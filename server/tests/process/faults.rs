@@ -124,6 +124,19 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
 }
 
 #[tokio::test]
+async fn after_an_orderly_stop_the_loss_of_the_last_write_is_noticed() {
+    let mut server = Server::start("stopped-last", &[]).await;
+    server.kv().await.put(put("key", "the very last value")).await.expect("is put");
+    server.stop().await;
+    let (segment, _) = batches(&server);
+    let mut bytes = fs::read(&segment).expect("is read");
+    let at = bytes.windows(19).position(|window| window == b"the very last value");
+    bytes[at.expect("the log has the value") / BLOCK * BLOCK..].fill(0);
+    fs::write(&segment, bytes).expect("is written");
+    has_all(&server.refuses(), &["is missing now", "lost"]);
+}
+
+#[tokio::test]
 async fn a_torn_last_batch_is_cut_loudly() {
     let mut server = killed("torn").await;
     let (segment, batches) = batches(&server);
