@@ -34,7 +34,8 @@ use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOpt
 
 use super::CACHE_BYTES;
 use crate::backup::making::Making;
-use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State};
+use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::origin::DONE;
 use crate::identity;
 use overlay::Overlay;
 
@@ -118,9 +119,22 @@ fn folder_of(path: &Path) -> Result<Option<PathBuf>, String> {
         Ok(State::Replaced) if layout.has_data_of_etcd()? => return Ok(None),
         Ok(state) => layout.folder(state),
         // The operator has chosen etcd's data.
-        Err(_) if path != data_dir && layout.has_data_of_etcd()? => return Ok(None),
+        Err(why) if path != data_dir && layout.has_data_of_etcd()? => {
+            eprintln!("Warning: reading etcd's files, which lack all writes to Holdfast: {why}");
+            return Ok(None);
+        }
         Err(why) => return Err(why),
     };
+    let is_lost = folder == layout.side.as_path() && !has_state(&folder);
+    if is_lost && (folder.join(DONE).exists() || has_file(&folder.join("wal"), &["seg"])?) {
+        return Err(format!(
+            "{} is missing, so Holdfast's data cannot be read: restore a snapshot. Any files of \
+             etcd in {} lack all writes to Holdfast. To read them anyway, copy them to another \
+             directory",
+            folder.join(SUPERBLOCK).display(),
+            layout.member.display()
+        ));
+    }
     if has_state(&folder) && layout.has_data_of_etcd()? {
         eprintln!(
             "Reading Holdfast's data in {}. To read the older files of etcd, copy them to another \

@@ -13,7 +13,7 @@ use holdfast_storage::disk::rename_file;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::member::Member;
-use crate::rig::{Server, binary, has_all};
+use crate::rig::{Server, binary, has_all, run};
 
 const ROOT: [&str; 2] = ["--user", "root:secret"];
 const DATABASE: &str = "member/snap/db";
@@ -105,6 +105,8 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
         server.kill();
         fs::write(data_dir.join("holdfast/taken-over"), "1").expect("is written");
         has_all(&server.refuses(), &["an etcd has run in", "holdfast away"]);
+        let database = data_dir.join(DATABASE).display().to_string();
+        has_all(&run("util", &["hashkv", &database]).1, &["Warning: reading etcd's files"]);
 
         fs::remove_dir_all(data_dir.join("member")).expect("etcd's files may be deleted");
         start(&mut server).await;
@@ -132,6 +134,13 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
     server.kill();
     fs::remove_file(data_dir.join("holdfast/data/superblock")).expect("is there");
     has_all(&server.refuses(), &["data/superblock is missing"]);
+    let target = data_dir.with_extension("rescued").display().to_string();
+    for source in [data_dir.clone(), data_dir.join("member"), data_dir.join(DATABASE)] {
+        let source = source.display().to_string();
+        let (succeeded, said) =
+            run("util", &["snapshot", "restore", &source, "--data-dir", &target]);
+        assert!(!succeeded && said.contains("data/superblock is missing"), "{said}");
+    }
 }
 
 #[tokio::test]
