@@ -198,6 +198,8 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<Snapshot, String> {
     for entry in log.entries {
         apply(&entry, &mut machine, &mut engine).map_err(told)?;
     }
+    let last = engine.mark().applied;
+    eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
     Ok(engine.publish())
 }
 

@@ -205,12 +205,14 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     server.kill();
     let before = files(&data_dir);
     // The hash of `status` covers the last entry's index, which the member raises by itself.
+    let result = |args: &[&str]| util(args).lines().next().expect("there is one").to_owned();
     let status = |path: &str| {
-        util(&["snapshot", "status", path]).split_once(',').map(|(_, rest)| rest.to_owned())
+        result(&["snapshot", "status", path]).split_once(',').map(|(_, rest)| rest.to_owned())
     };
     for path in &paths {
         assert_eq!(status(path), status(&saved));
-        assert_eq!(util(&["hashkv", path]), util(&["hashkv", &saved]));
+        assert_eq!(result(&["hashkv", path]), result(&["hashkv", &saved]));
+        has_all(&util(&["snapshot", "status", path]), &["log ends in term ", " with entry "]);
     }
     util(&["snapshot", "restore", &paths[2], "--data-dir", &target]);
     assert!(files(&data_dir) == before, "a file has changed");
