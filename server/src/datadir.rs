@@ -197,6 +197,11 @@ impl DataDir {
             log::succeed(folder, wal_dir)?;
         }
         log::settle(folder, wal_dir)?;
+        log::check_id(folder)?;
+        // The member starts on a full disk, too. The next start tries again.
+        if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
+            warn!(error, "the id of the log directory could not be written");
+        }
         if needs_side {
             self.write_notes(state);
         }
@@ -249,6 +254,8 @@ impl DataDir {
         let layout = &self.layout;
         let (member, side) = (layout.member.display(), layout.side.display());
         log::settle(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
+        // `member` takes its id from the log, so a wrong log must be noticed before the move.
+        log::check_id(&layout.side)?;
         let error = if layout.side_is_apart() {
             format!("{side} is on a file system of its own: mount or link that as {member}")
         } else {

@@ -7,7 +7,9 @@
 //! moved while the member was stopped is used in the directory that the flag names; (3) a member
 //! writes the file [`MARK`] into its log directory. If there is neither that file nor a log, the
 //! start is refused: the disk is probably not mounted; (4) the log of a member that was reset or
-//! restored is set aside, and never read with the new data.
+//! restored is set aside, and never read with the new data; (5) the member's folder and its log
+//! directory have the same random [`ID`], so data that is moved back is never read with the log of
+//! its successor.
 //!
 //! Worked example: a member was started with `--wal-dir=/fast/wal`. Without the flag its start is
 //! refused, and the message says that its log is in `/fast/wal`. After `mv /fast/wal /faster/wal`
@@ -24,9 +26,13 @@ use tracing::warn;
 use super::layout::{Layout, SUPERBLOCK, exists, has_extension, names};
 use super::steps::{self, REPLACED, Step};
 use super::{Obstacle, exclusive};
+use crate::identity;
 
 /// The file that marks a log directory. It names the data directory that the log belongs to.
 pub(super) const MARK: &str = "data-dir";
+
+/// The file that ties a log directory to a member's folder. It moves with the log's files.
+pub(super) const ID: &str = "log-id";
 
 /// The extensions of the files in a log of etcd.
 pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
@@ -103,6 +109,52 @@ pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Str
         steps.extend([Step::Rename(link, moved.clone()), Step::Remove(moved)]);
     }
     Ok(steps)
+}
+
+/// Refuses a log that belongs to other data than that in `folder` (law 5). Earlier releases wrote
+/// no ids, so a missing id is accepted.
+pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
+    let link = folder.join("wal");
+    match (id_in(folder)?, id_in(&link)?) {
+        (Some(ours), Some(theirs)) if ours != theirs => {
+            let place = link.canonicalize().unwrap_or(link);
+            Err(format!(
+                "the log in {0} belongs to other data than {1}. A reset or a restore moves the \
+                 former log to {0}/{REPLACED}. If the file {ID} there equals {1}/{ID}, move the \
+                 files of {0} away, and move those of {REPLACED} in",
+                place.display(),
+                folder.display()
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The steps that give `folder` and its linked log directory the same id, where one is missing.
+pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, String> {
+    let link = folder.join("wal");
+    if !link.is_symlink() {
+        return Ok(Vec::new());
+    }
+    let write = |place: &Path, id: String| Step::Write(place.join(ID), id);
+    Ok(match (id_in(folder)?, id_in(&link)?) {
+        (Some(_), Some(_)) => Vec::new(),
+        (Some(id), None) => vec![write(&link, id)],
+        (None, Some(id)) => vec![write(folder, id)],
+        (None, None) => {
+            let id = format!("{:016x}\n", identity::random().map_err(|error| error.to_string())?);
+            vec![write(folder, id.clone()), write(&link, id)]
+        }
+    })
+}
+
+fn id_in(folder: &Path) -> Result<Option<String>, String> {
+    let file = folder.join(ID);
+    match fs::read_to_string(&file) {
+        Ok(id) => Ok(Some(id)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {}: {error}", file.display())),
+    }
 }
 
 /// Whether a member has used this directory as its `--wal-dir`.

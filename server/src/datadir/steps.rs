@@ -136,7 +136,7 @@ pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, String> {
     let (retiring, migrated) = (layout.side.join(RETIRING), layout.member.join(MIGRATED));
     let mut steps = fence_side(layout);
     steps.push(Step::Folder(retiring.clone()));
-    for name in ["data", "wal", NOTE, DONE, TAG, NEW_LOG, "probe"] {
+    for name in ["data", "wal", NOTE, DONE, TAG, NEW_LOG, log::ID, "probe"] {
         let path = layout.side.join(name);
         if name == "wal" && path.is_symlink() {
             // The directory of `--wal-dir` goes on with the member's new log.

@@ -35,6 +35,7 @@ use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOpt
 use super::CACHE_BYTES;
 use crate::backup::making::Making;
 use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::log::check_id;
 use crate::datadir::origin::DONE;
 use crate::identity;
 use overlay::Overlay;
@@ -176,7 +177,9 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<Snapshot, String> {
     let (cluster, member) = (identity.cluster, identity.member);
     let whose =
         WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() };
-    let recovered = Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied);
+    let recovered = check_id(folder).and_then(|()| {
+        Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(told)
+    });
     let revision = engine.mark().revision.0;
     let log = match recovered {
         Ok((_, log)) => log,

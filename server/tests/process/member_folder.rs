@@ -110,6 +110,29 @@ async fn a_restored_log_directory_may_replace_the_former_one() {
 }
 
 #[tokio::test]
+async fn a_member_that_is_moved_back_does_not_get_the_log_of_its_successor() {
+    let mut server = with_wal_dir("runbook-moved-back");
+    let member = server.layout.files(0);
+    let old = member.with_extension("old");
+    let [fast, newer, target] =
+        ["fast", "newer", "target"].map(|name| server.layout.dir.join(name));
+    backup(&mut server).await;
+    rename_file(&member, &old).expect("is moved");
+    assert_eq!(state(&mut server).await, "");
+    let wanted = ["belongs to other data", "fast/replaced"];
+    let (succeeded, said) =
+        run("util", &["snapshot", "restore", &text(&old), "--data-dir", &text(&target)]);
+    assert!(!succeeded, "{said}");
+    has_all(&said, &wanted);
+    delete_member(&server);
+    rename_file(&old, &member).expect("is moved");
+    has_all(&server.refuses(), &wanted);
+    rename_file(&fast, &newer).expect("is moved");
+    rename_file(&newer.join("replaced"), &fast).expect("is moved");
+    assert_eq!(state(&mut server).await, "broken");
+}
+
+#[tokio::test]
 async fn the_directory_of_an_earlier_release_is_migrated() {
     let mut server = Server::prepare("earlier", &[]);
     let side = server.layout.data_dir(0).join("holdfast");
