@@ -139,7 +139,7 @@ impl DataDir {
             let (member, side) = (self.layout.member.display(), self.layout.side.display());
             info!(
                 "{member} is not used any more: Holdfast has taken the data over into {side}. To \
-                 reset this member, delete both"
+                 reset this member, delete both, and empty the directory of --wal-dir if that is set"
             );
         }
     }
