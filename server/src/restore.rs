@@ -115,7 +115,7 @@ pub struct Restored {
     pub timeline: Option<Timeline>,
     /// The number that was added to the revision.
     pub raised: u64,
-    /// The time of the last restored entry. `None` if the source is no archive.
+    /// The time of the last restored entry. `None` if the source does not record it.
     pub time: Option<Time>,
     /// Whether the change after the wanted time has no time of its own, and so may be older.
     pub is_next_undated: bool,
@@ -261,7 +261,10 @@ fn make(
                 .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
             records
         }
-        Source::Stopped(stopped) => copy::import(&stopped.state, &target, &mut store, progress)?,
+        Source::Stopped(stopped) => {
+            time = stopped.time;
+            copy::import(&stopped.state, &target, &mut store, progress)?
+        }
         Source::File(file) if dump::is_dump(file) => {
             dump::import(file, &target, &mut store, progress)?
         }

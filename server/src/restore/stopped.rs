@@ -20,6 +20,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_archive::time::Time;
 use holdfast_core::codec;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::Incarnation;
@@ -46,6 +47,8 @@ mod overlay;
 pub(crate) struct Stopped {
     /// The state after the last entry of the log.
     pub state: Snapshot,
+    /// The time of the last entry with commands, if it has one and follows the checkpoint.
+    pub time: Option<Time>,
     _locks: Vec<File>,
 }
 
@@ -61,8 +64,8 @@ impl Stopped {
         let locks = locks.iter().filter_map(|file| lock(file, &folder).transpose());
         let _locks = locks.collect::<Result<_, _>>()?;
         let state = read(&folder, may_skip_log);
-        let state = state.map_err(|why| format!("{}: {why}", folder.display()))?;
-        Ok(Some(Stopped { state, _locks }))
+        let (state, time) = state.map_err(|why| format!("{}: {why}", folder.display()))?;
+        Ok(Some(Stopped { state, time, _locks }))
     }
 
     /// Writes the file that `ctl snapshot save` would get from the member. The file has no name, and
@@ -167,7 +170,7 @@ fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
     }
 }
 
-fn read(folder: &Path, may_skip_log: bool) -> Result<Snapshot, String> {
+fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), String> {
     let told = |fault: Fault| fault.to_string();
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
     let identity = Engine::identity(&*disk).map_err(told)?;
@@ -197,13 +200,16 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<Snapshot, String> {
     for cut in log.notes.iter().filter(|note| matches!(note, RecoveryNote::Cut { .. })) {
         eprintln!("Note: in the result, {cut}");
     }
+    let has_commands =
+        |entry: &&Entry| matches!(entry.kind, EntryKind::Normal) && !entry.data.is_empty();
+    let time = log.entries.iter().rfind(has_commands).and_then(|entry| codec::time_of(&entry.data));
     let mut machine = Machine::load(&Limits::default(), &engine);
     for entry in log.entries {
         apply(&entry, &mut machine, &mut engine).map_err(told)?;
     }
     let last = engine.mark().applied;
     eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
-    Ok(engine.publish())
+    Ok((engine.publish(), time.map(Time)))
 }
 
 fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {

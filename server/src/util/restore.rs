@@ -58,10 +58,12 @@ pub fn run(flags: &Restore) -> Result<String, Failure> {
             timeline.0, restored.raised
         );
     }
-    if let Some(time) = restored.time {
-        let revision = restored.revision.0.saturating_sub_unsigned(restored.raised);
-        text += &format!("the state is that of revision {revision} at {time}\n");
-    }
+    let revision = restored.revision.0.saturating_sub_unsigned(restored.raised);
+    let when = match restored.time {
+        Some(time) => format!(" at {time}"),
+        None => "; the source does not record the time".to_owned(),
+    };
+    text += &format!("the state is that of revision {revision}{when}\n");
     if restored.is_next_undated {
         text += UNDATED;
     }

@@ -237,7 +237,8 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
         assert_eq!(result(&["hashkv", path]), result(&["hashkv", &saved]));
         has_all(&util(&["snapshot", "status", path]), &["log ends in term ", " with entry "]);
     }
-    util(&["snapshot", "restore", &paths[2], "--data-dir", &target]);
+    let said = util(&["snapshot", "restore", &paths[2], "--data-dir", &target]);
+    has_all(&said, &["the state is that of revision 4 at 2"]);
     assert!(files(&data_dir) == before, "a file has changed");
     rescued.restart().await;
     assert_eq!(ctl(&rescued, &["get", "state"]), "state\nin the log\n");
@@ -249,7 +250,8 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     let restore = ["snapshot", "restore", &paths[0], "--data-dir", &other, "--skip-hash-check"];
     let (succeeded, said) = run("util", &restore[..5]);
     assert!(!succeeded && said.contains("With --skip-hash-check"), "{said}");
-    has_all(&util(&restore), &["Warning: ", "All changes after revision", "restored "]);
+    let said = util(&restore);
+    has_all(&said, &["Warning: ", "All changes after revision", "does not record the time"]);
 }
 
 #[tokio::test]
