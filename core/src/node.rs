@@ -310,6 +310,12 @@ impl Node {
         self.disputes.log_facts()
     }
 
+    /// Tells a new node that its log has begun after a checkpoint, as it does after a restore.
+    /// Restores of earlier releases leave no trace in the state.
+    pub fn log_began_late(&mut self) {
+        self.disputes.log_began_late();
+    }
+
     /// The term of a log entry; `None` for an index after the end of the log, or before its start.
     pub fn log_term(&self, index: Index) -> Option<Term> {
         self.raft.log().term_at(index)

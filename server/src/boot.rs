@@ -110,7 +110,10 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         tells_entries: config.archives,
     };
     engine.publish();
-    let node = Node::new(node, boot, &engine, now)?;
+    let mut node = Node::new(node, boot, &engine, now)?;
+    if engine.log_restart() != Position::default() {
+        node.log_began_late();
+    }
     let (incarnation, notes) = (config.incarnation, recovered.notes);
     let member = config.member;
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })

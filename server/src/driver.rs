@@ -420,6 +420,12 @@ impl Driver {
             }
             Effect::Discard { at } => self.engine.discard(at, &mut self.ops),
             Effect::Membership(membership) => {
+                if membership.members.len() == 1
+                    && let Err(error) = old_copy::lift(&*self.disk)
+                {
+                    let warning = format!("cannot check or remove data/old-copy: {error}");
+                    self.output.warnings.push(warning);
+                }
                 self.formats.set_members(&membership);
                 self.choose_formats();
                 self.output.orders.push(DriverOrder::Membership(membership));

@@ -148,6 +148,12 @@ impl Disputes {
         &self.own.log
     }
 
+    /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
+    /// sent it that checkpoint, so it was restored.
+    pub fn log_began_late(&mut self) {
+        self.own.log.is_imported |= self.own.is_only_voter() && self.own.known.removed.is_empty();
+    }
+
     /// The table of members has changed.
     pub fn set_membership(&mut self, known: Membership) {
         self.contacts.retain(|peer, _| !known.removed.contains(peer));
@@ -228,7 +234,9 @@ impl Disputes {
         // Before that, the member's own log may still have a change of the members.
         let leads_alone = is_alone && node.role == Role::Leader && !raft.change_pending();
         if self.has_lost_its_data(leads_alone) {
-            return Some(Verdict::Halt(members::reborn(node.member)));
+            let has_keys = leads_alone && state.revision > Revision(1);
+            let fault = if has_keys { founded_twice } else { members::reborn };
+            return Some(Verdict::Halt(fault(node.member)));
         }
         if is_alone {
             self.is_due = !leads_alone;
@@ -379,6 +387,19 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
         found.0
     );
     old_copy(member.to_string(), cause)
+}
+
+/// The fault with which a lone founder that has keys halts when a peer knows it by another birth.
+/// Only the operator knows which of the two clusters is wanted.
+fn founded_twice(member: MemberId) -> Fault {
+    Fault::new(
+        "a peer belongs to an earlier cluster that this member has founded",
+        member.to_string(),
+        "the peer knows this member with another data directory. Nothing was changed. If the cluster was \
+         founded anew on purpose, stop the members of the earlier one, and start this member again. If \
+         this member has lost its data, the earlier cluster lacks all that was written here: do not start \
+         this member again, but remove it from that cluster and add a new one",
+    )
 }
 
 /// The fault with which a member halts whose voters have another history.

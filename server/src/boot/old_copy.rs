@@ -36,16 +36,26 @@ pub(crate) fn mark(disk: &dyn Disk, mut fault: Fault) -> Fault {
     fault
 }
 
-/// Refuses a disk that has the mark. A forced start removes the mark.
+/// Removes the mark, if there is one. A marked member runs only if it was forced, and applies no
+/// entry before the forced start is durable. So call this after an entry was applied.
+pub(crate) fn lift(disk: &dyn Disk) -> io::Result<()> {
+    if is_marked(disk)? {
+        disk.perform(DiskOp::Remove { file: file() })?;
+    }
+    Ok(())
+}
+
+fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
+    let file = file();
+    Ok(disk.list(file.folder())?.iter().any(|(name, _)| *name == file))
+}
+
+/// Refuses a disk that has the mark, unless the start is forced.
 pub(super) fn refuse(disk: &dyn Disk, is_forced: bool) -> Result<(), Fault> {
     let file = file();
-    let failed =
-        |error: io::Error| Fault::new("opening the data directory", file.to_string(), error);
-    if disk.list(file.folder()).map_err(failed)?.iter().all(|(name, _)| *name != file) {
+    let failed = |error| Fault::new("opening the data directory", file.to_string(), error);
+    if !is_marked(disk).map_err(failed)? || is_forced {
         return Ok(());
-    }
-    if is_forced {
-        return disk.perform(DiskOp::Remove { file: file.clone() }).map(drop).map_err(failed);
     }
     let mut text = vec![0; BLOCK];
     drop(disk.read(&file, 0, &mut text));

@@ -68,10 +68,28 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     // The operator chooses the copy. The other member does not stop it again.
     cluster.start(0, &[0], "new", &["--force-new-cluster"]);
     cluster.put(0, "forced").await;
+    cluster.kill(0);
+    cluster.start(0, &[0], "new", &[]);
     cluster.start(1, &[0, 1], "existing", &[]);
     says(&cluster.layout, 1, "has another history than the other").await;
     cluster.put(0, "last").await;
     assert!(cluster.has(0, "alone").await && !cluster.has(0, "grown").await);
+}
+
+#[tokio::test]
+async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns() {
+    let mut cluster = Cluster::new("founded-twice", 2, 1);
+    cluster.put(0, "first").await;
+    cluster.grow(1, &[0, 1]).await;
+    (0..2).for_each(|at| cluster.kill(at));
+    fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    cluster.start(0, &[0], "new", &[]);
+    cluster.put(0, "anew").await;
+    cluster.start(1, &[0, 1], "existing", &[]);
+    has_all(&cluster.ends(0, 1), &["stop the members of the earlier one"]);
+    cluster.kill(1);
+    cluster.start(0, &[0], "new", &[]);
+    assert!(cluster.has(0, "anew").await);
 }
 
 #[tokio::test]
