@@ -62,7 +62,10 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
     let archived = Archived::open(&flags.archive.from, flags.archive.archive_keys.as_deref())?;
     let timelines = archived.catalog.timelines().filter(|(_, history)| !history.is_empty());
     let newest = timelines.clone().max_by_key(|(_, history)| history.last().map(|end| end.time));
-    let newest = newest.map(|(timeline, _)| timeline);
+    // A restore takes this timeline. Until it has a snapshot, the one before is checked.
+    let restored = archived.catalog.newest_at(crate::runtime::wall_clock());
+    let restored = timelines.clone().find(|(timeline, _)| Some(*timeline) == restored);
+    let newest = restored.or(newest).map(|(timeline, _)| timeline);
     let mut timelines = timelines.filter(|(one, _)| flags.all || Some(*one) == newest).peekable();
     if timelines.peek().is_none() {
         return Err("there is no snapshot in the archive yet".to_owned().into());
