@@ -174,6 +174,13 @@ impl Limits {
         self.uncommitted_bytes_max.min(self.unsaved_bytes_max.div_ceil(2))
     }
 
+    /// Bytes of forwarded proposals that a leader keeps while it proposes nothing. It drops further
+    /// ones. The least value leaves room for the proposals of several turns.
+    pub(crate) fn gathered_bytes_max(&self) -> usize {
+        let unsaved = usize::try_from(self.unsaved_bytes_max).unwrap_or(usize::MAX);
+        self.queued_bytes_max.min(unsaved.max(16 << 20))
+    }
+
     /// Most puts with `ignore_value` in an entry of several commands. Each may store a value of the
     /// largest size, and together they stay within a quarter of [`Limits::unsaved_bytes_max`].
     pub(crate) fn entry_kept_values_max(&self) -> u64 {

@@ -73,7 +73,7 @@ impl Node {
         match message.kind {
             RaftKind::Append => !message.entries.is_empty() && self.has_too_many_entries(),
             RaftKind::Propose => {
-                self.proposer.gathered_bytes() >= self.config.limits.queued_bytes_max
+                self.proposer.gathered_bytes() >= self.config.limits.gathered_bytes_max()
             }
             _ => false,
         }
