@@ -80,7 +80,12 @@ impl OwnView {
     /// Whether a peer shows that it has another history.
     pub fn is_foreign(&self, told: &Introduction) -> bool {
         let (Some(own), Some(other)) = (self.history(), told.history()) else { return false };
-        if own != other && !self.is_related(told) {
+        // A peer that was forced to go on without this member refuses it as removed. This member
+        // must hear that reason, also if it never learned the peer's birth.
+        let has_left_it = own.restored == other.restored
+            && told.members().iter().all(|listed| listed.id != self.member)
+            && self.lists(told.peer);
+        if own != other && !has_left_it && !self.is_related(told) {
             return true;
         }
         // A peer of this history that the state does not list was added later. So it has every
@@ -238,6 +243,15 @@ mod tests {
         let mut one = member(1, 0, &[1, 5], &gone[..1]);
         let old = member(4, 0, &[1, 2, 4], &[]);
         assert_eq!(one.objection(&told(&old)), Some(PeerRefusal::OtherHistory));
+    }
+
+    #[test]
+    fn a_member_that_knows_no_births_hears_that_a_forced_peer_has_removed_it() {
+        let mut forced =
+            member(3, 0, &[3], &[MemberId(1), MemberId(2), force_marker(Incarnation(9))]);
+        let mut old = member(1, 0, &[1, 2, 3], &[]);
+        assert_eq!(forced.objection(&told(&old)), Some(PeerRefusal::Removed));
+        assert_eq!(old.objection(&told(&forced)), None);
     }
 
     #[test]
