@@ -194,12 +194,9 @@ impl<R: Runtime> Member<R> {
         observer: Rc<dyn Observer>,
     ) -> Result<Member<R>, Fault> {
         let booted = boot(disks.disk.clone(), &config.boot, runtime.now())?;
-        for note in &booted.notes {
-            observer.warn(&note.to_string());
-        }
+        booted.notes.iter().for_each(|note| observer.warn(&note.to_string()));
         let state = booted.engine.snapshot();
-        let members = machine::members(&state);
-        check_name(&members, &config)?;
+        check_name(&machine::members(&state), &config)?;
         let wake = disks.wake.clone();
         let ring: Rc<dyn Fn()> = Rc::new(move || wake.notify_one());
         let peers = Peers::new(
