@@ -225,8 +225,8 @@ fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room()
     alone.disk.set_capacity(alone.disk.used());
     alone.restart(false);
     assert_eq!(alone.put("d"), Err(Rejection::NoSpace));
-    // Only a checkpoint can free the space for the next segment.
-    alone.disk.set_capacity(alone.disk.used() + (200 << 10));
+    // There is room for the superblock, the checkpoint, the reserve and the next segment.
+    alone.disk.set_capacity(alone.disk.used() + (400 << 10));
     alone.pass(Duration::from_secs(3));
     alone.put("d").expect("there is room again");
     assert_eq!(alone.keys(), ["a", "b", "d"]);
