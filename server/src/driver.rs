@@ -43,6 +43,9 @@ pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 /// end of the log is noted.
 const RETRY: Duration = Duration::from_millis(500);
 
+/// The shortest time between two warnings about failed checkpoints.
+const CHECKPOINT_WARNING_PAUSE: Duration = Duration::from_secs(30);
+
 /// One member: its core, log and storage engine.
 pub struct Driver {
     /// The results of the last turn. The caller takes them out.
@@ -66,6 +69,8 @@ pub struct Driver {
     installing: Option<(SnapshotMeta, u64)>,
     /// The core has ordered a checkpoint that the engine could not begin.
     postponed: bool,
+    /// The earliest time for the next warning about a failed checkpoint.
+    next_checkpoint_warning: Instant,
     restored: bool,
     full: bool,
     next_retry: Instant,
@@ -94,6 +99,7 @@ impl Driver {
             formats,
             installing: None,
             postponed: false,
+            next_checkpoint_warning: now,
             restored: false,
             full: false,
             next_retry: now + RETRY,
@@ -271,7 +277,7 @@ impl Driver {
                     self.step(now, Input::Checkpointed { at });
                 }
                 EngineEvent::CheckpointFailed { cause } => {
-                    self.output.warnings.push(format!("no checkpoint could be made: {cause}"));
+                    self.warn_of_checkpoint(now, &cause);
                     self.step(now, Input::CheckpointFailed);
                 }
                 EngineEvent::SnapshotRefused { from, cause } => {
@@ -293,6 +299,14 @@ impl Driver {
             }
         }
         Ok(())
+    }
+
+    /// A checkpoint may fail every second for hours, so not each failure is logged.
+    fn warn_of_checkpoint(&mut self, now: Instant, cause: &Fault) {
+        if now >= self.next_checkpoint_warning {
+            self.next_checkpoint_warning = now + CHECKPOINT_WARNING_PAUSE;
+            self.output.warnings.push(format!("no checkpoint could be made: {cause}"));
+        }
     }
 
     /// Installs a staged snapshot once the restart mark in the log is durable. The order matters:

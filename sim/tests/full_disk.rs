@@ -37,6 +37,8 @@ struct Alone {
     inbox: Vec<DriverInput>,
     run: u64,
     asked: u64,
+    /// The number of warnings about failed checkpoints.
+    checkpoint_warnings: usize,
 }
 
 fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
@@ -74,7 +76,8 @@ impl Alone {
         let disk = Arc::new(disk);
         let now = Instant(1);
         let driver = start(&disk, 1, now);
-        let mut alone = Alone { disk, driver, now, inbox: Vec::new(), run: 1, asked: 0 };
+        let (inbox, checkpoint_warnings) = (Vec::new(), 0);
+        let mut alone = Alone { disk, driver, now, inbox, run: 1, asked: 0, checkpoint_warnings };
         alone.put("a").expect("there is room");
         alone.put("b").expect("there is room");
         alone.pass(Duration::from_secs(2));
@@ -94,6 +97,8 @@ impl Alone {
         self.now = self.now + TURN;
         let turned = self.driver.turn(self.now, &mut self.inbox);
         turned.unwrap_or_else(|fault| panic!("it halts: {fault}"));
+        let warnings = self.driver.output.warnings.iter();
+        self.checkpoint_warnings += warnings.filter(|text| text.contains("no checkpoint")).count();
         for order in self.driver.output.orders.drain(..) {
             let DriverOrder::Disk(token, op) = order else { continue };
             self.disk.begin(token, op);
@@ -205,8 +210,8 @@ fn a_missing_reserve_needs_no_more_room_than_its_own() {
     alone.disk.perform(DiskOp::Remove { file: reserve }).expect("it is there again");
 }
 
-#[test]
-fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room() {
+/// A member that has started on a full disk, with a log that no checkpoint has shortened.
+fn restarted_with_a_long_log() -> Alone {
     let mut alone = Alone::new(Overwrites::Elsewhere);
     (0..100).for_each(|_| drop(alone.put("a").expect("there is room")));
     let revision = alone.driver.engine().snapshot().mark().revision;
@@ -225,9 +230,29 @@ fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room()
     alone.disk.set_capacity(alone.disk.used());
     alone.restart(false);
     assert_eq!(alone.put("d"), Err(Rejection::NoSpace));
-    // There is room for the superblock, the checkpoint, the reserve and the next segment.
-    alone.disk.set_capacity(alone.disk.used() + (400 << 10));
+    alone
+}
+
+/// This much room suffices for a checkpoint. Only the checkpoint can free enough for a segment.
+const ROOM_FOR_A_CHECKPOINT: u64 = 200 << 10;
+
+#[test]
+fn a_checkpoint_that_waits_for_the_superblock_is_made_as_soon_as_there_is_room() {
+    let mut alone = restarted_with_a_long_log();
+    alone.disk.set_capacity(alone.disk.used() + ROOM_FOR_A_CHECKPOINT);
     alone.pass(Duration::from_secs(3));
+    alone.put("d").expect("there is room again");
+    assert_eq!(alone.keys(), ["a", "b", "d"]);
+}
+
+#[test]
+fn a_checkpoint_that_has_failed_for_minutes_is_made_when_there_is_room() {
+    let mut alone = restarted_with_a_long_log();
+    alone.pass(Duration::from_secs(300));
+    assert!((5..=11).contains(&alone.checkpoint_warnings), "{}", alone.checkpoint_warnings);
+    assert_eq!(alone.put("d"), Err(Rejection::NoSpace));
+    alone.disk.set_capacity(alone.disk.used() + ROOM_FOR_A_CHECKPOINT);
+    alone.pass(Duration::from_secs(33));
     alone.put("d").expect("there is room again");
     assert_eq!(alone.keys(), ["a", "b", "d"]);
 }

@@ -111,6 +111,11 @@ impl Checkpoints {
         self.is_wanted = true;
     }
 
+    /// Requests a checkpoint after a failure. It also reclaims what the failed ones could not.
+    pub fn retry(&mut self) {
+        (self.is_wanted, self.garbage) = (true, Garbage::default());
+    }
+
     /// A checkpoint is durable, or a snapshot has replaced the state.
     pub fn restart(&mut self, at: Position) {
         (self.ordered, self.is_under_way, self.next_reclaim) = (at.index, false, None);
@@ -126,7 +131,8 @@ impl Checkpoints {
     }
 
     /// The checkpoint could not be made. If it was to reclaim nothing, the next one follows when it
-    /// is due. For the others see law 4. Returns whether one that does less follows at once.
+    /// is due or is retried. For the others see law 4. Returns whether one that does less follows at
+    /// once.
     pub fn failed(&mut self) -> bool {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {

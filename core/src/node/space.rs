@@ -15,11 +15,16 @@
 //!     again and its disk is not full. It never clears one that an operator has raised, and none
 //!     with `--experimental-sticky-nospace-alarm`. The leader clears those of members that are
 //!     gone.
+//!  3. While the disk has no room, a failed checkpoint is tried again, even if one that does less
+//!     has succeeded. Room that an operator frees may suffice for a checkpoint, but not for the
+//!     log's next segment. The pause doubles from one election timeout to [`RETRY_PAUSE_MAX`],
+//!     because an attempt may rewrite files until the disk is full.
 //!
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::alarm::{AlarmOp, crosses};
 use crate::id::{MemberId, RequestId};
@@ -35,6 +40,9 @@ use super::proposer::Proposer;
 use super::requests::Requests;
 use super::{NodeConfig, NodeContext};
 
+/// The longest pause between two attempts at a checkpoint on a full disk (law 3).
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// State of the disk and of the NOSPACE alarm.
 #[derive(Debug)]
 pub(super) struct Space {
@@ -44,6 +52,9 @@ pub(super) struct Space {
     pub has_no_room: bool,
     /// Writers wait for a checkpoint that cannot be written.
     pub is_checkpoint_stuck: bool,
+    /// The time at which a failed checkpoint is tried again, and the pause before it (law 3).
+    retry_at: Option<Instant>,
+    retry_pause: Duration,
     /// No alarm is raised or cleared before this time, because the last proposal may be under way.
     /// Without a leader nothing is proposed either: proposals would pile up, and be outdated when
     /// they are applied.
@@ -61,6 +72,8 @@ impl Space {
             quota_bytes: config.limits.quota_bytes,
             has_no_room: false,
             is_checkpoint_stuck: false,
+            retry_at: None,
+            retry_pause: Duration::ZERO,
             quiet_until: Instant(0),
             is_alarm_wanted: false,
             refused: BTreeSet::new(),
@@ -70,6 +83,22 @@ impl Space {
     /// Whether the disk takes no more data.
     pub fn is_disk_full(&self) -> bool {
         self.has_no_room || self.is_checkpoint_stuck
+    }
+
+    /// Plans the next attempt after a failed checkpoint, unless one is planned (law 3).
+    pub fn plan_retry(&mut self, now: Instant, first_pause: Duration) {
+        if self.retry_at.is_none() {
+            self.retry_pause = (self.retry_pause * 2).max(first_pause).min(RETRY_PAUSE_MAX);
+            self.retry_at = Some(now + self.retry_pause);
+        }
+    }
+
+    /// Whether a failed checkpoint is to be tried again now. A disk with room needs no attempt.
+    pub fn take_retry(&mut self, now: Instant) -> bool {
+        if !self.has_no_room {
+            self.retry_pause = Duration::ZERO;
+        }
+        self.has_no_room && self.retry_at.take_if(|at| *at <= now).is_some()
     }
 
     /// Whether an alarm is to be proposed in the next turn.

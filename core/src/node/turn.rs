@@ -240,6 +240,9 @@ impl Node {
         if self.raft.log_mut().take_stale() {
             self.checkpoints.want();
         }
+        if self.space.take_retry(now) {
+            self.checkpoints.retry();
+        }
         let (applied, limits) = (self.applier.published().applied, &self.config.limits);
         let state = self.checkpoint_context(now, limits, store);
         if self.checkpoints.order(&state, &self.raft, out) {

@@ -82,6 +82,7 @@ impl Node {
     /// A checkpoint could not be made (law 1). One that gives way to a snapshot says nothing about
     /// the disk.
     pub(super) fn checkpoint_failed(&mut self, now: Instant) {
+        self.space.plan_retry(now, self.config.limits.election_timeout);
         if !self.checkpoints.failed() && !self.raft.is_installing() {
             self.unsaved.retry_from = Some(now + self.config.limits.election_timeout);
             self.space.is_checkpoint_stuck = self.unsaved.is_high();

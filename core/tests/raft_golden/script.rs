@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_core::alarm::AlarmOp;
 use holdfast_core::id::{LeaseId, MemberId, RequestId, Revision};
+use holdfast_core::input::Input;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::membership::MemberChange;
@@ -266,6 +267,11 @@ impl Script {
             ("hold" | "release" | "fail", Some("checkpoint")) => {
                 (disk.hold_checkpoint, disk.fails_checkpoints) = (hold, name == "fail");
                 world.checkpoint(id);
+            }
+            ("fail", Some("once")) => {
+                disk.held_checkpoint.take().ok_or("no checkpoint is held")?;
+                disk.hold_checkpoint = false;
+                world.give(id, Input::CheckpointFailed);
             }
             ("hold" | "release", Some("wake")) => {
                 world.slots.get_mut(&id).ok_or("no such member")?.hold_wake = hold;
