@@ -286,6 +286,11 @@ impl SimDisk {
         self.set_slowdown(slowdown);
     }
 
+    /// The capacity in bytes.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.lock().capacity
+    }
+
     /// The bytes in use.
     pub fn used(&self) -> u64 {
         self.lock().used()

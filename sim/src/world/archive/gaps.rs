@@ -19,7 +19,6 @@ use holdfast_archive::name::Content;
 use holdfast_core::id::{Index, Term};
 use holdfast_core::rng::Rng;
 use holdfast_core::status::Role;
-use holdfast_storage::disk::Disk;
 
 use super::{Life, PACE, Phase, World};
 use crate::clock::Moment;
@@ -76,9 +75,8 @@ impl World {
     /// Notes after a turn whether the member may have lost entries.
     pub(super) fn observe_losses(&mut self, member: usize, life: &Life) {
         let (driver, losses) = (&life.driver, &mut self.shelf.losses);
-        let space = self.members[member].disk.space().expect("a simulated disk knows its size");
-        let is_small =
-            space.total < self.swarm.storage.capacity || losses.waiting_bytes < PACE.waiting_bytes;
+        let is_small = self.members[member].disk.capacity() < self.swarm.storage.capacity
+            || losses.waiting_bytes < PACE.waiting_bytes;
         let is_losing = is_small || driver.wal().is_full() || driver.node().is_installing();
         if losses.losing.remove(&member) || is_losing {
             let last = driver.node().durable_last().index.max(driver.output.status.applied.index);
