@@ -466,7 +466,8 @@ impl World {
             // enough.
             return self.after(Duration::from_secs(1), Happening::Phase(phase));
         }
-        if phase == Phase::Parting && (self.brings_snapshot() || self.awaits_watcher()) {
+        let is_busy = || self.brings_snapshot() || self.awaits_watcher() || self.fills_archive();
+        if phase == Phase::Parting && is_busy() {
             return self.after(SNAPSHOT_PAUSE, Happening::Phase(phase));
         }
         self.phase = phase;
@@ -527,7 +528,8 @@ impl World {
 const SETTLE: Duration = Duration::from_secs(16);
 
 /// A snapshot in many small chunks may take longer than [`SETTLE`]. So that phase continues while
-/// the last chunk is not older than this. The same holds for the events of a slow watcher.
+/// the last chunk is not older than this. The same holds for the events of a slow watcher, and for
+/// an archive that catches up.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The most time by which snapshots extend that phase.

@@ -148,6 +148,15 @@ impl ArchiveChecks {
         self.origin.is_some()
     }
 
+    /// Whether the last second has brought more pieces of the log than one writer makes with pauses.
+    pub(super) fn is_written_without_pauses(&self, now: Moment) -> bool {
+        let (place, now) = (self.place.borrow(), self.clocks.at(now));
+        let objects = place.objects.values().map(|(object, _)| object);
+        let pieces = objects.filter(|object| matches!(object.name.content, Content::Log { .. }));
+        let recent = pieces.filter(|piece| now.since(piece.written) < 1_000).count();
+        PACE.pause * recent as u32 > Duration::from_secs(2)
+    }
+
     /// Keeps the time of the next entry of the log, if it has one.
     pub(super) fn remember_time(&mut self, time: Option<u64>) {
         self.entry_times.extend(time.map(Time));

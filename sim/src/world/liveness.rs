@@ -76,6 +76,12 @@ impl World {
         })
     }
 
+    /// Whether the archive is catching up without pauses. Its small objects can take longer than
+    /// [`SETTLE`] for a backlog of large values.
+    pub(super) fn fills_archive(&self) -> bool {
+        self.is_recent(self.shelf.is_written_without_pauses(self.now).then_some(self.now))
+    }
+
     /// Whether a transfer that last advanced at this time may delay the end of the run.
     fn is_recent(&self, advanced: Option<Moment>) -> bool {
         let healed = self.liveness.healed;
