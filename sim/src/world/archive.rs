@@ -117,6 +117,7 @@ impl ArchiveChecks {
             missed: None,
             needless: None,
             unreadable: None,
+            printed: None,
         };
         ArchiveChecks {
             place: Rc::new(RefCell::new(place)),
@@ -189,6 +190,8 @@ struct Place {
     needless: Option<Timeline>,
     /// The first snapshot whose values its member could not read from its own disk.
     unreadable: Option<Name>,
+    /// The orders of this turn, if the run prints its events.
+    printed: Option<Vec<String>>,
 }
 
 impl Place {
@@ -339,6 +342,12 @@ impl ArchiveStore for SimDepot {
         let most = if place.is_calm { 50 } else { most };
         let due = place.now.after(Duration::from_millis(1 + place.rng.below(most)));
         place.due = place.due.min(due);
+        if let Some(printed) = &mut place.printed {
+            printed.push(match &order {
+                Order::Write { name, .. } => format!("Write({name}), until {due}"),
+                order => format!("{order:?}, until {due}"),
+            });
+        }
         let state = matches!(order, Order::Save(_)).then(state);
         self.orders.push((due, order, state));
     }
@@ -398,6 +407,7 @@ impl World {
             let mut place = self.shelf.place.borrow_mut();
             (place.now, place.due) = (self.now, Moment::NEVER);
             place.is_calm = self.phase >= Phase::Heal;
+            place.printed = self.options.verbose.then(Vec::new);
             let copied = self.shelf.copies.last().map_or(Moment(0), |(made, _)| *made);
             if self.now.since(copied) >= truth::COPY_PAUSE {
                 self.shelf.copies.push((self.now, place.objects.clone()));
@@ -408,6 +418,9 @@ impl World {
         }
         archive.tend(now, &mut life.driver);
         let deadline = archive.deadline();
+        for order in self.shelf.place.borrow().printed.iter().flatten() {
+            self.say(|| format!("m{member} orders from the archive: {order}"));
+        }
         self.observe_losses(member, life);
         self.empty_archive(life);
         (deadline, self.shelf.place.borrow().due)
