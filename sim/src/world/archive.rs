@@ -422,7 +422,7 @@ impl World {
             self.say(|| format!("m{member} orders from the archive: {order}"));
         }
         self.observe_losses(member, life);
-        self.empty_archive(life);
+        self.empty_archive(member, life);
         (deadline, self.shelf.place.borrow().due)
     }
 

@@ -5,8 +5,8 @@
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
 //!    A member loses its log by a snapshot from the leader, by a full disk, or by the small limit
 //!    that some seeds set.
-//!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and its leader counts
-//!    a gap.
+//!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
+//!    gap. A follower that writes the archive may notice it before the leader.
 //!
 //! Worked example: the store is away for 20 seconds, and all members restart meanwhile. None has
 //! lost its log, so the archive must have every revision of those seconds.
@@ -40,6 +40,8 @@ pub(super) struct Losses {
     /// The members that could lose entries in their last turn.
     losing: BTreeSet<usize>,
     emptying: Emptying,
+    /// The gaps that each member had counted in its last turn.
+    gaps: BTreeMap<usize, u64>,
 }
 
 /// The fault that empties the archive, after all other faults.
@@ -48,11 +50,11 @@ enum Emptying {
     None,
     /// It happens when the archive is complete, but not after this moment.
     Planned(Moment),
-    /// It has happened under the leader of this term, which had counted so many gaps.
+    /// It has happened under the leader of this term. Some member may have counted a gap since.
     Done {
         when: Moment,
         term: Term,
-        gaps: u64,
+        is_counted: bool,
     },
 }
 
@@ -62,6 +64,7 @@ impl Losses {
             waiting_bytes: if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes },
             kept_after: BTreeMap::new(),
             losing: BTreeSet::new(),
+            gaps: BTreeMap::new(),
             emptying: if rng.chance(12) {
                 Emptying::Planned(Moment::NEVER)
             } else {
@@ -100,8 +103,12 @@ impl World {
     }
 
     /// Empties the archive in a turn of the leader if that is planned, and checks B6 later.
-    pub(super) fn empty_archive(&mut self, life: &Life) {
+    pub(super) fn empty_archive(&mut self, member: usize, life: &Life) {
         let (status, Some(archive)) = (life.driver.output.status, &life.archive) else { return };
+        let before = self.shelf.losses.gaps.insert(member, archive.counts().gaps);
+        if let Emptying::Done { is_counted, .. } = &mut self.shelf.losses.emptying {
+            *is_counted |= archive.counts().gaps > before.unwrap_or(0);
+        }
         if let (Emptying::Planned(latest), Phase::Settle) =
             (&mut self.shelf.losses.emptying, self.phase)
         {
@@ -123,17 +130,17 @@ impl World {
                 self.say(|| "the archive is emptied".to_owned());
                 let mut place = self.shelf.place.borrow_mut();
                 (place.objects, place.owners, place.begun) = Default::default();
-                let (when, term, gaps) = (self.now, status.term, archive.counts().gaps);
-                self.shelf.losses.emptying = Emptying::Done { when, term, gaps };
+                let (when, term) = (self.now, status.term);
+                self.shelf.losses.emptying = Emptying::Done { when, term, is_counted: false };
                 return;
             }
             Emptying::Done { when, .. } if self.now < when.after(NOTICED) => return,
             Emptying::Done { .. } if !has_snapshot(self) => {
                 self.broke("B6", format!("the archive has been empty for {NOTICED:?}"));
             }
-            Emptying::Done { term, gaps, .. } => {
-                if term == status.term && gaps == archive.counts().gaps {
-                    self.broke("B6", "the archive was emptied, and its leader has counted no gap");
+            Emptying::Done { term, is_counted, .. } => {
+                if term == status.term && !is_counted {
+                    self.broke("B6", "the archive was emptied, and no member has counted a gap");
                 }
             }
             Emptying::None => {}
