@@ -191,6 +191,7 @@ impl DataDir {
         };
         if state == State::InMember {
             steps::run(&steps::fence_member(layout))?;
+            self.mark_restored()?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
         if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
@@ -206,6 +207,19 @@ impl DataDir {
             self.write_notes(state);
         }
         Ok(state)
+    }
+
+    /// Marks the `member` that a restore is about to fill. Removes the mark before a member runs
+    /// there, which is after the side folder's data was set aside.
+    fn mark_restored(&self) -> Result<(), String> {
+        let mark = self.layout.member.join(layout::RESTORED);
+        if self.is_served {
+            steps::Step::Remove(mark).run()
+        } else if layout::exists(&self.layout.member.join(layout::SUPERBLOCK))? {
+            Ok(())
+        } else {
+            steps::Step::Write(mark, String::new()).run()
+        }
     }
 
     /// Moves the side folder's data where it belongs. Returns the state after that.

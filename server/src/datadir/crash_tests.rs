@@ -60,6 +60,7 @@ impl Case {
     fn move_in(&self) {
         self.delete_member();
         self.fill("member", "new");
+        self.scratch.write("dir/member/restored", "");
     }
 
     fn migration(&self) -> Vec<Step> {
@@ -132,6 +133,40 @@ fn a_restore_counts_after_an_interrupted_migration() {
         };
         after_each_step(|| Case::released(wal_dir), &MIGRATION, check);
     }
+}
+
+#[test]
+fn a_side_folder_that_is_moved_in_never_loses_to_a_copy_that_counts() {
+    after_each_step(
+        || Case::released(None),
+        &MIGRATION,
+        |case, after| {
+            let is_copied = case.layout.member.join(layout::SUPERBLOCK).exists()
+                && !case.layout.member.join(layout::MIGRATING).exists();
+            Step::Remove(case.layout.side.clone()).run().expect("is removed");
+            case.fill("holdfast", "backup");
+            if is_copied {
+                let refusal = case.open().err().expect(after);
+                assert!(refusal.contains("is no new restore"), "{after}: {refusal}");
+                case.delete_member();
+            }
+            assert_eq!(case.served(), ["backup"; 4], "{after}");
+        },
+    );
+}
+
+#[test]
+fn a_member_that_has_run_replaces_nothing() {
+    let case = Case::released(None);
+    case.move_in();
+    assert_eq!(case.served(), ["new"; 4]);
+    fs::create_dir(case.layout.side.join("data")).expect("is made");
+    assert_eq!(case.served(), ["new"; 4], "an empty folder is no data");
+    case.fill("holdfast", "backup");
+    let refusal = case.open().err().expect("either folder may be the restore");
+    assert!(refusal.contains("is no new restore"), "{refusal}");
+    fs::remove_dir_all(&case.layout.side).expect("is removed");
+    assert_eq!(case.served(), ["new"; 4]);
 }
 
 #[test]

@@ -11,9 +11,11 @@
 //! | nothing, or is missing | data | `ToMigrate` |
 //! | a copy in the making | data | `ToMigrate`: the copy begins again |
 //! | a copy in the making | no data | refused |
-//! | a finished copy | anything | `Migrated` |
+//! | a finished copy | data without the [`FENCE`] | refused: it is not the original |
+//! | a finished copy | anything else | `Migrated` |
 //! | Holdfast's data | no data | `InMember` |
-//! | Holdfast's data | data | `Replaced` |
+//! | Holdfast's data, newly restored | data | `Replaced` |
+//! | other data of Holdfast | data | refused: either may be the restore |
 //! | Holdfast's data without a superblock | anything | `InMember`: `boot` judges the files |
 //! | etcd's data | no data | `Beside`: a takeover follows |
 //! | etcd's data that was taken over, or a part of it | data | `Beside` |
@@ -45,6 +47,10 @@ pub(super) const MIGRATING: &str = "migrating";
 
 /// In `member`: the copy is complete, and the original is still to be removed.
 pub(super) const MIGRATED: &str = "migrated";
+
+/// In `member`: a restore has made the data, and no member has run with it. Only such data replaces
+/// that of the side folder. A start removes the mark, which works on a full disk, too.
+pub(super) const RESTORED: &str = "restored";
 
 /// In the side folder: collects the data that is given up.
 pub(super) const RETIRING: &str = "retiring";
@@ -100,6 +106,10 @@ impl Layout {
             ));
         }
         if exists(&self.member.join(MIGRATED))? {
+            // A migration begins with the fence, so a side folder without it was moved in later.
+            if !self.is_fenced() {
+                self.refuse_rival()?;
+            }
             return Ok(State::Migrated);
         }
         if exists(&self.side.join(RETIRING))? {
@@ -122,7 +132,12 @@ impl Layout {
                      directories, but replace one with the other"
                 ));
             }
-            (true, false) if has_state && side_has_data => State::Replaced,
+            (true, false) if has_state && side_has_data => {
+                if !exists(&self.member.join(RESTORED))? {
+                    self.refuse_rival()?;
+                }
+                State::Replaced
+            }
             (true, false) => State::InMember,
             (false, true) if origin::is_replaced(self, wal_dir)? => State::Replaced,
             (false, true) => State::Beside,
@@ -130,6 +145,20 @@ impl Layout {
             (false, false) if self.has_remains_of_etcd()? => State::Beside,
             (false, false) => State::ToMigrate,
         })
+    }
+
+    /// Refuses a state in the side folder. An earlier release that the fence has stopped may leave
+    /// empty folders there, which do not count.
+    fn refuse_rival(&self) -> Result<(), String> {
+        if names(&self.side.join("data"))?.is_empty() {
+            return Ok(());
+        }
+        let (member, side) = (self.member.display(), self.side.display());
+        Err(format!(
+            "both {member} and {side} have data, and {member} is no new restore. To use the data \
+             in {side}, such as a backup or a restore of an earlier release, move {member} away. \
+             To use the data in {member}, move {side} away"
+        ))
     }
 
     /// The folder that has the member's data in this state, or will get it.

@@ -149,6 +149,18 @@ async fn the_directory_of_an_earlier_release_is_migrated() {
 }
 
 #[tokio::test]
+async fn a_backup_from_before_the_upgrade_is_not_passed_over() {
+    let mut server = Server::prepare("earlier-backup", &[]);
+    let side = server.layout.data_dir(0).join("holdfast");
+    unpack("side-folder", &side);
+    assert_eq!(state(&mut server).await, "old");
+    unpack("side-folder", &side);
+    has_all(&server.refuses(), &["is no new restore", "member away", "holdfast away"]);
+    delete_member(&server);
+    assert_eq!(state(&mut server).await, "old");
+}
+
+#[tokio::test]
 async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
     let snapshot = &mut Server::prepare("earlier-source", &[]);
     let snapshot = backup(snapshot).await;
