@@ -3,6 +3,7 @@
 //! Opening a directory does not read the member's files, so short texts stand for them.
 
 use std::os::unix::fs::{MetadataExt, symlink};
+use std::process::Command;
 
 use super::steps::Step;
 use super::*;
@@ -271,6 +272,48 @@ fn member_may_be_a_link_to_another_file_system() {
     assert!(refusal.contains("mount the disk that it leads to"), "{refusal}");
     fs::create_dir(other).expect("is made");
     assert_eq!(case.served(), [""; 0]);
+}
+
+/// Whether this process has mounts of its own. If not, runs the test again in one that has.
+fn has_own_mounts(test: &str) -> bool {
+    const INSIDE: &str = "HOLDFAST_TEST_OWN_MOUNTS";
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount"]).env(INSIDE, "1");
+        command
+    };
+    if !unshare().args(["mount", "--version"]).output().is_ok_and(|ran| ran.status.success()) {
+        holdfast_storage::disk::skipped("this user cannot make a mount namespace");
+        return false;
+    }
+    let program = std::env::current_exe().expect("has a path");
+    let ran = unshare().arg(program).arg(test).output().expect("runs");
+    assert!(String::from_utf8_lossy(&ran.stdout).contains("ok. 1 passed"), "{ran:?}");
+    false
+}
+
+#[test]
+fn a_mount_point_in_the_side_folder_stays_in_use() {
+    if !has_own_mounts("a_mount_point_in_the_side_folder_stays_in_use") {
+        return;
+    }
+    let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
+    for name in ["data", "wal"] {
+        let case = Case::released(None);
+        let mount = case.layout.side.join(name);
+        succeeds(Command::new("mount").arg("--bind").arg(&mount).arg(&mount));
+        case.move_in();
+        let refusal = case.open().err().expect("the former data cannot be set aside");
+        assert!(refusal.contains(&format!("holdfast/{name} is a mount point")), "{refusal}");
+        case.delete_member();
+        assert_eq!(case.served(), ["old"; 4], "{name}");
+        case.move_in();
+        succeeds(Command::new("umount").arg("--lazy").arg(&mount));
+        assert_eq!(case.served(), ["new"; 4], "{name}");
+    }
 }
 
 #[test]

@@ -202,7 +202,13 @@ impl Layout {
         let usual = [device(&self.data_dir), device(&self.member)];
         let log = Some(self.side.join("wal")).filter(|log| !log.is_symlink());
         let parts = [self.side.clone(), self.side.join("data")].into_iter().chain(log);
-        parts.filter_map(|part| device(&part)).any(|device| !usual.contains(&Some(device)))
+        self.mount_in_side().is_some()
+            || parts.filter_map(|part| device(&part)).any(|device| !usual.contains(&Some(device)))
+    }
+
+    /// A folder of the side folder's data that is a mount point, and so cannot be moved.
+    pub fn mount_in_side(&self) -> Option<PathBuf> {
+        ["data", "wal"].into_iter().map(|name| self.side.join(name)).find(|part| is_mounted(part))
     }
 
     /// Whether the side folder has the note that keeps earlier releases out.
@@ -231,6 +237,23 @@ pub(super) fn exists(path: &Path) -> Result<bool, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(unreadable(path, &error)),
     }
+}
+
+/// Whether the path is a mount point. A link to one is none.
+fn is_mounted(path: &Path) -> bool {
+    // A bind mount may have the device of its parent. Linux reports it from 5.8 on.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+        if let Ok(found) = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())
+            && found.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)
+        {
+            return found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+        }
+    }
+    let above = path.parent().and_then(|above| fs::metadata(above).ok());
+    let own = fs::symlink_metadata(path).ok();
+    own.zip(above).is_some_and(|(own, above)| own.dev() != above.dev())
 }
 
 /// The sorted paths in a folder. A missing folder counts as empty.

@@ -131,8 +131,17 @@ pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, String> {
 }
 
 /// Gives the side folder's data up. It is removed after a migration, and kept in [`REPLACED`]
-/// otherwise.
+/// otherwise. A mount point is refused here, because there is no way back after the first step.
 pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, String> {
+    if let Some(mount) = layout.mount_in_side() {
+        let (mount, member, side) =
+            (mount.display(), layout.member.display(), layout.side.display());
+        return Err(format!(
+            "{member} replaces the data in {side}, but {mount} is a mount point and cannot be \
+             moved. To use {member}, unmount {mount} and move {side} away. To go on with the former \
+             data, move {member} away"
+        ));
+    }
     let (retiring, migrated) = (layout.side.join(RETIRING), layout.member.join(MIGRATED));
     let mut steps = fence_side(layout);
     steps.push(Step::Folder(retiring.clone()));
