@@ -23,7 +23,7 @@ use std::sync::Arc;
 use holdfast_archive::time::Time;
 use holdfast_core::codec;
 use holdfast_core::entry::{Entry, EntryKind};
-use holdfast_core::id::Incarnation;
+use holdfast_core::id::{Incarnation, Index};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Budget;
@@ -47,7 +47,7 @@ mod overlay;
 pub(crate) struct Stopped {
     /// The state after the last entry of the log.
     pub state: Snapshot,
-    /// The time of the last entry with commands, if it has one and follows the checkpoint.
+    /// The time of the last entry with commands, if it has one and is still in the log.
     pub time: Option<Time>,
     _locks: Vec<File>,
 }
@@ -184,11 +184,11 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
         Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(told)
     });
     let revision = engine.mark().revision.0;
-    let log = match recovered {
-        Ok((_, log)) => log,
+    let (time, log) = match recovered {
+        Ok((wal, log)) => (last_time(&wal, &*disk), log),
         Err(fault) if may_skip_log => {
             eprintln!("Warning: {fault}. All changes after revision {revision} are left out.");
-            RecoveredLog::default()
+            (None, RecoveredLog::default())
         }
         Err(fault) => {
             return Err(format!(
@@ -200,16 +200,23 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     for cut in log.notes.iter().filter(|note| matches!(note, RecoveryNote::Cut { .. })) {
         eprintln!("Note: in the result, {cut}");
     }
-    let has_commands =
-        |entry: &&Entry| matches!(entry.kind, EntryKind::Normal) && !entry.data.is_empty();
-    let time = log.entries.iter().rfind(has_commands).and_then(|entry| codec::time_of(&entry.data));
     let mut machine = Machine::load(&Limits::default(), &engine);
     for entry in log.entries {
         apply(&entry, &mut machine, &mut engine).map_err(told)?;
     }
     let last = engine.mark().applied;
     eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
-    Ok((engine.publish(), time.map(Time)))
+    Ok((engine.publish(), time))
+}
+
+/// The time of the log's last entry with commands, also if the checkpoint covers it. The search
+/// ends at an entry that is gone or damaged, because an older time would be wrong.
+fn last_time(wal: &Wal, disk: &dyn Disk) -> Option<Time> {
+    let entry_at = |index: Index| wal.entries(disk, index, index.next(), 0).ok()?.pop();
+    let mut newest_first = (1..=wal.last().index.0).rev().map(Index).map_while(entry_at);
+    let entry = newest_first
+        .find(|entry| matches!(entry.kind, EntryKind::Normal) && !entry.data.is_empty())?;
+    codec::time_of(&entry.data).map(Time)
 }
 
 fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {

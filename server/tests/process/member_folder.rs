@@ -267,6 +267,20 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
 }
 
 #[tokio::test]
+async fn a_restore_tells_the_time_of_a_change_that_is_in_the_checkpoint() {
+    let mut server = Server::start("rescue-time", &[]).await;
+    // A member that stops makes a checkpoint from 1 MiB of log on.
+    for _ in 0..12 {
+        ctl(&server, &["put", "state", &"x".repeat(100_000)]);
+    }
+    server.stop().await;
+    has_all(&server.said(), &["saved snapshot"]);
+    let (source, target) = (server.layout.data_dir(0), server.layout.dir.join("target"));
+    let said = util(&["snapshot", "restore", &text(&source), "--data-dir", &text(&target)]);
+    has_all(&said, &["the state is that of revision 13 at 2"]);
+}
+
+#[tokio::test]
 async fn status_refuses_a_snapshot_with_a_wrong_checksum() {
     let mut server = Server::prepare("status-checksum", &[]);
     let snapshot = backup(&mut server).await;
