@@ -1,8 +1,11 @@
 //! Chooses the HTTP proxy for a request from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
 //! `NO_PROXY`, and opens a tunnel through it. A variable in lower case wins over its upper case.
 //!
-//! Laws: (1) a malformed variable fails the requests that need it, and they do not bypass the
-//! proxy; (2) no error contains a variable's value, which can hold a password.
+//! Laws:
+//!  1. A malformed variable fails the requests that need it, and they do not bypass the proxy. Only
+//!     `ALL_PROXY` is ignored if it is no HTTP proxy, because it often names one for SOCKS.
+//!  2. No error contains a variable's value, which can hold a password.
+//!  3. A request to a loopback address skips a proxy on another machine, which would reach itself.
 //!
 //! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, a request to
 //! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
@@ -19,9 +22,15 @@ use url::Url;
 
 /// The content of the variables.
 pub struct Proxies {
-    secure: Option<Result<Proxy, String>>,
-    plain: Option<Result<Proxy, String>>,
+    secure: Option<Named>,
+    plain: Option<Named>,
     exceptions: String,
+}
+
+/// What one variable names.
+struct Named {
+    proxy: Result<Proxy, String>,
+    is_on_loopback: bool,
 }
 
 /// An HTTP proxy.
@@ -44,7 +53,12 @@ impl Proxies {
         let proxy = |name| {
             let (value, name) = first(&[name, "all_proxy"])?;
             let form = "write it as http://host:port or http://user:password@host:port";
-            Some(Proxy::parse(value).ok_or_else(|| format!("{name} is no HTTP proxy: {form}")))
+            let url = url_of(value);
+            let is_on_loopback = url.as_ref().and_then(Url::host_str).is_some_and(is_loopback);
+            let proxy = url.as_ref().and_then(Proxy::at);
+            let proxy = proxy.ok_or_else(|| format!("{name} is no HTTP proxy: {form}"));
+            let counts = proxy.is_ok() || !name.eq_ignore_ascii_case("all_proxy");
+            counts.then_some(Named { proxy, is_on_loopback })
         };
         let exceptions = first(&["no_proxy"]).map_or("", |(value, _)| value).to_lowercase();
         Proxies { secure: proxy("https_proxy"), plain: proxy("http_proxy"), exceptions }
@@ -57,15 +71,14 @@ impl Proxies {
         if exceptions.any(|exception| covers(exception, &host, super::port_of(uri))) {
             return Ok(None);
         }
-        let proxy = if super::is_secure(uri) { &self.secure } else { &self.plain };
-        proxy.as_ref().map(|proxy| proxy.as_ref().map_err(String::clone)).transpose()
+        let named = if super::is_secure(uri) { &self.secure } else { &self.plain };
+        let named = named.as_ref().filter(|named| named.is_on_loopback || !is_loopback(&host));
+        named.map(|named| named.proxy.as_ref().map_err(String::clone)).transpose()
     }
 }
 
 impl Proxy {
-    fn parse(text: &str) -> Option<Proxy> {
-        let scheme = if text.contains("://") { "" } else { "http://" };
-        let url = Url::parse(&format!("{scheme}{text}")).ok()?;
+    fn at(url: &Url) -> Option<Proxy> {
         // After a `/`, `?` or `#` in a password, its beginning would be taken for the host.
         let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         if !matches!(url.scheme(), "http" | "https") || !is_bare {
@@ -109,10 +122,22 @@ impl Proxy {
     }
 }
 
+fn url_of(text: &str) -> Option<Url> {
+    let scheme = if text.contains("://") { "" } else { "http://" };
+    Url::parse(&format!("{scheme}{text}")).ok()
+}
+
+fn ip(text: &str) -> Option<IpAddr> {
+    text.trim_matches(['[', ']']).parse().ok()
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || ip(host).is_some_and(|address| address.to_canonical().is_loopback())
+}
+
 /// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
 /// domain with an optional port.
 fn covers(exception: &str, host: &str, port: u16) -> bool {
-    let ip = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     if let Some((network, bits)) = exception.split_once('/') {
         let common = match (ip(network), ip(host)) {
             (Some(IpAddr::V4(a)), Some(IpAddr::V4(b))) => {
@@ -160,6 +185,25 @@ mod tests {
         for wrong in ["socks5://a:1", "http://ann:12/hunter2@a:1", "http://ann:hunter2@"] {
             let why = chosen(&[("HTTP_PROXY", wrong)], "http://s3").expect_err(wrong);
             assert!(why.starts_with("HTTP_PROXY is no") && !why.contains("hunter2"), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_store_on_loopback_is_reached_only_through_a_proxy_on_loopback() {
+        for store in ["http://127.0.0.2:9000", "http://LocalHost", "http://[::1]:9000"] {
+            for remote in ["a:1", "http://10.0.0.1:1", "socks5://a:1", "http://"] {
+                assert_eq!(chosen(&[("HTTP_PROXY", remote)], store), Ok(None), "{remote} {store}");
+            }
+            for local in ["127.0.0.1:1", "localhost:1", "[::1]:1"] {
+                assert_eq!(chosen(&[("HTTP_PROXY", local)], store), Ok(Some(local.to_owned())));
+            }
+        }
+    }
+
+    #[test]
+    fn a_proxy_of_another_kind_for_all_schemes_is_ignored() {
+        for name in ["ALL_PROXY", "all_proxy"] {
+            assert_eq!(chosen(&[(name, "socks5://a:1")], "https://s3"), Ok(None));
         }
     }
 
