@@ -7,7 +7,7 @@
 //! does that when it applies the request. A list of remaining lease times is applied up to the
 //! first lease that does not exist. A permission for a range may add to an earlier one, instead of
 //! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
-//! ([`was_permitted`]).
+//! ([`is_doubtful`]).
 //!
 //! Laws:
 //!  1. The only voter of a cluster has committed all entries in its log. This includes the entries
@@ -31,7 +31,9 @@ use holdfast_core::store::Store;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
 use holdfast_etcdfile::{MemberChange, State};
 use holdfast_net::wire::decode_logged;
+use prost::Message;
 use sha2::{Digest, Sha256};
+use tracing::warn;
 
 use super::database::permissions_of;
 use super::etcd_dir::{EtcdDir, may_be_before};
@@ -63,54 +65,78 @@ pub struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Applies the alarms of the database, and then the entries of the log.
+    /// Applies the alarms of the database, and then the entries of the log. Warns of transactions
+    /// that etcd may have refused.
     ///
     /// # Errors
     /// An entry is damaged, or the disk fails.
     pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), String> {
         let mut site = Site::new(&self.config.limits, self.at, store);
         site.raise_alarms(&etcd.state)?;
-        self.apply_log(etcd, &mut site)?;
+        let doubtful = self.apply_log(etcd, &mut site)?;
         if self.fate == MembersAfter::New {
             site.clear_alarms()?;
         }
-        site.end()
+        site.end()?;
+        if doubtful > 0 {
+            self.warn_of(doubtful);
+        }
+        Ok(())
     }
 
-    fn apply_log(self, etcd: &EtcdDir, site: &mut Site<'_, impl Store>) -> Result<(), String> {
-        let (log, mut grants) = (&etcd.log, Grants::of(&etcd.state));
+    fn warn_of(self, doubtful: u64) {
+        let warning = format!(
+            "transactions from etcd's log were applied that etcd may have refused. Their number is {doubtful}. Their \
+             user lacks the permission for the lease or the previous value of a put, which only late releases of \
+             etcd 3.5 and 3.6 check. To be sure, start etcd on a copy of its files, stop it in order, and import that"
+        );
+        // A restore is a command, which has no log.
+        match self.fate {
+            MembersAfter::New => eprintln!("Warning: {warning}"),
+            MembersAfter::Same | MembersAfter::Alone => warn!("{warning}"),
+        }
+    }
+
+    /// Returns the number of applied transactions that etcd may have refused.
+    fn apply_log(self, etcd: &EtcdDir, site: &mut Site<'_, impl Store>) -> Result<u64, String> {
+        let log = &etcd.log;
+        let may_be_lenient = may_be_before(7, &etcd.state);
+        let mut rules = Rules { grants: Grants::of(&etcd.state), may_be_lenient, doubtful: 0 };
         let (whose, commit) = (log.metadata(), log.hard_state().commit);
         let own = whose.member;
         for entry in log.entries() {
             let entry = entry.map_err(text)?;
             let is_open = entry.index > commit;
             if is_open && self.fate == MembersAfter::Same && has_other_voters(own, site.store()) {
-                return Ok(()); // law 2
+                break; // law 2
             }
             let index = entry.index;
             let applied = match entry.kind {
                 CHANGE => self.change(&entry, is_open.then_some(own), site),
                 _ if entry.data.is_empty() => Ok(()),
-                _ => self.request(etcd, entry, &mut grants, site),
+                _ => self.request(etcd, entry, &mut rules, site),
             };
             applied
                 .map_err(|why| format!("entry {index} of etcd's log cannot be applied: {why}"))?;
         }
-        Ok(())
+        Ok(rules.doubtful)
     }
 
     fn request(
         self,
         etcd: &EtcdDir,
         entry: Entry,
-        grants: &mut Grants,
+        rules: &mut Rules,
         site: &mut Site<'_, impl Store>,
     ) -> Result<(), String> {
         let cost = self.config.auth.bcrypt_cost;
         let salt = salt_of(etcd.log.metadata().cluster, &entry);
         let mut hash = |password: Secret| vault::hash(&password, cost, salt);
         let request = decode_logged(&entry.data, &mut hash)?;
-        let Some((mut who, mut op)) = request else { return Ok(()) };
+        let Some((who, mut op)) = request else {
+            rules.follow_version(&entry);
+            return Ok(());
+        };
         match &mut op {
             Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
             Op::LeaseCheckpoint(notes) => {
@@ -121,12 +147,11 @@ impl Replay<'_> {
                 *notes = granted.collect();
             }
             Op::Publish { .. } if self.fate == MembersAfter::New => return Ok(()),
-            Op::Txn(txn)
-                if may_be_before(7, &etcd.state) && was_permitted(txn, &who, site.store()) =>
-            {
-                who = Identity::SYSTEM;
+            Op::Txn(txn) if rules.may_be_lenient && is_doubtful(txn, &who, site.store()) => {
+                rules.doubtful += u64::from(site.apply(Identity::SYSTEM, op)?);
+                return Ok(());
             }
-            Op::Auth(op) => return grants.apply(who, op.clone(), site),
+            Op::Auth(op) => return rules.grants.apply(who, op.clone(), site),
             _ => {}
         }
         site.apply(who, op).map(drop)
@@ -173,12 +198,44 @@ fn has_other_voters(own: u64, store: &impl Store) -> bool {
     machine::members(store).iter().any(|member| !member.is_learner && member.id != MemberId(own))
 }
 
-/// Whether a user may run a transaction if each put needs only the permission to write its key.
+/// What decides about permissions in etcd, as of one entry of the log.
+struct Rules {
+    grants: Grants,
+    /// Whether the entry may have been applied by an etcd before 3.7.
+    may_be_lenient: bool,
+    /// The number of applied transactions that etcd may have refused ([`is_doubtful`]).
+    doubtful: u64,
+}
+
+impl Rules {
+    /// Notes the cluster's version if the entry sets it. A young database does not have it yet.
+    fn follow_version(&mut self, entry: &Entry) {
+        if let Ok(Logged { version: Some(Version { number }) }) = Logged::decode(&entry.data[..]) {
+            let state = State { cluster_version: Some(number), ..State::default() };
+            self.may_be_lenient = may_be_before(7, &state);
+        }
+    }
+}
+
+/// The field of an entry that sets the cluster's version.
+#[derive(Clone, PartialEq, Message)]
+struct Logged {
+    #[prost(message, optional, tag = "1300")]
+    version: Option<Version>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Version {
+    #[prost(string, tag = "1")]
+    number: String,
+}
+
+/// Whether a user may run a transaction only if a put needs just the permission to write its key.
 ///
 /// Late releases of 3.5 and 3.6 also check the put's lease and previous value, and the files do not
-/// name the release. The price: a transaction that such a release has refused is applied. The other
-/// choice would lose writes that the earlier releases have acknowledged.
-fn was_permitted(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
+/// name the release. The price: a transaction that such a release has refused is applied, with a
+/// warning. The other choice would lose writes that the earlier releases have acknowledged.
+fn is_doubtful(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
     fn simplify(txn: &mut Txn) {
         for op in txn.success.iter_mut().chain(&mut txn.failure) {
             match op {
@@ -190,7 +247,9 @@ fn was_permitted(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
     }
     let mut simple = txn.clone();
     simplify(&mut simple);
-    Guard::load(store).permit(store, who, Act::Txn(&simple)).is_ok()
+    let mut guard = Guard::load(store);
+    guard.permit(store, who, Act::Txn(txn)).is_err()
+        && guard.permit(store, who, Act::Txn(&simple)).is_ok()
 }
 
 /// The permissions of each role as etcd lists them: sorted by key alone, and perhaps several for one

@@ -8,8 +8,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use holdfast_etcdfile::{Database, Member as EtcdMember, Plan, Writer};
+use holdfast_etcdfile::wal::Entry;
+use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, Writer};
 use holdfast_storage::disk::rename_file;
+use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::member::Member;
@@ -155,6 +157,74 @@ async fn the_log_may_be_in_a_directory_of_its_own() {
     server.kill();
     start(&mut server).await;
     has_hashes(&server, "3.7");
+}
+
+/// A field of a message in protobuf.
+fn field(tag: u32, parts: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    prost::encoding::bytes::encode(tag, &parts.concat(), &mut bytes);
+    bytes
+}
+
+/// Appends requests to a file of etcd's log.
+fn append(file: &Path, requests: &[Vec<u8>]) {
+    let mut log = fs::read(file).expect("is there");
+    let (last, term) = Log::new(vec![(LOG.to_owned(), &log[..])], 0).expect("is sound").last();
+    let (mut end, mut sum) = (0_usize, 0_u32);
+    while let length @ 1.. = usize::from(u16::from_le_bytes([log[end], log[end + 1]])) {
+        // The sum follows the frame, the record's type and its own tag.
+        sum = prost::encoding::decode_varint(&mut &log[end + 11..]).expect("is sound") as u32;
+        end += 8 + length.next_multiple_of(8);
+    }
+    log.truncate(end);
+    for (request, index) in requests.iter().zip(last + 1..) {
+        let entry = Entry { kind: 0, term, index, data: request.clone().into() }.encode_to_vec();
+        sum = crc32c::crc32c_append(sum, &entry);
+        let mut record = vec![0x08, 2];
+        prost::encoding::uint32::encode(2, &sum, &mut record);
+        record.extend(field(3, &[&entry]));
+        let padding = record.len().wrapping_neg() % 8;
+        let flags = if padding == 0 { 0 } else { 0x80 | padding as u64 };
+        log.extend(((flags << 56) | record.len() as u64).to_le_bytes());
+        log.extend(record.into_iter().chain(std::iter::repeat_n(0, padding)));
+    }
+    fs::write(file, log).expect("is written");
+}
+
+/// ann may only write "blind", and may also read "own". She asks for the previous values of both.
+#[tokio::test]
+async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
+    let by = |user: &[u8], auth_revision: u8, request: Vec<u8>| {
+        [request, field(100, &[&field(2, &[user]), &[0x18, auth_revision]])].concat()
+    };
+    let swap = |key: &[u8]| {
+        let put = field(2, &[&field(1, &[key]), &field(2, &[b"new"]), &[0x20, 1]]);
+        by(b"ann", 10, field(6, &[&field(2, &[&put])]))
+    };
+    let permission = field(2, &[&[0x08, 1], &field(2, &[b"blind"])]);
+    let grant = by(b"root", 9, field(1203, &[&field(1, &[b"reader"]), &permission]));
+    let requests = [grant, swap(b"blind"), swap(b"own"), swap(b"forbidden")];
+    let warning = "may have refused. Their number is 1.";
+    let upgrade = [field(1300, &[&field(1, &[b"3.7.0"])])];
+    let cases: [(&str, &[Vec<u8>], bool); 3] =
+        [("3.5", &[], true), ("3.5", &upgrade, false), ("3.7", &[], false)];
+    for (version, before, is_applied) in cases {
+        let (mut server, data_dir) = etcd("takeover-doubtful", version);
+        append(&data_dir.join(LOG), &[before, &requests[..]].concat());
+        let target = data_dir.with_extension("restored").display().to_string();
+        let source = data_dir.display().to_string();
+        let (succeeded, said) =
+            run("util", &["snapshot", "restore", &source, "--data-dir", &target]);
+        assert!(succeeded && said.contains(warning) == is_applied, "{version}: {said}");
+        start(&mut server).await;
+        assert_eq!(server.said().contains(warning), is_applied, "{version}");
+        assert_eq!(ctl(&server, ROOT, &["get", "own"]), "own\nnew\n", "{version}");
+        assert_eq!(
+            ctl(&server, ROOT, &["get", "blind"]) == "blind\nnew\n",
+            is_applied,
+            "{version}"
+        );
+    }
 }
 
 /// Adds a member to the database, as if it had always been there.
