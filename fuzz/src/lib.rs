@@ -16,6 +16,7 @@ mod archive;
 mod bolt;
 mod choices;
 mod disk;
+mod etcd;
 mod node;
 pub mod patch;
 pub mod seeds;
@@ -29,6 +30,7 @@ use holdfast_storage::tree::{PageRef, Tree};
 pub use archive::archive;
 pub use bolt::bolt;
 pub use disk::{checkpoint, wal_replay};
+pub use etcd::etcd_log;
 pub use node::node_inputs;
 pub use transfers::transfer;
 pub use txn::txn_vs_model;
@@ -42,7 +44,7 @@ const PAGE: usize = 4096;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     ("wal_replay", wal_replay),
     ("checkpoint", checkpoint),
     ("transfer", transfer),
@@ -56,6 +58,8 @@ pub const TARGETS: [Target; 13] = [
     ("txn_vs_model", txn_vs_model),
     ("bolt", bolt),
     ("archive", archive),
+    ("s3", s3),
+    ("etcd_log", etcd_log),
 ];
 
 /// Handles bytes from a peer: frames, messages and the handshake.
@@ -71,6 +75,11 @@ pub fn wire(data: &[u8]) {
 /// Converts JSON from a client of the gateway.
 pub fn json(data: &[u8]) {
     holdfast_net::json::fuzz_json(data);
+}
+
+/// Checks an answer of an object store or a proxy, and reads the variables that name a proxy.
+pub fn s3(data: &[u8]) {
+    holdfast_server::archive::fuzz_s3(data);
 }
 
 /// Runs a program of frames, replies and times on one HTTP/2 connection.

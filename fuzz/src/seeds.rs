@@ -100,6 +100,8 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "http2" => connections(),
         "node_inputs" => nodes(),
         "txn_vs_model" => programs(),
+        "s3" => answers(),
+        "etcd_log" => etcd_logs(),
         _ => Vec::new(),
     }
 }
@@ -113,6 +115,74 @@ fn objects() -> Vec<(&'static str, Vec<u8>)> {
         r#"{"name":"a\u00e9\n","perm":{"permType":"READWRITE","key":"YQ"},"unknown":[{"a":null}]}"#;
     let texts = [("txn", txn), ("watch", watch), ("role", role)];
     texts.map(|(name, text)| (name, text.as_bytes().to_vec())).to_vec()
+}
+
+/// Inputs for the target `s3`.
+fn answers() -> Vec<(&'static str, Vec<u8>)> {
+    let listing = "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>
+        <Contents><Key>a&amp;b</Key></Contents><Contents><Key>a//b</Key></Contents></ListBucketResult>";
+    let deleted =
+        "<DeleteResult><Error><Key><![CDATA[a]]></Key><Code>Denied</Code></Error></DeleteResult>";
+    let error =
+        "<Error><Code>InvalidToken</Code><Message>the-token-of-the-session</Message></Error>";
+    let session = "<Result><Credentials><SessionToken>a&#98;</SessionToken></Credentials></Result>";
+    let role = "role-1\n";
+    let tunnel = "HTTP/1.1 200 Connected\r\n\r\n";
+    let variables = "http://ann:a%40b@proxy:3128\n.internal,10.0.0.0/16,[::1]:81,fd00::/8";
+    let texts = [
+        ("listing", listing),
+        ("deleted", deleted),
+        ("error", error),
+        ("session", session),
+        ("role", role),
+        ("tunnel", tunnel),
+        ("variables", variables),
+    ];
+    texts.map(|(name, text)| (name, text.as_bytes().to_vec())).to_vec()
+}
+
+/// Inputs for the target `etcd_log`.
+fn etcd_logs() -> Vec<(&'static str, Vec<u8>)> {
+    let store = r#"{"CurrentIndex":9,"Root":{"Children":{"0":{"Children":{"members":{"Children":{"a1":{"Children":
+        {"raftAttributes":{"Value":"{\"isLearner\":true}"}}}}},"removed_members":{"Children":{"b2":{}}}}},
+        "1":{"Children":{"a":{"Value":"v","ModifiedIndex":7,"ExpireTime":"2026-12-24T09:00:00.5+01:00"}}}}}}"#;
+    let field = |tag: u8, text: &str| [vec![tag * 8 + 2, text.len() as u8], text.into()].concat();
+    let v2 = |method: &str, path: &str, more: Vec<u8>| {
+        [vec![0], field(2, method), field(3, path), more].concat()
+    };
+    let change = |kind: u8, json: &str| [vec![1, 0x10, kind, 0x18, 7], field(4, json)].concat();
+    let keys = [
+        Vec::new(),
+        v2("PUT", "/1/a/b", vec![0x48, 10]),
+        v2("POST", "/1/a", field(4, "v")),
+        v2("SYNC", "", vec![0x78, 20]),
+        v2("DELETE", "/1/a", vec![0x60, 1]),
+        [vec![0], field(4, "\n\x01b\x12\x01c")].concat(),
+    ];
+    let members = [
+        Vec::new(),
+        change(3, r#"{"peerURLs":["http://p"],"isLearner":true}"#),
+        change(0, r#"{"isPromote":true}"#),
+        v2("PUT", "/0/members/7/attributes", field(4, r#"{"name":"one"}"#)),
+        change(1, ""),
+    ];
+    // The entry 1@1, a snapshot up to 2@2, the commit of that, and the entry 3@2.
+    let snapshot = [
+        Vec::<u8>::new(),
+        vec![2, 0x10, 1, 0x18, 1],
+        vec![5, 0x08, 2, 0x10, 2],
+        vec![3, 0x08, 2, 0x18, 2],
+        vec![2, 0x10, 2, 0x18, 3],
+    ];
+    let damaged = [Vec::new(), change(1, ""), vec![6, 0, 40, 0, 0, 0, 1]];
+    let separator = crate::etcd::SEPARATOR;
+    vec![
+        ("store", store.as_bytes().to_vec()),
+        ("keys", keys.join(&separator)),
+        ("members", members.join(&separator)),
+        ("snapshot", snapshot.join(&separator)),
+        ("damaged", damaged.join(&separator)),
+    ]
 }
 
 /// Programs for the target `node_inputs`.

@@ -82,6 +82,16 @@ fn archive_takes_anything() {
 }
 
 #[test]
+fn s3_takes_anything() {
+    mutate("s3", MUTATIONS_MANY);
+}
+
+#[test]
+fn etcd_log_takes_anything() {
+    mutate("etcd_log", MUTATIONS_MANY);
+}
+
+#[test]
 fn decoders_of_messages_take_anything() {
     mutate("entry_codec", MUTATIONS);
     mutate("peer_frame", MUTATIONS);

@@ -35,6 +35,9 @@ mod http;
 pub mod keys;
 pub mod place;
 
+#[doc(hidden)]
+pub use self::http::fuzz::fuzz_s3;
+
 /// Stores the objects of an archive. No method blocks.
 pub trait ArchiveStore {
     /// The wall clock.

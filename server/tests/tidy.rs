@@ -18,7 +18,7 @@ const EDGES: [(&str, &[&str]); 12] = [
     ("net", &["core"]),
     ("server", &["core", "storage", "net", "bolt", "etcdfile", "archive"]),
     ("sim", &["core", "storage", "net", "server", "archive"]),
-    ("fuzz", &["archive", "bolt", "core", "storage", "net", "sim"]),
+    ("fuzz", &["archive", "bolt", "etcdfile", "core", "storage", "net", "server", "sim"]),
     ("benches", &["core", "storage", "net", "server"]),
     ("jepsen", &["core", "sim"]),
     ("bolt", &[]),

@@ -48,6 +48,7 @@ use progress::{Meter, Metered};
 use proxy::{Proxies, Proxy};
 
 mod answers;
+pub(super) mod fuzz;
 mod progress;
 pub(super) mod proxy;
 
