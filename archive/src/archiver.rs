@@ -40,6 +40,7 @@ use crate::time::Time;
 
 mod cleaning;
 mod completion;
+mod copies;
 mod interface;
 mod pieces;
 mod surveys;
@@ -47,6 +48,7 @@ mod timelines;
 
 use cleaning::Cleaning;
 use completion::Completion;
+use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
 use pieces::Piece;
 use timelines::Timelines;
@@ -112,6 +114,8 @@ pub struct Archiver {
     backlog: Backlog,
     /// Whether the backlog lacks the entries that the log had before the backlog began.
     is_backlog_new: bool,
+    /// The backlog's entries, until the caller tells where its log begins.
+    copies: Option<Copies>,
     /// The archive needs none of this member's entries up to this moment.
     archived: Moment,
     /// Bytes of the entries that were applied since the last read of the log, or the last look.
@@ -160,6 +164,7 @@ impl Archiver {
             pace,
             backlog: Backlog::new(before.applied, before.revision),
             is_backlog_new: true,
+            copies: Some(Copies::new(&pace)),
             archived: Moment { at: before.applied, ..Moment::default() },
             fresh_bytes: 0,
             timelines: Timelines::default(),
@@ -252,8 +257,10 @@ impl Archiver {
         self.fresh_bytes += (entry.data.len() + ENTRY_HEAD) as u64;
         let has_own_time = codec::time_of(&entry.data).is_some();
         let time_before = self.backlog.note_upto(last).and_then(|note| note.time);
-        let time = Some(Dated::new(entry, time_before, time).time);
+        let Dated { entry, time } = Dated::new(entry, time_before, time);
+        let time = Some(time);
         self.backlog.push(at, Note { index: at.index, revision, time, has_own_time, since: now });
+        self.keep_copy(now, entry);
         // A member that does not write looks early, so that its log need not keep a whole burst.
         let enough = if self.leads { self.pace.piece_bytes } else { self.pace.base_bytes };
         let is_full = before < enough && self.fresh_bytes >= enough && self.failures == 0;
@@ -264,7 +271,11 @@ impl Archiver {
 
     /// Tells the archiver, after the applied entries of a turn, that the log begins with the entry
     /// `first`. `terms` returns the entry before that one, then the first entry of each later term.
+    ///
+    /// Without this call, the archiver keeps the applied entries in memory, and no question needs
+    /// an answer.
     pub fn log_begins(&mut self, now: Instant, first: Index, terms: &dyn Fn() -> Vec<Position>) {
+        self.copies = None;
         if std::mem::take(&mut self.is_backlog_new) {
             self.backlog.extend_back(&terms(), now);
             self.forget_archive();
@@ -297,6 +308,7 @@ impl Archiver {
 
     /// The next order, if it is time for one. It may leave a question instead.
     pub fn next(&mut self, seen: &Seen) -> Option<Order> {
+        self.use_copies(seen.now);
         if self.under_way.is_some() || seen.now < self.next {
             return None;
         }
@@ -315,6 +327,9 @@ impl Archiver {
         }
         let is_in_charge = self.is_in_charge(seen.now) && !seen.births.is_empty();
         let order = if is_in_charge { self.order(seen) } else { self.watch() };
+        if order.is_none() && self.read_copies(seen.now) {
+            return self.next(seen);
+        }
         if order.is_none() && self.under_way.is_none() {
             self.next = match is_in_charge {
                 true if self.delays_stop() => soon,
@@ -486,6 +501,7 @@ impl Archiver {
     /// A snapshot of another member has replaced the state, and the log.
     fn replace_backlog(&mut self, at: Position, revision: Revision) {
         self.backlog = Backlog::new(at, revision);
+        self.clear_copies();
         self.forget_archive();
     }
 

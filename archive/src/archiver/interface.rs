@@ -25,7 +25,8 @@ pub struct Pace {
     /// before.
     pub piece_versions: u32,
     /// The largest size of the log files that a member keeps only because the archive lacks their
-    /// entries. A small disk lowers it.
+    /// entries. A small disk lowers it. For a caller that lends no log, it is the largest size of
+    /// the entries that wait in memory, and the default stands for 64 MiB.
     pub waiting_bytes: u64,
     /// A snapshot is made when the log after the last snapshot has at least this size, and at least
     /// the size of that snapshot.

@@ -12,6 +12,7 @@ use crate::history::{Object, Target};
 use crate::segment::Segment;
 
 mod queue;
+mod without_log;
 
 const PACE: Pace = Pace {
     pause: Duration::from_secs(2),

@@ -1,0 +1,116 @@
+//! Keeps the applied entries in memory, for a caller that does not lend its log to the archiver.
+//!
+//! Such a caller never calls [`Archiver::log_begins`], and answers no [`Question`]. The copies take
+//! the place of its log. [`Question::ReadIndex`] stays open, which delays no write. The price is
+//! that the archive gets no completion records.
+//!
+//! Laws:
+//!  1. The copies are consecutive, and end with the last entry of the backlog.
+//!  2. Their size is bounded. Dropping a copy that the archive lacks leaves a gap.
+//!  3. They change nothing else before the first call of [`Archiver::next`], because a caller with
+//!     a log applies entries before it tells where the log begins.
+//!
+//! Worked example: the entries 5 to 7 are applied. `next` reads their copies and orders a write.
+//! The copies are dropped when the archive has the entries.
+
+use std::collections::VecDeque;
+
+use holdfast_core::entry::Entry;
+use holdfast_core::id::Index;
+use holdfast_core::time::Instant;
+
+use super::{Archiver, Pace, Question};
+use crate::segment::ENTRY_HEAD;
+
+/// Replaces the default of [`Pace::waiting_bytes`], which is meant for a disk.
+const BYTES_MAX_DEFAULT: u64 = 64 << 20;
+
+/// The applied entries that the archive may lack.
+#[derive(Debug)]
+pub(super) struct Copies {
+    entries: VecDeque<Entry>,
+    bytes: u64,
+    bytes_max: u64,
+    /// Whether the caller has asked for an order without lending its log (law 3).
+    is_in_use: bool,
+}
+
+impl Copies {
+    pub(super) fn new(pace: &Pace) -> Copies {
+        let is_default = pace.waiting_bytes == Pace::default().waiting_bytes;
+        let bytes_max = if is_default { BYTES_MAX_DEFAULT } else { pace.waiting_bytes };
+        Copies { entries: VecDeque::new(), bytes: 0, bytes_max, is_in_use: false }
+    }
+
+    /// Drops the entries up to `upto`, and further ones until the rest fits.
+    fn trim(&mut self, upto: Index) {
+        while let Some(first) = self.entries.front() {
+            if first.at.index > upto && self.bytes <= self.bytes_max {
+                break;
+            }
+            self.bytes -= bytes_of(first);
+            self.entries.pop_front();
+        }
+    }
+
+    /// The answer to [`Question::Entries`].
+    fn read(&self, from: Index, below: Index, bytes_max: u64) -> Vec<Entry> {
+        let start = self.entries.partition_point(|entry| entry.at.index < from);
+        let mut bytes = 0;
+        let entries = self.entries.range(start..).take_while(|entry| {
+            bytes += bytes_of(entry);
+            entry.at.index < below && (entry.at.index == from || bytes <= bytes_max)
+        });
+        entries.cloned().collect()
+    }
+}
+
+impl Archiver {
+    /// Keeps the last entry of the backlog, unless the caller has a log.
+    pub(super) fn keep_copy(&mut self, now: Instant, entry: Entry) {
+        let Some(copies) = &mut self.copies else { return };
+        copies.bytes += bytes_of(&entry);
+        copies.entries.push_back(entry);
+        self.trim_copies(now);
+    }
+
+    /// The caller asks for an order. If it has not lent its log yet, the copies replace the log.
+    pub(super) fn use_copies(&mut self, now: Instant) {
+        let Some(copies) = &mut self.copies else { return };
+        copies.is_in_use = true;
+        self.trim_copies(now);
+    }
+
+    /// Drops all copies, because the backlog begins again.
+    pub(super) fn clear_copies(&mut self) {
+        if let Some(copies) = &mut self.copies {
+            copies.trim(Index(u64::MAX));
+        }
+    }
+
+    /// Answers [`Question::Entries`] from the copies. Returns whether it has done so.
+    pub(super) fn read_copies(&mut self, now: Instant) -> bool {
+        let Some(copies) = &self.copies else { return false };
+        let Some(&Question::Entries { from, below, bytes_max }) = self.questions.last() else {
+            return false;
+        };
+        let entries = copies.read(from, below, bytes_max);
+        self.questions.pop();
+        self.read(now, Ok(entries));
+        true
+    }
+
+    fn trim_copies(&mut self, now: Instant) {
+        let kept_after = self.kept_after();
+        let Some(copies) = &mut self.copies else { return };
+        copies.trim(kept_after);
+        if copies.is_in_use {
+            let before = Index(self.backlog.last().index.0 - copies.entries.len() as u64);
+            self.lose(now, before);
+        }
+    }
+}
+
+fn bytes_of(entry: &Entry) -> u64 {
+    (entry.data.len() + ENTRY_HEAD) as u64
+}
