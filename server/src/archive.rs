@@ -103,6 +103,9 @@ impl Archive {
             }
         }
         driver.keep_log(self.archiver.kept_after(), self.waiting_bytes);
+    }
+
+    fn warn_of_gap(&mut self) {
         match self.archiver.take_gap() {
             Some(Gap::After(end)) => warn!(
                 after_revision = end.revision.0,
@@ -132,7 +135,20 @@ impl Archive {
 
     /// A step of [`Archive::tend`]: starts the orders that are due. `state` returns the published
     /// state, and the log is durable up to `durable`.
+    ///
+    /// A caller without a [`Driver`] calls [`Archive::applied`] and this method after each turn,
+    /// and never `tend`. Then the entries wait in memory, and no completion records are written.
     pub fn turned(
+        &mut self,
+        now: Instant,
+        (status, durable): (&Status, Index),
+        state: &dyn Fn() -> Snapshot,
+    ) {
+        self.start_orders(now, (status, durable), state);
+        self.warn_of_gap();
+    }
+
+    fn start_orders(
         &mut self,
         now: Instant,
         (status, durable): (&Status, Index),
