@@ -9,6 +9,8 @@
 //!     others may have entries that were never committed by a majority: Holdfast's first archives
 //!     had no timelines, and went on after `--force-new-cluster`.
 //!  2. The newest snapshot and everything after it are never too old.
+//!  3. The revision in a piece's name may be too low, if its writer had restarted since those
+//!     entries. So the log reaches the highest revision of any piece or snapshot on its way.
 //!
 //! Worked example: there are snapshots after the entries 100 and 900, and the log from 101 to 1500.
 //! A restore of the state after entry 700 takes the first snapshot and 600 entries.
@@ -135,7 +137,9 @@ impl History {
     pub fn spans(&self, target: Target) -> bool {
         let is_behind = |last: Moment| match target {
             Target::Newest => true,
-            Target::Revision(revision) => last.revision >= revision,
+            Target::Revision(revision) => {
+                self.end().is_some_and(|end| end.revision >= revision) || last.revision >= revision
+            }
             Target::Time(time) => Dates::of(self).reaches(time),
         };
         self.has_begun(target) && self.last().is_some_and(is_behind)
@@ -199,8 +203,16 @@ impl History {
     /// The moment at which the log after the newest snapshot ends.
     pub fn end(&self) -> Option<Moment> {
         let base = self.bases.last()?;
-        let last = self.pieces_after(base.name.end().at).pop();
-        Some(last.unwrap_or(*base).name.end())
+        Some(self.end_after(base, &self.pieces_after(base.name.end().at)))
+    }
+
+    /// The moment at which `logs` end, which follow `base` without a gap (law 3).
+    fn end_after(&self, base: &Object, logs: &[Object]) -> Moment {
+        let end = logs.last().unwrap_or(base).name.end();
+        let way = base.name.end().at..=end.at;
+        let passed = self.bases.iter().chain(logs).map(|object| object.name.end());
+        let passed = passed.filter(|one| way.contains(&one.at) && one.at.index <= end.at.index);
+        Moment { revision: passed.fold(end.revision, |most, one| most.max(one.revision)), ..end }
     }
 
     /// The stretches that can be restored, the oldest first. There is a gap between two of them.
@@ -211,7 +223,7 @@ impl History {
             match stretches.last_mut() {
                 Some(stretch) if first.at <= stretch.last.at => {}
                 _ => {
-                    let last = self.pieces_after(first.at).pop().unwrap_or(*base).name.end();
+                    let last = self.end_after(base, &self.pieces_after(first.at));
                     stretches.push(Stretch { first, last });
                 }
             }
@@ -222,7 +234,7 @@ impl History {
 
     /// Whether the log after a snapshot reaches a moment.
     fn leads_to(&self, base: &Object, target: Target) -> bool {
-        self.pieces_after(base.name.end().at).iter().any(|log| reaches(&log.name.end(), target))
+        reaches(&self.end_after(base, &self.pieces_after(base.name.end().at)), target)
     }
 
     /// The objects that restore a moment. For a time, [`History::locate`] also finds the entry.
@@ -251,10 +263,11 @@ impl History {
             return Ok(Plan { base: *base, logs: Vec::new() });
         }
         let mut logs = self.pieces_after(base.name.end().at);
+        let end = self.end_after(base, &logs);
         match logs.iter().position(|log| reaches(&log.name.end(), target)) {
             Some(last) => logs.truncate(last + 1),
+            None if reaches(&end, target) => {}
             None if target == Target::Newest => {
-                let end = logs.last().unwrap_or(base).name.end();
                 if let Some(later) = self.first_after_gap(&end) {
                     let (last, later) = (told(&end), told(&later.name.end()));
                     return Err(format!(
@@ -264,7 +277,6 @@ impl History {
                 }
             }
             None => {
-                let end = logs.last().unwrap_or(base).name.end();
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
                 let Some(later) = later else { return Err(format!("it ends with {}", told(&end))) };
@@ -396,6 +408,22 @@ mod tests {
         let ends: Vec<_> =
             stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect();
         assert_eq!(ends, [(100, 200), (300, 400)]);
+    }
+
+    #[test]
+    fn a_piece_with_too_low_a_revision_hides_no_revision_of_a_snapshot() {
+        let end = Moment { revision: Revision(1_200), ..moment(300, 1) };
+        let late = object(Content::Log { first: Index(121), end });
+        let history = History::new([base(100, 1), log(101, 120, 1), late, base(200, 1)]);
+        let ends = |history: &History| -> Vec<i64> {
+            history.stretches().iter().map(|stretch| stretch.last.revision.0).collect()
+        };
+        assert_eq!(ends(&history), [2_000]);
+        let target = Target::Revision(Revision(1_500));
+        assert!(history.spans(target));
+        assert_eq!(history.plan(target).as_ref().map(names), Ok((100, vec![120, 300])));
+        assert!(history.plan(Target::Revision(Revision(2_001))).is_err());
+        assert_eq!(ends(&History::new([late, base(200, 1)])), [2_000], "it ends after its start");
     }
 
     #[test]
