@@ -106,6 +106,7 @@ impl ArchiveChecks {
         let losses = Losses::new(rng.fork(12));
         let place = Place {
             objects: BTreeMap::new(),
+            expired: Vec::new(),
             owners: Vec::new(),
             clocks: clocks.clone(),
             begun: BTreeMap::new(),
@@ -153,6 +154,7 @@ impl ArchiveChecks {
     pub(super) fn is_written_without_pauses(&self, now: Moment) -> bool {
         let (place, now) = (self.place.borrow(), self.clocks.at(now));
         let objects = place.objects.values().map(|(object, _)| object);
+        let objects = objects.chain(&place.expired);
         let pieces = objects.filter(|object| matches!(object.name.content, Content::Log { .. }));
         let recent = pieces.filter(|piece| now.since(piece.written) < 1_000).count();
         PACE.pause * recent as u32 > Duration::from_secs(2)
@@ -172,6 +174,8 @@ impl ArchiveChecks {
 /// A simulated object store.
 struct Place {
     objects: Objects,
+    /// The objects that were removed for their age.
+    expired: Vec<Object>,
     owners: Vec<Owner>,
     clocks: WallClocks,
     /// The true time at which each timeline of this run got its first snapshot.
@@ -210,9 +214,9 @@ impl Place {
             let is_base = matches!(other.name.content, Content::Base(_)) && other.name != *name;
             is_base && is_later && now.since(other.written) >= KEPT_MS
         };
-        if self.objects.remove(&name.to_string()).is_some()
-            && !self.objects.values().any(|(other, _)| replaces(other))
-        {
+        let Some((object, _)) = self.objects.remove(&name.to_string()) else { return };
+        self.expired.push(object);
+        if !self.objects.values().any(|(other, _)| replaces(other)) {
             self.missed = Some(*name);
         }
     }
