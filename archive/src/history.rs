@@ -10,7 +10,8 @@
 //!     had no timelines, and went on after `--force-new-cluster`.
 //!  2. The newest snapshot and everything after it are never too old.
 //!  3. The revision in a piece's name may be too low, if its writer had restarted since those
-//!     entries. So the log reaches the highest revision of any piece or snapshot on its way.
+//!     entries. So the log reaches the highest revision of any piece or snapshot on its way. If
+//!     the last piece before a gap may have such a name, a restore looks for the revision in it.
 //!
 //! Worked example: there are snapshots after the entries 100 and 900, and the log from 101 to 1500.
 //! A restore of the state after entry 700 takes the first snapshot and 600 entries.
@@ -215,6 +216,14 @@ impl History {
         Moment { revision: passed.fold(end.revision, |most, one| most.max(one.revision)), ..end }
     }
 
+    /// Whether a piece may have later revisions than its name says. A writer that does not know the
+    /// revision repeats an earlier one (law 3).
+    fn may_hide_revisions(&self, piece: &Object) -> bool {
+        let end = piece.name.end();
+        let mut ends = self.objects().map(|object| object.name.end());
+        ends.any(|other| other.at < end.at && other.revision >= end.revision)
+    }
+
     /// The stretches that can be restored, the oldest first. There is a gap between two of them.
     pub fn stretches(&self) -> Vec<Stretch> {
         let mut stretches: Vec<Stretch> = Vec::new();
@@ -237,7 +246,8 @@ impl History {
         reaches(&self.end_after(base, &self.pieces_after(base.name.end().at)), target)
     }
 
-    /// The objects that restore a moment. For a time, [`History::locate`] also finds the entry.
+    /// The objects that restore a moment. For a time, [`History::locate`] also finds the entry. The
+    /// log may turn out to end before a revision (law 3).
     ///
     /// # Errors
     /// The timeline cannot restore the moment. The text says why.
@@ -280,6 +290,9 @@ impl History {
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
                 let Some(later) = later else { return Err(format!("it ends with {}", told(&end))) };
+                if logs.last().is_some_and(|last| self.may_hide_revisions(last)) {
+                    return Ok(Plan { base: *base, logs });
+                }
                 let (end, later) = (told(&end), told(&later.name.end()));
                 return Err(format!("it has a gap between {end} and {later}"));
             }
@@ -424,6 +437,18 @@ mod tests {
         assert_eq!(history.plan(target).as_ref().map(names), Ok((100, vec![120, 300])));
         assert!(history.plan(Target::Revision(Revision(2_001))).is_err());
         assert_eq!(ends(&History::new([late, base(200, 1)])), [2_000], "it ends after its start");
+    }
+
+    #[test]
+    fn a_revision_is_looked_for_in_a_piece_before_a_gap_that_repeats_a_revision() {
+        let end = Moment { revision: Revision(1_200), ..moment(150, 1) };
+        let late = object(Content::Log { first: Index(121), end });
+        let plan = |last: Object| {
+            let history = History::new([base(100, 1), log(101, 120, 1), last, base(200, 1)]);
+            history.plan(Target::Revision(Revision(1_600))).as_ref().map(names).map_err(drop)
+        };
+        assert_eq!(plan(late), Ok((100, vec![120, 150])));
+        assert_eq!(plan(log(121, 150, 1)), Err(()), "the name of this piece is exact");
     }
 
     #[test]
