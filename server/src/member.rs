@@ -54,8 +54,8 @@ pub(crate) const STREAM_BYTES_MAX: usize = 4 << 20;
 /// an attempt, which would otherwise be noticed only after a whole request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
-/// How long a member that is ready to serve waits for the cluster's version, and how often it
-/// checks. The version of a new cluster is decided right after its first members have started.
+/// How long a member that is ready to serve waits for the cluster's version and for the record of
+/// its birth, and how often it checks. The version of a new cluster is decided right after its first members have started.
 const VERSION_PATIENCE: Duration = Duration::from_secs(5);
 const VERSION_LOOK: Duration = Duration::from_millis(5);
 
@@ -160,6 +160,8 @@ pub struct Member<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) config: Rc<MemberConfig>,
     observer: Rc<dyn Observer>,
+    /// Whether the data directory has a birth. One with superblock 1 has none.
+    has_birth: bool,
     /// The member's archive, if it has one.
     pub archive: Option<Rc<RefCell<Archive>>>,
     /// Set when the member stops. The driver's task looks at it in each turn.
@@ -244,6 +246,7 @@ impl<R: Runtime> Member<R> {
             runtime,
             config: Rc::new(config),
             observer,
+            has_birth: booted.engine.birth() != 0,
             archive: archive.map(|archive| Rc::new(RefCell::new(archive))),
             log_end: Rc::default(),
             wake: disks.wake.clone(),
@@ -327,7 +330,7 @@ impl<R: Runtime> Member<R> {
             self.compare_with_peers().await?;
         }
         self.publish().await;
-        self.await_version().await;
+        self.await_start_records().await;
         let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(self.runtime.clone())));
         *options = self.config.connections.clone();
         let reception = Rc::new(ConnectionAcceptor {
@@ -388,11 +391,16 @@ impl<R: Runtime> Member<R> {
     }
 
     /// Waits for the cluster's version. Clients may ask for it first, and some cannot work without
-    /// it.
-    async fn await_version(&self) {
+    /// it. Also waits until this member's birth is committed, because only that record lets the
+    /// others refuse this member after a reset.
+    async fn await_start_records(&self) {
         let until = self.runtime.now() + VERSION_PATIENCE;
-        let is_open =
-            || machine::cluster_version(self.sessions.borrow().view().snapshot()).is_none();
+        let is_open = || {
+            let sessions = self.sessions.borrow();
+            let (view, own) = (sessions.view(), &self.config.boot.member);
+            machine::cluster_version(view.snapshot()).is_none()
+                || (self.has_birth && !machine::started(view.snapshot()).contains_key(own))
+        };
         while is_open() && self.runtime.now() < until {
             self.runtime.sleep(VERSION_LOOK).await;
         }

@@ -227,6 +227,10 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
         says(&cluster.layout, at, "ready to serve client requests").await;
         cluster.put(at, "a").await;
     }
+    // Member 1 may lag. It can refuse the reset member only if its log has that member's birth.
+    for _ in 0..2 {
+        cluster.put(1, "a").await;
+    }
     cluster.members[1].take().expect("it runs").kill();
     cluster.put(0, "b").await;
     for at in [0, 2] {
