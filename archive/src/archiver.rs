@@ -87,8 +87,8 @@ enum UnderWay {
     },
     /// Surveys that timeline, to begin writing it.
     Resume(Timeline),
-    /// Surveys the end of that timeline.
-    Look(Timeline),
+    /// Surveys the end of that timeline, from this entry on.
+    Look(Timeline, Index),
     /// Reads the log up to this entry.
     Read(Index),
     Write(Name),
@@ -440,7 +440,10 @@ impl Archiver {
 
     fn wants_base(&self, seen: &Seen) -> bool {
         let is_possible = self.saving.is_none() && seen.applied.index <= seen.durable;
-        let is_allowed = is_possible && seen.now >= self.next_save && self.may_begin(seen.now);
+        // A follower may be far behind, so its own clock must not date its state.
+        let is_dated = || self.leads || self.backlog.is_dated(seen.applied.index);
+        let is_allowed =
+            is_possible && seen.now >= self.next_save && self.may_begin(seen.now) && is_dated();
         let Some(charge) = self.charge.as_ref().filter(|_| is_allowed) else { return false };
         charge.base.is_none_or(|base| {
             charge.log_bytes >= base.bytes.max(self.pace.base_bytes)

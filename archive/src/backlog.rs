@@ -99,6 +99,13 @@ impl Backlog {
         self.notes.get(self.notes.partition_point(|note| note.index <= index).checked_sub(1)?)
     }
 
+    /// Whether the time in the note of an entry comes from a leader, not from this member's clock.
+    pub(crate) fn is_dated(&self, index: Index) -> bool {
+        let time = self.note_upto(index).and_then(|note| note.time);
+        let dated = self.notes.iter().rfind(|note| note.index <= index && note.has_own_time);
+        dated.is_some_and(|note| note.time == time)
+    }
+
     /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
         let agrees = |note: &Note| {

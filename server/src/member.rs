@@ -55,7 +55,8 @@ pub(crate) const STREAM_BYTES_MAX: usize = 4 << 20;
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// How long a member that is ready to serve waits for the cluster's version and for the record of
-/// its birth, and how often it checks. The version of a new cluster is decided right after its first members have started.
+/// its birth, and how often it checks. The version of a new cluster is decided right after its
+/// first members have started.
 const VERSION_PATIENCE: Duration = Duration::from_secs(5);
 const VERSION_LOOK: Duration = Duration::from_millis(5);
 

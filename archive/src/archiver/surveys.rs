@@ -51,7 +51,8 @@ impl Archiver {
     pub(super) fn look(&mut self) -> Order {
         let after = Index(self.archived().0.saturating_sub(1));
         let search = UnderWay::Search { may_begin: false };
-        self.under_way = Some(self.timeline().map_or(search, UnderWay::Look));
+        let look = |timeline| UnderWay::Look(timeline, self.archived());
+        self.under_way = Some(self.timeline().map_or(search, look));
         Order::Survey(self.timeline().map(|timeline| (timeline, after)))
     }
 
@@ -65,7 +66,10 @@ impl Archiver {
             // `--force-new-cluster` was applied meanwhile.
             _ if self.timeline().is_none() => {}
             UnderWay::Resume(timeline) => self.resumed(now, timeline, &catalog),
-            UnderWay::Look(timeline) => self.looked(now, timeline, &catalog),
+            // The member has forgotten its place meanwhile. The listing lacks the earlier pieces,
+            // which would look like a gap.
+            UnderWay::Look(_, from) if self.archived() < from => self.next = now,
+            UnderWay::Look(timeline, _) => self.looked(now, timeline, &catalog),
             _ => unreachable!("{survey:?} is no survey"),
         }
     }

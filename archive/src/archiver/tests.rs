@@ -314,6 +314,57 @@ fn a_follower_writes_what_the_leader_cannot() {
 }
 
 #[test]
+fn a_follower_does_not_date_an_old_state_by_its_own_clock() {
+    let mut place = Place::default();
+    (0..10).for_each(|_| place.append(1));
+    let mut follower = Member { purged: 0, ..Member::new(10, &place) };
+    let mut pass = |place: &mut Place| {
+        for _ in 0..60 {
+            place.seconds += 1;
+            follower.turn(place, false, &mut well);
+        }
+        place.history().bases().first().map(|base| base.name.end().time)
+    };
+    assert_eq!(pass(&mut place), None, "it does not know the time of its state");
+    place.append(1);
+    place.log[10].data = codec::with_time(&codec::encode_entry(&[]), 7_000);
+    assert_eq!(pass(&mut place), Some(Time(7_000)));
+}
+
+/// The end of a snapshot makes a follower forget its place in the archive.
+#[test]
+fn a_look_at_the_end_says_nothing_about_earlier_entries() {
+    let mut place = Place::default();
+    let mut leader = Member::new(0, &place);
+    for _ in 0..30 {
+        place.seconds += 2;
+        place.append(1);
+        leader.turn(&mut place, true, &mut well);
+    }
+    (0..10).for_each(|_| place.append(1));
+    let end = Moment { at: place.log[39].at, revision: Revision(40), time: place.time() };
+    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    let mut follower = Member::new(0, &place);
+    follower.apply(&place);
+    let archiver = &mut follower.archiver;
+    archiver.timelines.set_births(&[1]);
+    let mut look = |archiver: &mut Archiver, forgets: bool| {
+        let order = archiver.look();
+        if forgets {
+            archiver.forget_archive();
+        }
+        let done = place.carry_out(order, false, false);
+        archiver.done(place.now(), done);
+        archiver.kept_after().0
+    };
+    look(archiver, false);
+    let archived = look(archiver, false);
+    assert!((20..40).contains(&archived), "{archived}");
+    archiver.backlog.forget(Index(10));
+    assert!(look(archiver, true) <= archived, "the log keeps what the archive lacks");
+}
+
+#[test]
 fn a_new_leader_does_not_wait() {
     let mut place = Place::default();
     place.append(1);
