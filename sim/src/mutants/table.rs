@@ -7,7 +7,7 @@ use super::Mutant;
 /// All planted bugs.
 #[rustfmt::skip]
 pub const MUTANTS: [Mutant; 131] = [
-    row(Bug::MessagesBeforeFlush, "R7", 727, "messages leave before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 739, "messages leave before the log is flushed"),
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
     row(Bug::VoteAnsweredBeforeFlush, "R3", 15, "a vote is answered before its flush"),
     row(Bug::LeaderCountsUnflushedEntry, "R7", 142, "the leader counts its own entry before its flush"),
@@ -114,10 +114,10 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::ProposalTermIgnored, "R9", 73, "a leader takes a proposal of an earlier term"),
     row(Bug::ProposedAgainAfterSnapshot, "R9", 5, "a command in a snapshot is proposed again"),
     row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint of changes forgets the removed rows"),
-    row(Bug::FileRemovedUnderReader, "B3", 123, "a reclaimed file is removed while it has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 178, "a reclaimed file is removed while it has readers"),
     row(Bug::BlockOfOtherFile, "A2", 0, "a cached block of another file is taken for the wanted one"),
     row(Bug::SegmentNotWitnessed, "D2", 11, "batches in a new segment are acknowledged before the witness names it"),
-    row(Bug::EndNotWitnessed, "D2", 85, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 178, "the witness is written only for a new segment"),
     row(Bug::LostLogBegunAnew, "D2", 4, "a member without a log and a checkpoint begins a new log"),
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     row(Bug::OldCopyNotMarked, "R20", 0, "an old copy stops and does not mark its disk"),
@@ -136,7 +136,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     row(Bug::ArchiveSkipsOldLog, "B5", 3, "after a restart, the log before the checkpoint is not archived"),
-    row(Bug::EmptiedArchiveUnnoticed, "B6", 37, "the leader never looks whether its archive is still there"),
+    row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
 ];
 
