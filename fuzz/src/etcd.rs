@@ -74,7 +74,7 @@ fn log_file<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     files.concat()
 }
 
-/// A file with records of these types and data.
+/// Builds a file of etcd's log, with correct checksums, from pairs of record type and data.
 fn framed(records: &[(u8, Vec<u8>)]) -> Vec<u8> {
     let (mut file, mut sum) = (Vec::new(), 0);
     for (kind, data) in records {

@@ -77,7 +77,7 @@ pub fn json(data: &[u8]) {
     holdfast_net::json::fuzz_json(data);
 }
 
-/// Checks an answer of an object store or a proxy, and reads the variables that name a proxy.
+/// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
 pub fn s3(data: &[u8]) {
     holdfast_server::archive::fuzz_s3(data);
 }

@@ -1,12 +1,12 @@
-//! Keeps the applied entries in memory, for a caller that does not lend its log to the archiver.
+//! Keeps the applied entries in memory, for a caller that gives the archiver no access to a log.
 //!
 //! Such a caller never calls [`Archiver::log_begins`], and answers no [`Question`]. The copies take
-//! the place of its log. [`Question::ReadIndex`] stays open, which delays no write. The price is
-//! that the archive gets no completion records.
+//! the place of its log. Nobody answers [`Question::ReadIndex`]. Entries and snapshots are written
+//! all the same, but the archive gets no records of the time up to which it is complete.
 //!
 //! Laws:
 //!  1. The copies are consecutive, and end with the last entry of the backlog.
-//!  2. Their size is bounded. Dropping a copy that the archive lacks leaves a gap.
+//!  2. The total size of the copies is bounded. Dropping a copy that the archive lacks leaves a gap.
 //!  3. They change nothing else before the first call of [`Archiver::next`], because a caller with
 //!     a log applies entries before it tells where the log begins.
 //!
@@ -31,7 +31,7 @@ pub(super) struct Copies {
     entries: VecDeque<Entry>,
     bytes: u64,
     bytes_max: u64,
-    /// Whether the caller has asked for an order without lending its log (law 3).
+    /// Whether the caller has asked for an order without providing a log (law 3).
     is_in_use: bool,
 }
 
@@ -42,7 +42,7 @@ impl Copies {
         Copies { entries: VecDeque::new(), bytes: 0, bytes_max, is_in_use: false }
     }
 
-    /// Drops the entries up to `upto`, and further ones until the rest fits.
+    /// Drops the entries up to `upto`, then the oldest ones until at most `bytes_max` remain.
     fn trim(&mut self, upto: Index) {
         while let Some(first) = self.entries.front() {
             if first.at.index > upto && self.bytes <= self.bytes_max {
@@ -74,7 +74,7 @@ impl Archiver {
         self.trim_copies(now);
     }
 
-    /// The caller asks for an order. If it has not lent its log yet, the copies replace the log.
+    /// The caller asks for an order. If it has not provided a log yet, the copies replace the log.
     pub(super) fn use_copies(&mut self, now: Instant) {
         let Some(copies) = &mut self.copies else { return };
         copies.is_in_use = true;

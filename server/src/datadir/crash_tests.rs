@@ -274,7 +274,7 @@ fn member_may_be_a_link_to_another_file_system() {
     assert_eq!(case.served(), [""; 0]);
 }
 
-/// Whether this process has mounts of its own. If not, runs the test again in one that has.
+/// Whether this process has its own mount namespace. If not, runs `test` in a process that has one.
 fn has_own_mounts(test: &str) -> bool {
     const INSIDE: &str = "HOLDFAST_TEST_OWN_MOUNTS";
     if std::env::var_os(INSIDE).is_some() {

@@ -11,7 +11,7 @@
 //! | nothing, or is missing | data | `ToMigrate` |
 //! | a copy in the making | data | `ToMigrate`: the copy begins again |
 //! | a copy in the making | no data | refused |
-//! | a finished copy | data without the [`FENCE`] | refused: it is not the original |
+//! | a finished copy | data without the [`FENCE`] | refused: the side folder was moved in after the copy |
 //! | a finished copy | anything else | `Migrated` |
 //! | Holdfast's data | no data | `InMember` |
 //! | Holdfast's data, newly restored | data | `Replaced` |

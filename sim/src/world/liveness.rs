@@ -76,8 +76,8 @@ impl World {
         })
     }
 
-    /// Whether the archive is catching up without pauses. Its small objects can take longer than
-    /// [`SETTLE`] for a backlog of large values.
+    /// Whether the archive is catching up without pauses. Simulated objects are small, so a backlog
+    /// of large values can take longer than [`SETTLE`].
     pub(super) fn fills_archive(&self) -> bool {
         self.is_recent(self.shelf.is_written_without_pauses(self.now).then_some(self.now))
     }
