@@ -40,6 +40,7 @@
 //! fail n1 ship               ends the held transfers without success
 //! hold|fail|release n1 checkpoint   the checkpoints of n1 do not end, fail, or succeed again
 //! fail n1 once               the held checkpoint fails, and the later ones succeed
+//! fail n1 slowly             the held checkpoint fails, and the later ones are held
 //! flush n1                   flushes the written batches; later ones are held back again
 //! hold n1 wake               n1 gets turns only for inputs, until `release n1 wake`
 //! turn n1 [N]                n1 gets one turn, or N

@@ -94,11 +94,17 @@ impl Space {
     }
 
     /// Whether a failed checkpoint is to be tried again now. A disk with room needs no attempt.
-    pub fn take_retry(&mut self, now: Instant) -> bool {
+    /// If another checkpoint is under way, a further pause begins, so that slow checkpoints do not
+    /// follow each other at once.
+    pub fn take_retry(&mut self, now: Instant, is_under_way: bool) -> bool {
         if !self.has_no_room {
             self.retry_pause = Duration::ZERO;
         }
-        self.has_no_room && self.retry_at.take_if(|at| *at <= now).is_some()
+        let is_due = self.has_no_room && self.retry_at.take_if(|at| *at <= now).is_some();
+        if is_due && is_under_way {
+            self.retry_at = Some(now + self.retry_pause);
+        }
+        is_due && !is_under_way
     }
 
     /// Whether an alarm is to be proposed in the next turn.

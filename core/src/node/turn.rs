@@ -240,7 +240,7 @@ impl Node {
         if self.raft.log_mut().take_stale() {
             self.checkpoints.want();
         }
-        if self.space.take_retry(now) {
+        if self.space.take_retry(now, self.checkpoints.is_under_way()) {
             self.checkpoints.retry();
         }
         let (applied, limits) = (self.applier.published().applied, &self.config.limits);

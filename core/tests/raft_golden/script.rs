@@ -268,9 +268,9 @@ impl Script {
                 (disk.hold_checkpoint, disk.fails_checkpoints) = (hold, name == "fail");
                 world.checkpoint(id);
             }
-            ("fail", Some("once")) => {
+            ("fail", Some(how @ ("once" | "slowly"))) => {
                 disk.held_checkpoint.take().ok_or("no checkpoint is held")?;
-                disk.hold_checkpoint = false;
+                disk.hold_checkpoint = how == "slowly";
                 world.give(id, Input::CheckpointFailed);
             }
             ("hold" | "release", Some("wake")) => {
