@@ -3,7 +3,7 @@
 //!
 //! Laws:
 //!  1. A malformed variable fails the requests that need it, and they do not bypass the proxy. Only
-//!     `ALL_PROXY` is ignored if it is no HTTP proxy, because it often names one for SOCKS.
+//!     `ALL_PROXY` is ignored if it has another scheme, because it often names one for SOCKS.
 //!  2. No error contains a variable's value, which can hold a password.
 //!  3. A request to a loopback address skips a proxy on another machine, which would reach itself.
 //!
@@ -57,7 +57,9 @@ impl Proxies {
             let is_on_loopback = url.as_ref().and_then(Url::host_str).is_some_and(is_loopback);
             let proxy = url.as_ref().and_then(Proxy::at);
             let proxy = proxy.ok_or_else(|| format!("{name} is no HTTP proxy: {form}"));
-            let counts = proxy.is_ok() || !name.eq_ignore_ascii_case("all_proxy");
+            let scheme = value.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+            let is_for_http = matches!(scheme.as_deref(), None | Some("http" | "https"));
+            let counts = is_for_http || !name.eq_ignore_ascii_case("all_proxy");
             counts.then_some(Named { proxy, is_on_loopback })
         };
         let exceptions = first(&["no_proxy"]).map_or("", |(value, _)| value).to_lowercase();
@@ -204,6 +206,8 @@ mod tests {
     fn a_proxy_of_another_kind_for_all_schemes_is_ignored() {
         for name in ["ALL_PROXY", "all_proxy"] {
             assert_eq!(chosen(&[(name, "socks5://a:1")], "https://s3"), Ok(None));
+            let mistyped = chosen(&[(name, "http://user:pa#ss@proxy:3128")], "https://s3");
+            assert!(mistyped.is_err_and(|why| why.contains(name) && !why.contains("pa#ss")));
         }
     }
 
