@@ -114,6 +114,10 @@ impl Archiver {
         let Some(((end, newest), archived)) = usable.zip(reach(&history, before.index)) else {
             self.forget_archive();
             self.charge = Some(Charge::default());
+            if !self.leads {
+                // A follower that cannot date its state waits for the snapshot of another member.
+                self.next_search = self.next_look;
+            }
             match end {
                 _ if !self.may_begin(now) => self.give_up_stop(),
                 Some(end) => self.report(Gap::After(end)),
@@ -150,9 +154,9 @@ impl Archiver {
             return;
         };
         self.next_look = now + self.pace.look;
-        let has_base = |history: &&History| {
-            history.bases().last().is_some_and(|newest| newest.name.end().at >= base.at)
-        };
+        // A later snapshot proves nothing: another member may have written it to an emptied archive.
+        let has_base =
+            |history: &&History| history.bases().iter().any(|one| one.name.end().at == base.at);
         match history.filter(has_base) {
             Some(history) if with_entry(history, self.archived()).is_some() => {
                 self.completion.set_stored(history.completions());

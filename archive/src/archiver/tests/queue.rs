@@ -253,3 +253,36 @@ fn a_forced_cluster_that_has_lost_nothing_keeps_its_timeline() {
         leader = leader.restarted(leader.applied, &place);
     }
 }
+
+/// A follower that is cut off has begun the emptied archive again, with its older state.
+#[test]
+fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
+    let (mut place, mut leader) = begun();
+    run(&mut place, &mut leader, true);
+    place.objects.clear();
+    let end = Moment { at: place.log[1].at, revision: Revision(2), time: place.time() };
+    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    place.append(2);
+    // The next piece is written before the next look.
+    leader.archiver.next_look = place.now() + PACE.look;
+    idle(&mut place, &mut leader, 20);
+    assert_eq!((place.restore(), leader.archiver.counts().gaps), (Some(8), 1));
+}
+
+#[test]
+fn a_follower_that_cannot_date_its_state_continues_the_snapshot_of_another_member() {
+    let mut place = Place::default();
+    (0..10).for_each(|_| place.append(1));
+    let mut follower = Member { purged: 0, ..Member::new(10, &place) };
+    let mut pass = |place: &mut Place, seconds: u64| {
+        for _ in 0..seconds {
+            place.seconds += 1;
+            follower.turn(place, false, &mut well);
+        }
+        place.restore()
+    };
+    assert_eq!(pass(&mut place, 40), None);
+    let end = Moment { at: place.log[4].at, revision: Revision(5), time: Time(0) };
+    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    assert_eq!(pass(&mut place, 15), Some(10));
+}
