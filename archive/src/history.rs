@@ -11,7 +11,7 @@
 //!  2. The newest snapshot and everything after it are never too old.
 //!  3. The revision in a piece's name may be too low, if its writer had restarted since those
 //!     entries. So the log reaches the highest revision of any piece or snapshot on its way. If
-//!     the last piece before a gap may have such a name, a restore looks for the revision in it.
+//!     the last piece on that way may have such a name, a restore looks for the revision in it.
 //!
 //! Worked example: there are snapshots after the entries 100 and 900, and the log from 101 to 1500.
 //! A restore of the state after entry 700 takes the first snapshot and 600 entries.
@@ -26,6 +26,9 @@ use crate::time::Time;
 pub mod dates;
 
 use dates::Dates;
+
+/// The addition to a revision in a message, if the log may have later ones (law 3).
+const HIDDEN: &str = ", unless its last pieces have later revisions than their names say";
 
 /// An object in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,12 +219,18 @@ impl History {
         Moment { revision: passed.fold(end.revision, |most, one| most.max(one.revision)), ..end }
     }
 
-    /// Whether a piece may have later revisions than its name says. A writer that does not know the
-    /// revision repeats an earlier one (law 3).
-    fn may_hide_revisions(&self, piece: &Object) -> bool {
-        let end = piece.name.end();
+    /// Whether the log up to `end` may have later revisions than the names say. A writer that does
+    /// not know the revision repeats an earlier one (law 3). The name of a snapshot is exact.
+    fn may_hide_revisions(&self, end: &Moment) -> bool {
         let mut ends = self.objects().map(|object| object.name.end());
         ends.any(|other| other.at < end.at && other.revision >= end.revision)
+            && self.bases.iter().all(|base| base.name.end().at != end.at)
+    }
+
+    /// The flag that restores the state at `end`, as messages show it.
+    fn flag_for(&self, end: &Moment) -> String {
+        let doubt = if self.may_hide_revisions(end) { HIDDEN } else { "" };
+        format!("--to-revision {}{doubt}", end.revision.0)
     }
 
     /// The stretches that can be restored, the oldest first. There is a gap between two of them.
@@ -281,18 +290,16 @@ impl History {
                 if let Some(later) = self.first_after_gap(&end) {
                     let (last, later) = (told(&end), told(&later.name.end()));
                     return Err(format!(
-                        "the log has a gap between {last} and {later}; the last state before it is --to-revision {}",
-                        end.revision.0
+                        "the log has a gap between {last} and {later}; the last state before it is {}",
+                        self.flag_for(&end)
                     ));
                 }
             }
+            None if logs.last().is_some_and(|last| self.may_hide_revisions(&last.name.end())) => {}
             None => {
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
                 let Some(later) = later else { return Err(format!("it ends with {}", told(&end))) };
-                if logs.last().is_some_and(|last| self.may_hide_revisions(last)) {
-                    return Ok(Plan { base: *base, logs });
-                }
                 let (end, later) = (told(&end), told(&later.name.end()));
                 return Err(format!("it has a gap between {end} and {later}"));
             }
@@ -435,7 +442,10 @@ mod tests {
         let target = Target::Revision(Revision(1_500));
         assert!(history.spans(target));
         assert_eq!(history.plan(target).as_ref().map(names), Ok((100, vec![120, 300])));
-        assert!(history.plan(Target::Revision(Revision(2_001))).is_err());
+        let hidden = history.plan(Target::Revision(Revision(2_001)));
+        assert_eq!(hidden.as_ref().map(names), Ok((200, vec![300])), "the last piece may have it");
+        let why = history.plan(Target::Time(Time(400_000))).expect_err("it ends earlier");
+        assert!(why.ends_with(&format!("--to-revision 2000{HIDDEN}")), "{why}");
         assert_eq!(ends(&History::new([late, base(200, 1)])), [2_000], "it ends after its start");
     }
 

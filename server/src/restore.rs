@@ -171,11 +171,7 @@ impl Source {
                 let plan = archived.plan(target, timeline)?;
                 let is_fixed = matches!(target, history::Target::Revision(_));
                 if order.config.initial_cluster.len() > 1 && !is_fixed {
-                    let newest = plan.logs.last().unwrap_or(&plan.base).name.end().revision.0;
-                    return Err(format!(
-                        "the members of a cluster must restore the same revision, and an archive may grow meanwhile: name \
-                         one with --to-revision; the last one up to then is at most {newest}"
-                    ));
+                    return Err(name_a_revision(&plan));
                 }
                 if order.config.initial_cluster.len() > 1 {
                     archived.check_alike(&plan, target, order.bump_revision)?;
@@ -207,6 +203,24 @@ impl Source {
         }
         Ok(Source::File(file))
     }
+}
+
+/// The refusal for several members that name no revision.
+fn name_a_revision(plan: &Plan) -> String {
+    let objects = std::iter::once(&plan.base).chain(&plan.logs);
+    let mut revisions: Vec<i64> = objects.map(|object| object.name.end().revision.0).collect();
+    let last = revisions.pop().expect("a plan has a snapshot");
+    // A piece whose writer did not know its revision repeats an earlier one in its name.
+    let advice = match revisions.into_iter().max().filter(|earlier| *earlier >= last) {
+        None => format!("the last one up to then is at most {last}"),
+        Some(named) => format!(
+            "the names in the archive reach {named}, and a restore of a single member prints the exact one"
+        ),
+    };
+    format!(
+        "the members of a cluster must restore the same revision, and an archive may grow meanwhile: name \
+         one with --to-revision; {advice}"
+    )
 }
 
 /// Checks the length of a snapshot, and the checksum at its end.

@@ -178,7 +178,7 @@ impl<'h> Dates<'h> {
         };
         let first = base.name.end();
         let mut logs = self.history.pieces_after(first.at);
-        let last = logs.last().unwrap_or(base).name.end();
+        let last = self.history.end_after(base, &logs);
         let later = self.known.iter().find(|one| one.time > time && one.source == Source::Piece);
         let enough =
             later.and_then(|later| logs.iter().position(|log| log.name.end().at >= later.at));
@@ -210,13 +210,12 @@ fn recorded(history: &History, at: Position) -> impl Iterator<Item = Time> {
 /// Says why no time after `end` can be restored.
 fn incomplete(history: &History, end: &Moment) -> String {
     let later = history.objects().map(|one| one.name.end()).filter(|one| one.at > end.at);
-    let revision = end.revision.0;
     match later.min_by_key(|one| one.at) {
         Some(later) => format!("it has a gap between {} and {}", told(end), told(&later)),
         None => format!(
-            "it is complete only up to {}, and later changes may be missing; its last state is \
-             --to-revision {revision}",
-            end.time
+            "it is complete only up to {}, and later changes may be missing; its last state is {}",
+            end.time,
+            history.flag_for(end)
         ),
     }
 }
