@@ -120,6 +120,8 @@ pub struct Archiver {
     archived: Moment,
     /// Bytes of the entries that were applied since the last read of the log, or the last look.
     fresh_bytes: u64,
+    /// The last entry that this follower had when entries had waited too long.
+    late_upto: Index,
     timelines: Timelines,
     /// The next order surveys this timeline after this entry, to begin writing it.
     resume: Option<(Timeline, Index)>,
@@ -167,6 +169,7 @@ impl Archiver {
             copies: Some(Copies::new(&pace)),
             archived: Moment { at: before.applied, ..Moment::default() },
             fresh_bytes: 0,
+            late_upto: Index(0),
             timelines: Timelines::default(),
             resume: None,
             charge: None,
@@ -325,6 +328,9 @@ impl Archiver {
             self.next = soon;
             return None;
         }
+        if !self.leads && self.may_begin(seen.now) {
+            self.late_upto = self.backlog.last().index;
+        }
         let is_in_charge = self.is_in_charge(seen.now) && !seen.births.is_empty();
         let order = if is_in_charge { self.order(seen) } else { self.watch() };
         if order.is_none() && self.read_copies(seen.now) {
@@ -394,9 +400,11 @@ impl Archiver {
         self.charge.as_ref().is_some_and(|charge| charge.base.is_some())
     }
 
-    /// Whether this member writes the archive now.
+    /// Whether this member writes the archive now. A follower that has begun also writes its younger
+    /// entries: the leader may lack them, and the follower may be removed before they are late.
     fn is_in_charge(&self, now: Instant) -> bool {
-        self.may_begin(now) || self.delays_stop()
+        let is_catching_up = self.has_base() && self.archived() < self.late_upto;
+        self.may_begin(now) || self.delays_stop() || is_catching_up
     }
 
     /// Whether this member may begin a timeline or write a snapshot: it leads, or an entry has

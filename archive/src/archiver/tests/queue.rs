@@ -286,3 +286,15 @@ fn a_follower_that_cannot_date_its_state_continues_the_snapshot_of_another_membe
     place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
     assert_eq!(pass(&mut place, 15), Some(10));
 }
+
+#[test]
+fn a_follower_that_has_begun_also_writes_the_entries_that_are_not_late() {
+    let (mut place, _) = begun();
+    let mut follower = Member::new(0, &place);
+    while place.restore() == Some(1) {
+        place.seconds += 1;
+        (0..5).for_each(|_| place.append(1));
+        follower.turn(&mut place, false, &mut well);
+    }
+    assert_eq!(place.restore(), Some(place.log.len() as u64));
+}
