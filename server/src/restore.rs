@@ -151,6 +151,9 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
     made
 }
 
+/// The beginning of the error for a revision after the end of an archive's log.
+const ENDS: &str = "the log ends with revision";
+
 /// An opened source.
 enum Source {
     /// An archive. The flag is [`Restored::is_next_undated`].
@@ -262,7 +265,10 @@ fn make(
         Source::Archive(archived, plan, until, _) => {
             let folder = directory.holdfast().join("past");
             let mut past = archived.restore(&plan.base, &folder, progress)?;
-            let log = past.replay(archived, plan, *until, (&order.config.limits, progress))?;
+            let log = past.replay(archived, plan, *until, (&order.config.limits, progress));
+            // Only the replay shows that the last pieces lack a revision which their names may hide.
+            let log = log
+                .map_err(|why| if why.starts_with(ENDS) { archived.refusal(&why) } else { why })?;
             time = Some(log.time().unwrap_or(plan.base.name.end().time));
             let bump =
                 order.bump_revision.unwrap_or_else(|| archived.raise(past.store.mark().revision));
@@ -378,7 +384,7 @@ impl Logs<'_> {
         if let Until::Revision(wanted) = until
             && reached < *wanted
         {
-            return Err(format!("the log ends with revision {}, before {}", reached.0, wanted.0));
+            return Err(format!("{ENDS} {}, before {}", reached.0, wanted.0));
         }
         site.clear_alarms()?;
         site.end()?;

@@ -83,24 +83,25 @@ impl Archived {
     pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
         let newest = self.catalog.newest_at(crate::runtime::wall_clock());
         let timeline = timeline.or(newest.filter(|_| target == Target::Newest));
-        self.catalog.plan(target, timeline).map_err(|why| {
-            let told = |timeline: Timeline, stretch: &Stretch| {
-                let Stretch { first, last } = stretch;
-                let (from, to) = (first.revision.0, last.revision.0);
-                let times = format!("from {} to {}", first.time, last.time);
-                format!("revisions {from} to {to}, {times}, in timeline {}", timeline.0)
-            };
-            let parts = self.catalog.timelines().flat_map(|(timeline, history)| {
-                history.stretches().into_iter().map(move |stretch| told(timeline, &stretch))
-            });
-            let parts: Vec<String> = parts.collect();
-            match parts.is_empty() {
-                true => format!("the archive cannot restore that: {why}"),
-                false => {
-                    format!("the archive cannot restore that: {why}. It has {}", parts.join("; "))
-                }
-            }
-        })
+        self.catalog.plan(target, timeline).map_err(|why| self.refusal(&why))
+    }
+
+    /// Says why a moment cannot be restored, and which moments the archive has.
+    pub(super) fn refusal(&self, why: &str) -> String {
+        let told = |timeline: Timeline, stretch: &Stretch| {
+            let Stretch { first, last } = stretch;
+            let (from, to) = (first.revision.0, last.revision.0);
+            let times = format!("from {} to {}", first.time, last.time);
+            format!("revisions {from} to {to}, {times}, in timeline {}", timeline.0)
+        };
+        let parts = self.catalog.timelines().flat_map(|(timeline, history)| {
+            history.stretches().into_iter().map(move |stretch| told(timeline, &stretch))
+        });
+        let parts: Vec<String> = parts.collect();
+        match parts.is_empty() {
+            true => format!("the archive cannot restore that: {why}"),
+            false => format!("the archive cannot restore that: {why}. It has {}", parts.join("; ")),
+        }
     }
 
     /// Finds the entry that a time stands for, in the timeline of `plan`.

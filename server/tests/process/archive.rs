@@ -84,9 +84,11 @@ async fn every_revision_can_be_restored() {
         util(&["snapshot", "verify", "--from", &url, "--work-dir", &place.0.to_string_lossy()]);
     assert!(proof.contains("whole, up to revision 6"), "{proof}");
     assert_eq!(fs::read_dir(&place.0).expect("it is there").count(), 1, "nothing else is left");
+    let unused = format!("--data-dir={}", place.0.join("unused").display());
     let (succeeded, refused) =
-        run("util", &["snapshot", "restore", "--from", &url, "--to-revision=99"]);
-    assert!(!succeeded && refused.contains("It has revisions "), "{refused}");
+        run("util", &["snapshot", "restore", "--from", &url, "--to-revision=99", &unused]);
+    assert!(!succeeded && refused.contains("ends with revision 6"), "{refused}");
+    assert!(refused.contains("It has revisions "), "{refused}");
 }
 
 /// The present time, between two pauses that keep it apart from the writes around it.
