@@ -1,6 +1,9 @@
 //! Tests of snapshots: the edge and a thread make the same file, and the thread ends with its
 //! client.
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Position, RevSub, Revision};
 use holdfast_core::kv::KeyValue;
 use holdfast_core::machine::import::Import;
@@ -85,15 +88,13 @@ fn a_thread_sends_what_the_edge_sends() {
 
 #[test]
 fn a_thread_ends_with_its_client() {
-    let (snapshot, wake): (_, ThreadWake) = (snapshot(500), Arc::new(|| {}));
-    let backup = Backup::new(snapshot, Some(wake)).expect("it begins");
-    let Backup::OnThread(beside) = &backup else { panic!("there are threads left") };
-    let shared = Arc::downgrade(&beside.shared);
-    while beside.shared.waiting.load(Ordering::Relaxed) <= PIECES_MAX {
-        std::thread::yield_now();
-    }
+    // The thread wakes its edge once for each piece, and owns the only sender.
+    let (woken, wakes) = channel();
+    let wake: ThreadWake = Arc::new(move || woken.send(()).unwrap_or_default());
+    let backup = Backup::new(snapshot(500), Some(wake)).expect("it begins");
+    assert!(matches!(backup, Backup::OnThread(_)), "there are threads left");
+    let next_wake = || wakes.recv_timeout(Duration::from_secs(120));
+    (0..PIECES_MAX).for_each(|_| next_wake().expect("the thread fills its queue"));
     drop(backup);
-    while shared.strong_count() > 0 {
-        std::thread::yield_now();
-    }
+    assert_eq!(next_wake(), Err(RecvTimeoutError::Disconnected), "the thread has ended");
 }

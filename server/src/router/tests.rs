@@ -408,11 +408,16 @@ fn changes_of_tokens_that_do_not_fit_void_all_tokens_from_before() {
 #[test]
 fn a_reply_to_a_number_that_nobody_gave_is_dropped() {
     let mut rig = Rig::roomy();
-    let nobody = RequestId { sequence: RequestId::first_of(9) + 1, ..RequestId::default() };
-    let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-    let reply = Reply { id: nobody, result: Ok(response) };
-    rig.router.replied(reply, &mut rig.edges[0]);
+    let [unknown, further] = [9, 1]
+        .map(|edge| RequestId { sequence: RequestId::first_of(edge) + 1, ..RequestId::default() });
+    for id in [unknown, further] {
+        let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
+        rig.router.replied(Reply { id, result: Ok(response) }, &mut rig.edges[0]);
+    }
     rig.end_turn(&[]);
+    let mailbox = rig.further.mailbox.borrow();
+    let [Item::Reply(reply)] = &mailbox.content.items[..] else { panic!("one reply is passed on") };
+    assert_eq!(reply.id, further);
 }
 
 #[test]
