@@ -9,7 +9,7 @@ exec </dev/null 2>&1
 trap 'echo "failed: $BASH_COMMAND"' ERR
 trap 'for file in "$LOGS"/*.pid; do kill -KILL "$(cat "$file")" || true; done 2>/dev/null' EXIT
 
-cargo() { :; }
+cargo() { if [[ $* = 'run --release' ]]; then holdfast; fi; }
 apt() { :; }
 packaging/build() { :; }
 podman() { :; }
