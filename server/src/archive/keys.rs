@@ -161,16 +161,17 @@ mod tests {
             let keys = PublicKeys::read(file).expect("it has a key");
             let mut sealing = Sealing::begin(Some(&keys));
             let mut stored = sealing.add("one ".into()).to_vec();
-            stored.extend(sealing.add("two".into()));
+            stored.extend(sealing.add("and another".into()));
             stored.extend(sealing.end());
-            assert!(!stored.windows(3).any(|part| part == b"two"));
+            // A short word would sometimes stand in the random header.
+            assert!(!stored.windows(11).any(|part| part == b"and another"));
             let mut opened = String::new();
             secret
                 .open(&*stored)
                 .expect("it is for this key")
                 .read_to_string(&mut opened)
                 .expect("whole");
-            assert_eq!(opened, "one two");
+            assert_eq!(opened, "one and another");
             stored.pop();
             let cut =
                 secret.open(&*stored).expect("the head is whole").read_to_end(&mut Vec::new());
