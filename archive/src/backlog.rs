@@ -99,7 +99,7 @@ impl Backlog {
         self.notes.get(self.notes.partition_point(|note| note.index <= index).checked_sub(1)?)
     }
 
-    /// Whether the time in the note of an entry comes from a leader, not from this member's clock.
+    /// Whether the time recorded for an entry comes from a leader, not from this member's clock.
     pub(crate) fn is_dated(&self, index: Index) -> bool {
         let time = self.note_upto(index).and_then(|note| note.time);
         let dated = self.notes.iter().rfind(|note| note.index <= index && note.has_own_time);

@@ -227,7 +227,7 @@ impl History {
             && self.bases.iter().all(|base| base.name.end().at != end.at)
     }
 
-    /// The flag that restores the state at `end`, as messages show it.
+    /// The text `--to-revision N` for the state at `end`, with a warning if N may be too low.
     fn flag_for(&self, end: &Moment) -> String {
         let doubt = if self.may_hide_revisions(end) { HIDDEN } else { "" };
         format!("--to-revision {}{doubt}", end.revision.0)

@@ -115,7 +115,8 @@ impl Archiver {
             self.forget_archive();
             self.charge = Some(Charge::default());
             if !self.leads {
-                // A follower that cannot date its state waits for the snapshot of another member.
+                // A follower writes no snapshot unless a leader gave its last entry a time. So it
+                // soon searches again, for a snapshot of another member.
                 self.next_search = self.next_look;
             }
             match end {
