@@ -6,7 +6,7 @@ use crate::patch::patched;
 
 /// A database that the real bbolt has made. It has nested buckets, and buckets that lie inside a
 /// page.
-const MADE_BY_BBOLT: &[u8] = include_bytes!("../../bolt/tests/fixtures/tiny.db");
+const MADE_BY_BBOLT: &[u8] = include_bytes!("../../storage/bolt/tests/fixtures/tiny.db");
 
 /// The deepest nesting of buckets that is read. A damaged bucket may contain itself.
 const DEPTH_MAX: u32 = 4;

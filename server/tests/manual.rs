@@ -5,7 +5,7 @@
 //! output, where `…` stands for any text. `manual/terminal.sh` defines how a command is run. Ports
 //! are replaced by free ones.
 //!
-//! A new page needs a test here. `clients/kubernetes/run` runs the commands of
+//! A new page needs a test here. `jepsen/clients/kubernetes/run` runs the commands of
 //! `docs/KUBERNETES.md`.
 //!
 //! Worked example: a page whose second command fails ends its test with that command, and with all
@@ -194,7 +194,7 @@ fn free_ports() -> Vec<String> {
 /// Writes the data directory of a stopped etcd, which the page about backups moves to Holdfast.
 fn write_etcd(folder: &Path) {
     let fixtures =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../etcdfile/tests/fixtures/member-3.7");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures/member-3.7");
     let files = [("db.gz", "snap/db"), ("wal.gz", "wal/0000000000000000-0000000000000000.wal")];
     for (packed, name) in files {
         let packed = std::fs::File::open(fixtures.join(packed)).expect("the fixture is there");

@@ -21,15 +21,15 @@ const EDGES: [(&str, &[&str]); 12] = [
     ("fuzz", &["archive", "bolt", "etcdfile", "core", "storage", "net", "server", "sim"]),
     ("benches", &["core", "storage", "net", "server"]),
     ("jepsen", &["core", "sim"]),
-    ("bolt", &[]),
-    ("etcdfile", &["bolt"]),
-    ("archive", &["core"]),
-    ("planted", &[]),
+    ("storage/bolt", &[]),
+    ("storage/etcdfile", &["bolt"]),
+    ("storage/archive", &["core"]),
+    ("sim/planted", &[]),
 ];
 
 /// Imports that close a circle between the top-level modules of a package. None may be added.
 const CIRCULAR_IMPORTS: [(&str, &str, &str); 7] = [
-    ("bolt", "reader", "cursor"),
+    ("storage/bolt", "reader", "cursor"),
     ("core", "alarm", "request"),
     ("core", "mvcc", "machine"),
     ("core", "query", "mvcc"),
@@ -216,8 +216,8 @@ fn circle(mut imports: ModuleImports) -> Option<Vec<String>> {
 #[test]
 fn every_package_has_its_row() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the workspace's manifest");
-    let members = manifest.lines().find_map(|line| line.strip_prefix("members = "));
-    let members = members.expect("the workspace lists its members on one line");
+    let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
+    let (members, _) = members.expect("the workspace lists its members");
     let members: BTreeSet<&str> = members.split('"').skip(1).step_by(2).collect();
     let rows: BTreeSet<&str> = EDGES.iter().map(|(package, _)| *package).collect();
     assert_eq!(members, rows);
@@ -374,7 +374,7 @@ fn mentions(text: &str) -> Vec<String> {
     let paths = words.filter(|word| {
         let top = word.split('/').next().unwrap_or_default();
         let known = EDGES.iter().any(|(package, _)| *package == top);
-        let known = known || ["clients", ".ci", ".github", ".cargo"].contains(&top);
+        let known = known || [".ci", ".github", ".cargo"].contains(&top);
         known && word.contains('/') && !word.contains(['<', '*', '{', '$', ':', '('])
     });
     paths.map(str::to_owned).collect()

@@ -11,7 +11,7 @@ trap 'for file in "$LOGS"/*.pid; do kill -KILL "$(cat "$file")" || true; done 2>
 
 cargo() { if [[ $* = 'run --release' ]]; then holdfast; fi; }
 apt() { :; }
-packaging/build() { :; }
+server/packaging/build() { :; }
 podman() { :; }
 go() { :; }
 sudo() { "$@"; }

@@ -1,7 +1,7 @@
 //! Tests that a member writes an archive, and that every moment in it can be restored without the
 //! member.
 //!
-//! `clients/archive/run` does the same with three members and a bucket of S3.
+//! `jepsen/clients/archive/run` does the same with three members and a bucket of S3.
 
 use std::fs;
 use std::path::Path;

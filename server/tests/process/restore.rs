@@ -93,7 +93,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
 #[test]
 fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let place = Server::prepare("restore-damaged", &[]);
-    let file = unpacked(&place, "etcdfile/tests/fixtures/3.7.db.gz");
+    let file = unpacked(&place, "storage/etcdfile/tests/fixtures/3.7.db.gz");
     let whole = fs::read(&file).expect("it is there");
     let data_dir = place.layout.data_dir(0);
     let paths = [&file, &data_dir].map(|path| path.to_string_lossy().into_owned());
@@ -175,7 +175,7 @@ async fn three_restored_members_form_a_cluster() {
     assert_eq!(ask(&["get", "a"]), (true, "a\n1\n".to_owned()));
 }
 
-/// Restores snapshots of real servers. `etcdfile/tests/fixtures/make` describes the content of
+/// Restores snapshots of real servers. `storage/etcdfile/tests/fixtures/make` describes the content of
 /// those from etcd.
 #[tokio::test]
 async fn snapshots_of_all_versions_are_restored() {
@@ -196,7 +196,7 @@ async fn snapshots_of_all_versions_are_restored() {
 async fn snapshots_of_etcd_have_the_hashes_that_etcd_gives_them() {
     for version in ["3.4", "3.5", "3.6", "3.7"] {
         let place = Server::prepare("restore-etcd", &[]);
-        let file = unpacked(&place, &format!("etcdfile/tests/fixtures/{version}.db.gz"));
+        let file = unpacked(&place, &format!("storage/etcdfile/tests/fixtures/{version}.db.gz"));
         let (mut new, _) = restored("restore-etcd-new", &file, &[]);
         new.member = Some(Member::start(&new.layout, 0).expect("the binary runs"));
         new.says("ready to serve").await;

@@ -1,6 +1,6 @@
 //! Tests that start a member in the data directory of a stopped etcd.
 //!
-//! `etcdfile/tests/fixtures/make-member` made the directories, and describes their content. etcd
+//! `storage/etcdfile/tests/fixtures/make-member` made the directories, and describes their content. etcd
 //! 3.5 and 3.7 were killed before they had written much to their databases.
 
 use std::fs::{self, File};
@@ -22,7 +22,7 @@ const DATABASE: &str = "member/snap/db";
 const LOG: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
 fn fixture(version: &str, file: &str) -> Vec<u8> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etcdfile/tests/fixtures");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures");
     let file = File::open(folder.join(format!("member-{version}")).join(file));
     let mut bytes = Vec::new();
     let mut unpacked = flate2::read::GzDecoder::new(file.expect("the fixture is there"));
@@ -62,7 +62,7 @@ fn ctl(server: &Server, user: [&str; 2], args: &[&str]) -> String {
 
 /// Compares the keys at all revisions with those of the real etcd.
 fn has_hashes(server: &Server, version: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etcdfile/tests/fixtures");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures");
     let hashes = folder.join(format!("member-{version}/hashes"));
     let hashes = fs::read_to_string(hashes).expect("the fixture is there");
     assert_eq!(hashes.lines().count(), 13);

@@ -29,7 +29,7 @@ fn target() -> PathBuf {
 
 fn workspace_copy() -> Copy {
     let package = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let workspace = package.parent().expect("the package lies in the workspace").to_owned();
+    let workspace = package.ancestors().nth(2).expect("the package lies in sim").to_owned();
     let (copy, originals) = (target().join("planted"), target().join("planted-originals"));
     Copy { workspace, copy, originals, patches: package.join("bugs") }
 }

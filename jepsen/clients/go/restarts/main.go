@@ -25,7 +25,7 @@ func main() {
 	rounds := flag.Int("rounds", 3, "how often each event happens")
 	flag.Parse()
 	if *binary == "" || *rounds < 1 || flag.NArg() > 0 {
-		fmt.Fprintln(os.Stderr, "usage: clients/restarts/run --binary PATH [--next PATH] [--rounds N]")
+		fmt.Fprintln(os.Stderr, "usage: jepsen/clients/restarts/run --binary PATH [--next PATH] [--rounds N]")
 		os.Exit(2)
 	}
 	cluster, err := start(*binary)

@@ -8,7 +8,7 @@ use holdfast_planted::{Output, run_simulator, run_tests, save};
 const USAGE: &str = "usage:
   test [NUMBERS]   runs the tests that must find the bugs, or only these, such as 3,21
   sim WORDS...     runs the simulator with the bugs: sim replay 8 --mutant 3
-  save             writes the changes that were made in target/planted to planted/bugs";
+  save             writes the changes that were made in target/planted to sim/planted/bugs";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();

@@ -69,8 +69,8 @@ impl Copy {
             true => Ok(()),
             false => Err(format!(
                 "These planted bugs do not fit the source any more:\n  {}\n\
-                 planted/bugs has their code. Add all of it in {}, then type `cargo run -p \
-                 holdfast-planted -- save`. What is missing there is then gone from planted/bugs.",
+                 sim/planted/bugs has their code. Add all of it in {}, then type `cargo run -p \
+                 holdfast-planted -- save`. What is missing there is then gone from sim/planted/bugs.",
                 misfits.join("\n  "),
                 self.copy.display()
             )),
