@@ -10,11 +10,11 @@ mod rig;
 
 use std::time::{Duration, Instant};
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::Put;
 use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::Put;
+use holdfast_core::node::fact::Fact;
 use holdfast_net::call::StreamId;
 
 use rig::{Rig, Times};

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use holdfast_core::codec;
-use holdfast_core::command::Command;
+use holdfast_core::api::request::{Identity, Op, Put};
+use holdfast_core::api::response::Member;
+use holdfast_core::entry::codec;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::output::Reclaim;
-use holdfast_core::request::{Identity, Op, Put};
-use holdfast_core::response::Member;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 

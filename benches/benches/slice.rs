@@ -10,10 +10,10 @@ mod rig;
 use std::time::Instant;
 
 use bytes::Bytes;
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::request::{DeleteRange, KeyRange, Put};
 use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
-use holdfast_core::query::{AnswerBody, Query, Write};
-use holdfast_core::request::{DeleteRange, KeyRange, Put};
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchStreamId};
 
 use rig::Rig;

@@ -5,18 +5,18 @@
 use std::time::{Duration, Instant as Clock};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use holdfast_core::api::request::{Ask, Identity, Op, Put, Request};
+use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, WalSeq};
-use holdfast_core::input::Input;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{Node, NodeConfig};
-use holdfast_core::output::{Effect, Output};
 use holdfast_core::raft::Boot;
-use holdfast_core::request::{Ask, Identity, Op, Put, Request};
-use holdfast_core::response::Member;
 use holdfast_core::store::Store;
 use holdfast_core::time::Instant;
 

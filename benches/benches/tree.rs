@@ -15,7 +15,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::tree::{Root, Tree};
 
 /// Writes of one batch.

@@ -1,5 +1,8 @@
 //! Log entries and the hard state: the data that Raft needs again after a crash.
 
+pub mod codec;
+pub mod command;
+
 use bytes::Bytes;
 
 use crate::id::{Index, MemberId, Position, Term, WalSeq};

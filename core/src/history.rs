@@ -18,14 +18,13 @@
 //! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0100000007`. n3 still has
 //! its data from before, without a marker. n1 and n2 refuse n3.
 
+use crate::api::membership::Membership;
 use crate::id::{Incarnation, MemberId, Revision};
-use crate::membership::Membership;
 
 mod admission;
 
-pub use admission::{Admission, LogFacts};
-
 pub(crate) use admission::OwnView;
+pub use admission::{Admission, LogFacts};
 
 /// The upper halves of the two kinds of markers. The id of a member is a hash, so one of two
 /// thousand million ids looks like a marker.

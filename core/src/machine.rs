@@ -51,24 +51,12 @@ pub mod rights;
 mod task;
 mod txn;
 
-pub use alarm::{ActiveAlarm, alarms};
-pub use auth::{auth_state, role, user};
-pub use cluster::{genesis, initial_members, members};
-pub use compact::{compaction_cursor, finished_compaction};
-pub use lease::{
-    LeaseRow, attached_from, lease_granted, lease_keys, lease_keys_from, lease_rows, lease_ttl,
-    leases, leases_from,
-};
-pub use ledger::{RECORD_OVERHEAD, applied_digest, stored_bytes};
-pub use member::{cluster_version, is_removed, mark_restored, membership, started};
-
-pub(crate) use compact::PROGRESS_KEY;
-pub(crate) use lease::granted_ttl;
-pub(crate) use task::keys_max;
-
-use crate::alarm::Raised;
-use crate::auth::TokenChange;
-use crate::command::Command;
+use crate::api::alarm::Raised;
+use crate::api::auth::TokenChange;
+use crate::api::rejection::Rejection;
+use crate::api::request::Op;
+use crate::api::response::{Body, Event};
+use crate::entry::command::Command;
 use crate::id::{Index, LeaseId, Position, Revision};
 use crate::limits::Limits;
 use crate::machine::compact::Compaction;
@@ -77,10 +65,20 @@ use crate::machine::guard::{Act, Guard};
 use crate::machine::ledger::{Delta, Ledger};
 use crate::machine::task::Task;
 use crate::mvcc::{Budget, ReadError};
-use crate::rejection::Rejection;
-use crate::request::Op;
-use crate::response::{Body, Event};
 use crate::store::{Batch, Fault, Mark, Store, View};
+pub use alarm::{ActiveAlarm, alarms};
+pub use auth::{auth_state, role, user};
+pub use cluster::{genesis, initial_members, members};
+pub(crate) use compact::PROGRESS_KEY;
+pub use compact::{compaction_cursor, finished_compaction};
+pub(crate) use lease::granted_ttl;
+pub use lease::{
+    LeaseRow, attached_from, lease_granted, lease_keys, lease_keys_from, lease_rows, lease_ttl,
+    leases, leases_from,
+};
+pub use ledger::{RECORD_OVERHEAD, applied_digest, stored_bytes};
+pub use member::{cluster_version, is_removed, mark_restored, membership, started};
+pub(crate) use task::keys_max;
 
 /// The outcome of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]

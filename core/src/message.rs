@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 
+use crate::api::rejection::Rejection;
 use crate::entry::Entry;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
-use crate::rejection::Rejection;
 
 /// Raft's message kinds that travel between members, numbered for the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -161,7 +161,7 @@ pub struct PeerHello {
     pub incarnation: Incarnation,
     /// The end of its durable log.
     pub last: Position,
-    /// The birth of its data directory ([`Started`](crate::membership::Started)); 0 if it has none.
+    /// The birth of its data directory ([`Started`](crate::api::membership::Started)); 0 if it has none.
     pub birth: u64,
     /// Whether the member, as a leader, takes a proposal only in the term that the proposal names.
     pub checks_terms: bool,

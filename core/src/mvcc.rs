@@ -15,7 +15,9 @@
 //! the row, which names r5.0. That record has version 1, so the key did not exist before, and the
 //! read finds no "a".
 
+pub mod answer_memory;
 mod budget;
+pub mod compactor;
 mod fetch;
 pub mod hash;
 pub mod kept;
@@ -26,17 +28,17 @@ pub mod point;
 pub mod preload;
 pub mod range;
 pub mod resolve;
+pub mod state_hash;
 
 use std::fmt;
 use std::ops::ControlFlow;
 
+use crate::api::kv::KeyValue;
+use crate::api::rejection::Rejection;
+use crate::id::RevSub;
+use crate::store::{Fault, Pair, Record, Row, View};
 pub use budget::Budget;
 pub use pairs::Pairs;
-
-use crate::id::RevSub;
-use crate::kv::KeyValue;
-use crate::rejection::Rejection;
-use crate::store::{Fault, Pair, Record, Row, View};
 
 /// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]

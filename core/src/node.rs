@@ -40,66 +40,57 @@
 //! Worked example, one voter: `Request(put)`, `Drained` → `Append(w7)`; `Synced(w7)`, `Drained` →
 //! `Publish`, `Reply`.
 
-use crate::codec;
-use crate::entry::{Entry, EntryKind};
-use crate::fact::Fact;
+use crate::api::membership::Started;
+use crate::api::response::{Body, Response};
+use crate::api::status::{Role, Status};
+use crate::entry::{Entry, EntryKind, codec};
 use crate::history::LogFacts;
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
-use crate::input::Input;
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
-use crate::membership::Started;
 use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
-use crate::output::{Effect, Output};
 use crate::raft::reads::Reads;
 use crate::raft::{Boot, Raft};
-use crate::response::{Body, Response};
-use crate::rng::Rng;
-use crate::status::{Role, Status};
 use crate::store::{Fault, Store};
+use crate::support::rng::Rng;
 use crate::time::Instant;
+use fact::Fact;
+use input::Input;
+use output::{Effect, Output};
 
-mod admit;
-mod ahead;
-mod appends;
 mod applier;
-mod apply;
 mod audit;
 mod checkpoints;
-mod dater;
-mod disputes;
-mod gathering;
+pub mod fact;
+pub mod input;
 mod leadership;
+pub mod lease_expiry;
 mod leases;
 mod members;
-mod pending;
-mod plan;
+pub mod output;
 mod proposer;
-mod queue;
 mod ready;
 mod requests;
 #[cfg(test)]
 mod scripts;
 mod space;
 mod turn;
-mod unanswered;
-mod unsaved;
 
-use appends::Appends;
 use applier::{Applier, StagedSnapshot};
 use audit::Auditor;
 use checkpoints::Checkpoints;
-use disputes::{Disputes, Verdict};
-pub use disputes::{is_old_copy, left_behind, old_copy};
+use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
+use members::disputes::{Disputes, Verdict};
+pub use members::disputes::{is_old_copy, left_behind, old_copy};
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
+use ready::appends::Appends;
 use requests::Requests;
 use space::Space;
 use turn::{LastTurn, NextPublication};
-use unsaved::Unsaved;
 
 /// Identity and settings of a node.
 #[derive(Clone, Debug)]

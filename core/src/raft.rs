@@ -13,16 +13,15 @@
 
 use std::collections::VecDeque;
 
-use raft::eraftpb;
-use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
+use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, eraftpb};
 
+use crate::api::status::Role;
 use crate::entry::HardState;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
-use crate::rng::Rng;
-use crate::status::Role;
 use crate::store::Fault;
+use crate::support::rng::Rng;
 
 mod gate;
 pub mod log;

@@ -21,8 +21,8 @@ use std::ops::{ControlFlow, Deref};
 
 use bytes::Bytes;
 
+use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::id::{LeaseId, Position, RevSub, Revision};
-use crate::key_range::{KeyRange, RangeEnd};
 
 /// The newest version of a key, as the index holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

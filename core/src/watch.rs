@@ -27,10 +27,9 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use self::hub::{Hub, HubCounts, HubOptions};
-
+use crate::api::key_range::KeyRange;
 use crate::id::Revision;
-use crate::key_range::KeyRange;
+pub use hub::{Hub, HubCounts, HubOptions};
 
 /// Identifies an open Watch stream within its edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -7,28 +7,29 @@
 mod model;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::auth::{AuthOp, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::command::Command;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
+    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, Op, Put, Range,
+    RangeEnd, Txn, TxnOp,
+};
+use holdfast_core::api::response::{AlarmKind, Body};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, MemberId, Position, RequestId, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::guard::{Act, Guard};
 use holdfast_core::machine::{Applied, Machine, lease_keys, leases};
-use holdfast_core::membership::MemberChange;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, Op, Put, Range,
-    RangeEnd, Txn, TxnOp,
-};
-use holdfast_core::response::{AlarmKind, Body};
-use holdfast_core::state_hash::state_hash;
+use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::store::View;
-use model::{Look, Model};
 use proptest::prelude::*;
-use std::ops::ControlFlow;
+
+use model::{Look, Model};
 
 /// A state machine and its model, which get the same commands.
 #[derive(Clone)]

@@ -3,18 +3,18 @@
 //!
 //! The hashes must not depend on the physical compaction, nor on the number of steps.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::command::Command;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::membership::{Started, Version};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, LeaseNote, Op, Put};
+use holdfast_core::api::response::{AlarmKind, Member};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Index, LeaseId, MemberId, Position, RequestId, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::membership::{Started, Version};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::hash::{HashAll, HashKv, KvHash, hash_kv};
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{DeleteRange, Identity, KeyRange, LeaseNote, Op, Put};
-use holdfast_core::response::{AlarmKind, Member};
 use holdfast_core::store::{Store, View};
 
 struct World {

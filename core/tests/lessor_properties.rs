@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use holdfast_core::id::{Index, LeaseId};
-use holdfast_core::lessor::{Lessor, Renewal, TimeLeft};
 use holdfast_core::machine::LeaseRow;
+use holdfast_core::node::lease_expiry::{Lessor, Renewal, TimeLeft};
 use holdfast_core::time::Instant;
 use proptest::prelude::*;
 
@@ -163,7 +163,7 @@ fn live(steps: Vec<Step>) -> Result<(), TestCaseError> {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_twin_notices_every_lessor_mutant() {
-    use holdfast_core::mutant;
+    use holdfast_core::support::mutant;
     use proptest::test_runner::TestRunner;
 
     for number in [57, 58] {

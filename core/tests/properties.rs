@@ -9,30 +9,28 @@ mod properties {
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::codec::{decode_change, decode_entry, encode_entry, encoded_len};
-use holdfast_core::command::Command;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::request::{Identity, KeyRange, Op, Range, RangeEnd};
+use holdfast_core::api::response::Body;
+use holdfast_core::entry::codec::{decode_change, decode_entry, encode_entry, encoded_len};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, Position, RequestId, RevSub, Revision};
-use holdfast_core::kv::KeyValue;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::import::Import;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::mvcc::hash::hash_kv;
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::mvcc::point;
 use holdfast_core::mvcc::range::{RangeScan, range};
 use holdfast_core::mvcc::resolve::{Resolution, Resolved, begin, read_txn, resolve};
-use holdfast_core::mvcc::{Budget, ReadError};
-use holdfast_core::query::AnswerBody;
-use holdfast_core::request::{Identity, KeyRange, Op, Range, RangeEnd};
-use holdfast_core::response::Body;
-use holdfast_core::state_hash::state_hash;
+use holdfast_core::mvcc::state_hash::state_hash;
+use holdfast_core::mvcc::{Budget, ReadError, point};
 use holdfast_core::store::{Store, View};
-use proptest::collection::vec;
-use proptest::prelude::*;
-
 use properties::model::{Change, Model, Work};
 use properties::strategy::{self, Turn};
+use proptest::collection::vec;
+use proptest::prelude::*;
 
 /// A state machine with a store of its own.
 struct Member {
@@ -415,7 +413,7 @@ fn everything() -> KeyRange {
     KeyRange { start: Bytes::new(), end: RangeEnd::Open }
 }
 
-fn rejection(error: ReadError) -> holdfast_core::rejection::Rejection {
+fn rejection(error: ReadError) -> holdfast_core::api::rejection::Rejection {
     match error {
         ReadError::Rejection(rejection) => rejection,
         ReadError::Fault(fault) => panic!("{fault}"),

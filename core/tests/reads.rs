@@ -7,23 +7,23 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::command::Command;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::RangeAnswer;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
+    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, Op, Put, Range,
+    RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
+};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, Position, RequestId, RevSub, Revision};
-use holdfast_core::kv::KeyValue;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::{RangeScan, range};
 use holdfast_core::mvcc::resolve::{self, Resolved};
 use holdfast_core::mvcc::{Budget, ReadError};
-use holdfast_core::query::RangeAnswer;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, Op, Put, Range,
-    RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
-};
 use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitPair, VisitTable,
 };

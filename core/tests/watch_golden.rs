@@ -29,16 +29,17 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::response::Event;
 use holdfast_core::id::Revision;
-use holdfast_core::key_range::KeyRange;
-use holdfast_core::kv::KeyValue;
 use holdfast_core::mvcc::Budget;
-use holdfast_core::response::Event;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{
     Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
 };
+
 use naive::{NaiveStore, Write};
 
 struct Runner {

@@ -15,17 +15,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
+use holdfast_core::api::response::Event;
 use holdfast_core::id::Revision;
-use holdfast_core::key_range::KeyRange;
 use holdfast_core::mvcc::Budget;
-use holdfast_core::response::Event;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{
     Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
 };
-use naive::{NaiveStore, Write};
 use proptest::prelude::*;
+
+use naive::{NaiveStore, Write};
 
 const STREAMS: u64 = 3;
 
@@ -514,7 +515,7 @@ fn live(options: (HubOptions, Budget), steps: Vec<Step>) {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_twin_notices_every_watch_mutant() {
-    use holdfast_core::mutant;
+    use holdfast_core::support::mutant;
     use proptest::test_runner::TestRunner;
 
     for number in [44, 45, 47, 71] {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_archive::name::{Name, Owner};
-use holdfast_archive::segment::{Dated, Segment, fuzz_segment};
+use holdfast_archive::piece::{Dated, Segment, fuzz_segment};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{ClusterId, Position};

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::RevSub;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::View;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};

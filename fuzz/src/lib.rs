@@ -24,7 +24,7 @@ mod transfers;
 mod txn;
 
 use bytes::Bytes;
-use holdfast_core::codec;
+use holdfast_core::entry::codec;
 use holdfast_storage::tree::{PageRef, Tree};
 
 pub use archive::archive;
@@ -32,10 +32,9 @@ pub use bolt::bolt;
 pub use disk::{checkpoint, wal_replay};
 pub use etcd::etcd_log;
 pub use node::node_inputs;
+use patch::patched;
 pub use transfers::transfer;
 pub use txn::txn_vs_model;
-
-use patch::patched;
 
 /// The size of a tree page in bytes.
 const PAGE: usize = 4096;

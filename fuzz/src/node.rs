@@ -19,21 +19,20 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::codec;
-use holdfast_core::command::Command;
-use holdfast_core::entry::{Entry, EntryKind, HardState};
+use holdfast_core::api::request::{Ask, DeleteRange, Identity, KeyRange, Op, Put, Request};
+use holdfast_core::api::response::Member;
+use holdfast_core::api::status::Role;
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, EntryKind, HardState, codec};
 use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term, WalSeq};
-use holdfast_core::input::Input;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{Node, NodeConfig};
-use holdfast_core::output::{Effect, Output};
 use holdfast_core::raft::Boot;
-use holdfast_core::request::{Ask, DeleteRange, Identity, KeyRange, Op, Put, Request};
-use holdfast_core::response::Member;
-use holdfast_core::status::Role;
 use holdfast_core::store::Store;
 use holdfast_core::time::Instant;
 

@@ -8,12 +8,16 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, Permission};
+use holdfast_core::api::request::{
+    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, LeaseNote, Op, Put,
+    Txn, TxnOp,
+};
+use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::audit::Audit;
-use holdfast_core::auth::{AuthOp, Permission};
-use holdfast_core::codec;
-use holdfast_core::command::Command;
-use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Append, Entry, EntryKind, HardState, codec};
 use holdfast_core::id::{
     ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, RevSub, Term, WalSeq,
 };
@@ -22,12 +26,7 @@ use holdfast_core::machine::{Applied, Machine, genesis};
 use holdfast_core::message::{
     LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind, RaftMessage, SnapshotMeta, Transfer,
 };
-use holdfast_core::output::Reclaim;
-use holdfast_core::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, LeaseNote, Op, Put,
-    Txn, TxnOp,
-};
-use holdfast_core::response::{AlarmKind, Member};
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_net::peer::encode_frame;
 use holdfast_net::proto::etcdserverpb as pb;

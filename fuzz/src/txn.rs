@@ -20,17 +20,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::command::Command;
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, KeyRange, Op, Range, RangeEnd};
+use holdfast_core::api::response::Body;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{MemberId, Position, RequestId, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::range::range;
 use holdfast_core::mvcc::resolve::{read_txn, resolve};
 use holdfast_core::mvcc::{Budget, ReadError};
-use holdfast_core::query::{AnswerBody, Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, KeyRange, Op, Range, RangeEnd};
-use holdfast_core::response::Body;
 use holdfast_core::store::View;
 use holdfast_net::call::Method;
 use holdfast_net::wire::{WireLimits, decode_query};

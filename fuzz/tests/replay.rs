@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_fuzz::{TARGETS, seeds};
 
 /// The number of mutations of each seed.

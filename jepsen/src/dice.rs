@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 /// A source of choices.
 #[derive(Clone, Debug)]

@@ -24,8 +24,8 @@
 //! header.
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::query::{Answer, AnswerBody, Header, Query, RangeAnswer};
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::query::{Answer, AnswerBody, Header, Query, RangeAnswer};
+use holdfast_core::api::rejection::Rejection;
 use prost::Message;
 
 use crate::call::{Code, GrpcStatus, Method};

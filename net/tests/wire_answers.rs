@@ -4,19 +4,18 @@
 //! must have the same encoding, byte for byte.
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, Position, Revision, Term};
-use holdfast_core::query::{
+use holdfast_core::api::query::{
     Answer, AnswerBody, DeleteAnswer, Header, OpAnswer, RangeAnswer, StatusAnswer, TxnAnswer,
     lease_status,
 };
-use holdfast_core::response::{Alarm, AlarmKind, Member};
-use holdfast_core::status::{Role, Status};
+use holdfast_core::api::response::{Alarm, AlarmKind, Member};
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, Position, Revision, Term};
 use holdfast_core::watch::{WatchEvent, WatchResponse};
 use holdfast_net::payload::Payload;
-use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::etcdserverpb::response_op::Response;
-use holdfast_net::proto::health;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
+use holdfast_net::proto::{etcdserverpb as pb, health};
 use holdfast_net::wire::{
     Origin, Serving, answer_payload, encode_answer, encode_health, encode_health_list,
     encode_watch_response, watch_payload,

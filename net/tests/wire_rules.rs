@@ -3,21 +3,20 @@
 //! As in a client, the messages are built with prost from the .proto files.
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::id::{LeaseId, MemberId};
-use holdfast_core::query::{Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
     CompareResult, CompareTarget, KeyRange, RangeEnd, SortOrder, SortTarget, Txn,
 };
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::id::{LeaseId, MemberId};
 use holdfast_core::watch::{WatchCreate, WatchRequest};
 use holdfast_net::call::{Code, GrpcStatus, Method};
-use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::etcdserverpb::compare::TargetUnion;
 use holdfast_net::proto::etcdserverpb::request_op::Request;
 use holdfast_net::proto::etcdserverpb::watch_request::RequestUnion;
-use holdfast_net::proto::health;
+use holdfast_net::proto::{etcdserverpb as pb, health};
 use holdfast_net::wire::{
     WireLimits, decode_health_check, decode_query, decode_watch, fuzz_wire, status_of,
     unknown_health_service,

@@ -16,11 +16,11 @@ use holdfast_archive::archiver::{Archiver, Counts, Done, Gap, Order, Pace, Quest
 use holdfast_archive::history::Retention;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::Entry;
 use holdfast_core::history::History;
 use holdfast_core::id::{ClusterId, Index, Revision};
 use holdfast_core::machine;
-use holdfast_core::status::{Role, Status};
 use holdfast_core::store::{Mark, View};
 use holdfast_core::time::Instant;
 use holdfast_storage::snapshot::Snapshot;
@@ -36,7 +36,7 @@ pub mod keys;
 pub mod place;
 
 #[doc(hidden)]
-pub use self::http::fuzz::fuzz_s3;
+pub use http::fuzz::fuzz_s3;
 
 /// Stores the objects of an archive. No method blocks.
 pub trait ArchiveStore {

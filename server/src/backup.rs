@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 
 use bytes::Bytes;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
-use holdfast_core::rejection::Rejection;
 use holdfast_net::proto::etcdserverpb::SnapshotResponse;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_storage::snapshot::Snapshot;

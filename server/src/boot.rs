@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
+use holdfast_core::api::membership::{Started, Version};
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::membership::{Started, Version};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::{self, Node, NodeConfig};
 use holdfast_core::raft::Boot;
-use holdfast_core::response::Member;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::Disk;

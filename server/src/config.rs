@@ -23,9 +23,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_core::compactor::AutoCompaction;
 use holdfast_core::id::EDGES_MAX;
 use holdfast_core::limits::Limits;
+use holdfast_core::mvcc::compactor::AutoCompaction;
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
 
 use crate::disk_driver::DiskDriver;
@@ -67,12 +67,11 @@ pub use cluster::{ClusterState, InitialMember, check_advertised, initial_members
 pub use discovery::{Discovery, DiscoveryService};
 pub use gates::{FeatureGates, GATES};
 pub use http::HttpFlags;
+use scan::{Scanned, Values};
 pub use text::{GIT_SHA, version};
 pub use tls::TlsFlags;
 pub use tracing::{RATE_MAX, TracingFlags};
 pub use url::{MemberUrl, address_of, are_same_places, is_secure, place_of, preferred_address};
-
-use scan::{Scanned, Values};
 
 /// Access to the machine, which tests replace.
 pub struct Machine<'a> {

@@ -14,13 +14,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::{Incarnation, MemberId, Term};
-use holdfast_core::input::Input;
 use holdfast_core::machine;
-use holdfast_core::membership::PeerRefusal;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{self, Node};
-use holdfast_core::output::{Effect, Output};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};

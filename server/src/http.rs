@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
 use holdfast_net::wire::SERVER_VERSION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use hyper::body::Incoming;

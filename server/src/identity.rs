@@ -11,8 +11,8 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
-use holdfast_core::response::Member;
 use sha1::{Digest, Sha1};
 
 use crate::config::{Config, InitialMember};

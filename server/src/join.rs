@@ -15,9 +15,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketA
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
-use holdfast_core::response::Member;
 use holdfast_net::peer::{Link, LinkEvent, LocalPeer, MemberList, MemberListRequest, Role};
 use rustls::StreamOwned;
 use tracing::warn;

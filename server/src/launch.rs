@@ -9,14 +9,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::fact::Fact;
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::Status;
 use holdfast_core::id::Revision;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::node;
-use holdfast_core::response::Event;
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
@@ -34,9 +34,7 @@ use crate::config::{
     place_of,
 };
 use crate::datadir::DataDir;
-use crate::discovery;
 use crate::edge_threads::{chosen, cores};
-use crate::identity;
 use crate::join::{self, MemberIdentity};
 use crate::logging::{self, FLUSH, Logging};
 use crate::member::MemberConfig;
@@ -46,8 +44,8 @@ use crate::process::{self, Ended, ProcessConfig, Signals};
 use crate::slow::SlowDriver;
 use crate::socket::file_of;
 use crate::spans::Exporter;
-use crate::takeover;
 use crate::tls::MemberTls;
+use crate::{discovery, identity, takeover};
 
 mod budget;
 mod facts;

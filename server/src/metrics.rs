@@ -54,10 +54,10 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::response::{Alarm, Event};
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{MemberId, Revision};
-use holdfast_core::response::{Alarm, Event};
-use holdfast_core::status::{Role, Status};
+use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_net::grpc::tally::CallStatistics as CallTallies;
 use holdfast_net::wire::SERVER_VERSION;

@@ -14,14 +14,16 @@
 //! again, read the client's key, answer.
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::id::LeaseId;
-use holdfast_core::kv::KeyValue;
-use holdfast_core::query::{Answer, AnswerBody, Answered, OpAnswer, Query, RangeAnswer, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::{
+    Answer, AnswerBody, Answered, OpAnswer, Query, RangeAnswer, Write,
+};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };
+use holdfast_core::id::LeaseId;
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::{Code, GrpcStatus, Method};
 use holdfast_net::payload::Payload;

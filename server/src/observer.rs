@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::Status;
 use holdfast_core::id::{Index, Revision};
-use holdfast_core::response::Event;
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
 /// The times of a driver's turn and some of its results, for measurements.

@@ -24,10 +24,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::response::Member;
 use holdfast_core::history::Admission;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, PeerHello, Transfer};
-use holdfast_core::response::Member;
 use holdfast_core::time::Instant;
 use holdfast_net::peer::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_core::query::{Answered, Query};
-use holdfast_core::request::{KeyRange, Range};
-use holdfast_core::response::AlarmKind;
-use holdfast_core::status::Role;
+use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Range};
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::api::status::Role;
+use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
-use holdfast_core::{machine, rejection::Rejection};
 use holdfast_net::grpc::Sleep;
 use holdfast_net::tls::MaybeTls;
 use holdfast_net::wire::STORAGE_VERSION;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_archive::archiver::Pace;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::ClusterId;
-use holdfast_core::status::Role;
 use holdfast_core::store::Fault;
 use holdfast_storage::disk::FileDisk;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -26,15 +26,15 @@ use std::sync::Arc;
 
 use holdfast_archive::history::{self, Object, Plan};
 use holdfast_archive::name::Timeline;
-use holdfast_archive::segment::Segment;
+use holdfast_archive::piece::Segment;
 use holdfast_archive::time::Time;
 use holdfast_bolt::ReadAt;
+use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::response::Member;
 use holdfast_core::store::{Batch, Fault, Mark, Store, View};
 use holdfast_etcdfile::{Database, State, Sum, check_sum};
 use holdfast_storage::disk::{Disk, FileOptions};

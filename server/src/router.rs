@@ -31,11 +31,11 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use holdfast_core::auth::TokenChange;
-use holdfast_core::fact::Fact;
+use holdfast_core::api::auth::TokenChange;
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::Status;
 use holdfast_core::id::Revision;
-use holdfast_core::response::Event;
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
 use crate::driver::{Publication, Reply};

@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::{Answer, Answered, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::Term;
-use holdfast_core::query::{Answer, Answered, Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Op;
-use holdfast_core::status::Role;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchResponse, WatchStreamId};
 use holdfast_net::call::{Call, Code, FromClient, GrpcStatus, Method, Reply, StreamId};

@@ -22,8 +22,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use holdfast_core::query::{Answer, AnswerBody, OpAnswer};
-use holdfast_core::response::Event;
+use holdfast_core::api::query::{Answer, AnswerBody, OpAnswer};
+use holdfast_core::api::response::Event;
 use holdfast_core::time::Instant;
 use holdfast_net::call::Method;
 use holdfast_net::wire::{describe_request, shown_key};

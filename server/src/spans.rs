@@ -27,7 +27,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Instant, SystemTime};
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_net::call::{Call, FromClient, GrpcStatus, Method, StreamId};
 use holdfast_net::grpc::{EndListener, Services, Streams};
 use holdfast_net::trace::TraceParent;

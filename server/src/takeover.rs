@@ -28,10 +28,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
 use holdfast_core::machine;
-use holdfast_core::response::Member;
 use holdfast_core::store::View;
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::history::OpId;
 use crate::wire::Breach;

@@ -96,12 +96,12 @@ use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::fmt;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, Op};
 use holdfast_core::id::{Index, MemberId, Position, RequestId, Term};
 use holdfast_core::message::Message;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, Op};
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 use holdfast_storage::disk::FileName;
 

@@ -38,7 +38,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{
     Buffer, Completion, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom, Owner, Token, room_beside,
 };

@@ -7,9 +7,9 @@
 //!  2. An outcome is `Unknown` if the client cannot know whether its request took effect. It is
 //!     `Rejected` only if the refusal proves that the request had no effect.
 
+use holdfast_core::api::query::{Answer, Query};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
-use holdfast_core::query::{Answer, Query};
-use holdfast_core::rejection::Rejection;
 
 use crate::clock::Moment;
 

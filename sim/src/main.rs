@@ -162,7 +162,7 @@ fn mutant_named(text: Option<String>) -> Result<u16, String> {
 
 #[cfg(feature = "mutants")]
 fn plant(mutant: u16) {
-    holdfast_core::mutant::activate(mutant);
+    holdfast_core::support::mutant::activate(mutant);
 }
 
 #[cfg(not(feature = "mutants"))]
@@ -235,7 +235,8 @@ fn broken(seed: u64, mask: &Mask, passed: &[String]) -> Option<String> {
 }
 
 fn shrink(seed: u64, mask: Mask, passed: &[String]) -> Result<ExitCode, String> {
-    use holdfast_sim::{nemesis, swarm::SeedConfig};
+    use holdfast_sim::nemesis;
+    use holdfast_sim::swarm::SeedConfig;
     let law = broken(seed, &mask, passed).ok_or("this seed breaks no law")?;
     let schedule = nemesis::schedule(&SeedConfig::draw(seed));
     let still = |mask: &Mask| broken(seed, mask, passed).is_some_and(|found| found == law);

@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use holdfast_core::api::query::{AnswerBody, DeleteAnswer, RangeAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, KeyRange, Op, Range, RangeEnd};
+use holdfast_core::api::response::{Alarm, Member};
 use holdfast_core::id::{Index, LeaseId, MemberId, RevSub, Revision};
-use holdfast_core::query::{AnswerBody, DeleteAnswer, RangeAnswer};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, KeyRange, Op, Range, RangeEnd};
-use holdfast_core::response::{Alarm, Member};
 
 pub mod auth;
 mod hash;
@@ -384,7 +384,7 @@ impl Model {
         }
     }
 
-    fn put_alone(&mut self, put: &holdfast_core::request::Put) -> Verdict {
+    fn put_alone(&mut self, put: &holdfast_core::api::request::Put) -> Verdict {
         if put.lease != LeaseId::NONE && !self.leases.contains_key(&put.lease.0) {
             return Err(Rejection::LeaseNotFound);
         }
@@ -417,7 +417,7 @@ impl Model {
     }
 
     /// Writes a key at the revision `at`. Returns the previous pair if the request asks for it.
-    fn put(&mut self, put: &holdfast_core::request::Put, at: RevSub) -> Option<Bytes> {
+    fn put(&mut self, put: &holdfast_core::api::request::Put, at: RevSub) -> Option<Bytes> {
         let old = self.current(&put.key, at).cloned();
         let old_value = old.as_ref().and_then(|old| old.value.clone());
         let old_lease = old.as_ref().map_or(0, |old| old.lease);

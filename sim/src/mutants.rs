@@ -17,7 +17,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_core::mutant;
+use holdfast_core::support::mutant;
 
 use crate::report::Report;
 use crate::world::{RunOptions, run, run_with};

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::clock::{Moment, RATE_TRUE};
 use crate::swarm::{RATE_FASTEST, RngPurpose, SeedConfig};

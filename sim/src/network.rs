@@ -22,7 +22,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::clock::Moment;
 

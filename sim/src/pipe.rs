@@ -26,7 +26,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Something that travels through the pipe.

@@ -12,7 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use holdfast_core::limits::Limits;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_server::edge::HashChecks;
 use holdfast_storage::engine::Sizes;
 

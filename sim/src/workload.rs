@@ -15,9 +15,9 @@
 //! as unknown, and sends the same put to member 1.
 
 use bytes::Bytes;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::rng::Rng;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::support::rng::Rng;
 
 use crate::clock::Moment;
 use crate::swarm::{RngPurpose, SeedConfig, WorkMix};

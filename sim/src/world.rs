@@ -27,11 +27,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::query::Answered;
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Index, MemberId};
 use holdfast_core::message::PeerHello;
-use holdfast_core::query::Answered;
-use holdfast_core::response::Member;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::{WatchRequest, WatchResponse};
 use holdfast_server::auth::Credential;
 use holdfast_storage::disk::Token;

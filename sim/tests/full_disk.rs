@@ -11,13 +11,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
+    Ask, DeleteRange, Identity, KeyRange, Op, Put, RangeEnd, Request,
+};
+use holdfast_core::api::response;
+use holdfast_core::api::response::Response;
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId, RequestId};
 use holdfast_core::limits::Limits;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, DeleteRange, Identity, KeyRange, Op, Put, RangeEnd, Request};
-use holdfast_core::response::{self, Response};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_server::boot::{BootConfig, boot};
 use holdfast_server::driver::{Driver, DriverInput, DriverOrder};

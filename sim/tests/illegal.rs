@@ -53,7 +53,7 @@ fn every_illegal_history_of_a_lock_is_rejected_at_its_last_event() {
 /// The search must also accept histories: these have the answers of a real register.
 #[test]
 fn histories_of_a_real_register_are_legal() {
-    let mut rng = holdfast_core::rng::Rng::new(7);
+    let mut rng = holdfast_core::support::rng::Rng::new(7);
     for round in 0..200 {
         let mut value = None;
         let mut accesses = Vec::new();

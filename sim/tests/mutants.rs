@@ -10,7 +10,7 @@
 
 use std::sync::Mutex;
 
-use holdfast_core::mutant;
+use holdfast_core::support::mutant;
 use holdfast_sim::mutants::{MUTANTS, Mutant, SEEDS_MAX};
 use holdfast_sim::swarm::SeedConfig;
 use holdfast_sim::world::{RunOptions, run_with};

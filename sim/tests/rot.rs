@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::response::{Alarm, AlarmKind};
+use holdfast_core::api::response::{Alarm, AlarmKind};
 use holdfast_server::edge::HashChecks;
 use holdfast_sim::world::rot::{compared, compared_at_start};
 

@@ -1,10 +1,10 @@
 //! Writes a checkpoint: one published state as files, piece by piece in the background.
 //!
 //! A checkpoint takes a published state, so nothing has to pause. If it reclaims space, it first
-//! finds the records that nobody can read any more ([`crate::reclaim`]). Then it writes these
+//! finds the records that nobody can read any more ([`crate::checkpoint::reclaim`]). Then it writes these
 //! files, with one disk operation at a time: the value segment, if memory has records for one; the
 //! readable rest of older segments, or small ones as one; the changes of the key tree
-//! ([`crate::changes`]) or all its pages; the manifest. Last, the engine
+//! ([`crate::state_files::changes`]) or all its pages; the manifest. Last, the engine
 //! writes the superblock, which makes this state the durable one. Until then nothing refers to the
 //! new files. So abandoning a checkpoint only means removing them.
 //!
@@ -19,23 +19,24 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_core::id::ClusterId;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::output::Reclaim;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
-use crate::changes::Changes;
 use crate::data_files::{DataFile, Formats, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, FileName, Job};
-use crate::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
-use crate::reclaim::rewrite::Rewriting;
-use crate::reclaim::{Readable, ReclaimSearch, merge};
-use crate::segment::Values;
-use crate::segment::active::SealedRun;
-use crate::segment::sealed::Sealed;
-use crate::segment::writer::SegmentWriter;
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
+use crate::state_files::changes::Changes;
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::values::Values;
+use crate::values::active::SealedRun;
+use crate::values::sealed::Sealed;
+use crate::values::writer::SegmentWriter;
+use reclaim::rewrite::Rewriting;
+use reclaim::{Readable, ReclaimSearch, merge};
 
 mod pages;
+pub(crate) mod reclaim;
 mod values;
 
 use pages::PageFile;

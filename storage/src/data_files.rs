@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::disk::{DiskOp, FileName};
 

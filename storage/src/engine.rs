@@ -19,7 +19,7 @@
 //! checkpoint contains `10@4`. Once it is durable, the active segment has only the records of
 //! `11@4`.
 //!
-//! [`superblock`]: crate::superblock
+//! [`superblock`]: crate::state_files::superblock
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,8 +27,8 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::id::{MemberId, Position, RevSub};
-use holdfast_core::key_range::KeyRange;
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
@@ -39,16 +39,16 @@ pub use crate::data_files::Formats;
 use crate::data_files::{DataFile, Files, Kind};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token};
 pub use crate::event::EngineEvent;
-use crate::manifest::{IndexFiles, Manifest};
 use crate::operation_queue::{OperationQueue, Purpose};
-pub use crate::segment::cache::{CacheCounts, ValueCache};
-use crate::segment::sealed::Sealed;
 pub use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
-pub use crate::superblock::EngineIdentity;
-use crate::superblock::{Pair, Superblock};
+use crate::state_files::manifest::{IndexFiles, Manifest};
+pub use crate::state_files::superblock::EngineIdentity;
+use crate::state_files::superblock::{Pair, Superblock};
 use crate::transfer::{Receiver, Sender, Staged};
-use crate::warm::Warming;
+pub use crate::values::cache::{CacheCounts, ValueCache};
+use crate::values::sealed::Sealed;
+use warm::Warming;
 
 mod commit;
 mod confirm;
@@ -56,10 +56,10 @@ mod import;
 mod install;
 mod open;
 mod state;
+pub(crate) mod warm;
 
 pub use confirm::files_behind;
 pub use import::Import;
-
 use state::State;
 
 /// Settings of the engine.

@@ -13,22 +13,17 @@ pub mod wal;
 
 // The long operations of the engine, and the sizes of their steps.
 mod checkpoint;
-mod reclaim;
 mod sizes;
 mod transfer;
-mod warm;
 
 // The files that describe a state, and the state itself.
-mod changes;
-mod load;
-mod manifest;
 pub mod snapshot;
-mod superblock;
+mod state_files;
 
 // The content of a state: the key index and the values.
 mod row;
-mod segment;
 pub mod tree;
+mod values;
 
 // Types that the modules above share.
 mod data_files;

@@ -13,8 +13,8 @@
 
 use std::ops::ControlFlow;
 
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::{LeaseId, RevSub, Revision};
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{Row, Table};
 
 use crate::numbers::{Reader, put_varint};

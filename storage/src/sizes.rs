@@ -8,7 +8,7 @@
 //! takes two operations.
 
 use crate::disk::BLOCK;
-use crate::segment::block::{BLOCK_BYTES_MAX, BLOCK_HEADER};
+use crate::values::block::{BLOCK_BYTES_MAX, BLOCK_HEADER};
 
 /// Sizes of the steps of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

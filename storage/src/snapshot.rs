@@ -11,14 +11,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::RevSub;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, VisitTable};
 
 use crate::disk::FileName;
 use crate::row::{self, KEYS, TreeKey};
-use crate::segment::{Reach, Values};
 use crate::tree::Root;
+use crate::values::{Reach, Values};
 
 /// An immutable state of the store. Clones share it. The pages and files that it reads stay as long
 /// as a clone exists.

@@ -35,7 +35,7 @@ use crate::data_files::{DataFile, Kind};
 use crate::disk::Disk;
 use crate::event::EngineEvent;
 use crate::operation_queue::OperationQueue;
-use crate::segment::sealed::Sealed;
+use crate::values::sealed::Sealed;
 
 mod receive;
 mod send;

@@ -35,8 +35,7 @@
 //! as batch 4 with watermark 3.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use holdfast_core::entry::{Append, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSeq};
@@ -45,18 +44,13 @@ use holdfast_core::store::Fault;
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
 
 mod batch;
-mod classify;
 mod files;
 mod pending;
 mod pipeline;
 mod read;
 mod recover;
-mod replay;
-mod reserve;
 mod room;
-mod scan;
 mod segment;
-mod settled;
 mod spans;
 mod spares;
 mod tail;
@@ -65,12 +59,11 @@ mod terms;
 mod tests;
 mod witness;
 
-pub use read::LogRead;
-pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
-
 use batch::{HEADER, Header};
 use pending::{Pending, bytes_of};
-use reserve::Reserve;
+pub use read::LogRead;
+pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
+use room::reserve::Reserve;
 use segment::{Geometry, LANES};
 use spans::{Span, Spans};
 use spares::{Spare, Spares};

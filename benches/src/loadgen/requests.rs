@@ -1,13 +1,12 @@
 //! The requests of the load generator, and their encoding.
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
-use super::Config;
 use super::conn::Says;
 use super::frame::Call;
-use super::pb;
 use super::tally::Kind;
 use super::values::{Pattern, name_key, prefix_end};
+use super::{Config, pb};
 
 /// Keys of a page of a list.
 pub(super) const PAGE: u64 = 500;

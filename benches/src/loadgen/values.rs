@@ -6,10 +6,9 @@
 //! of the pattern from that place on. The pattern is the same in every process, so one process can
 //! check the values of another. A shorter value has only bytes of the pattern, and is not checked.
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
-use super::Config;
-use super::pb;
+use super::{Config, pb};
 
 /// Bytes of a value before its part of the pattern: first the place, then the time.
 const HEAD: usize = 24;
@@ -115,8 +114,9 @@ fn hexadecimal(digits: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[test]
     fn a_value_tells_when_it_was_sent_and_a_changed_one_is_nobodys() {

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use clap::ValueEnum;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::rules::number_behind as field;
 use super::schema::Schema;

@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 
 use super::{History, Introduction, ListedMember, Standing};
+use crate::api::membership::{Membership, PeerRefusal};
 use crate::id::MemberId;
-use crate::membership::{Membership, PeerRefusal};
 
 /// What a member's log shows beyond its applied state. A member meets its peers while it still
 /// applies its log after a start.
@@ -187,8 +187,8 @@ impl Admission {
 mod tests {
     use super::super::{force_marker, restore_marker};
     use super::*;
+    use crate::api::response::Member;
     use crate::id::{Incarnation, Revision};
-    use crate::response::Member;
 
     /// Member `id` with the birth `id + era`. It knows no births.
     fn member(id: u64, era: u64, voters: &[u64], removed: &[MemberId]) -> Admission {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Leaves out when alarms are raised and cleared (`node/space.rs`), and what they forbid
-//! ([`crate::alarm`]).
+//! ([`crate::api::alarm`]).
 //!
 //! Worked example: the row `00×7 01 01 → 01` says that member n1 has run out of space, and has
 //! raised the alarm itself.
@@ -15,10 +15,10 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::alarm::{AlarmOp, Raised};
+use crate::api::alarm::{AlarmOp, Raised};
+use crate::api::response::{Alarm, AlarmKind, Body};
 use crate::id::MemberId;
 use crate::machine::draft::Draft;
-use crate::response::{Alarm, AlarmKind, Body};
 use crate::store::{Table, View};
 
 /// All active alarms, by member and kind.

@@ -25,13 +25,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::auth::{
+use crate::api::auth::{
     AuthOp, AuthReply, AuthState, Permission, PermissionType, ROOT, Role, Secret, TokenChange, User,
 };
-use crate::key_range::{KeyRange, RangeEnd};
-use crate::kv::{put_varint, take_varint};
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::kv::{put_varint, take_varint};
+use crate::api::rejection::Rejection;
 use crate::machine::draft::Draft;
-use crate::rejection::Rejection;
 use crate::store::{Table, View};
 
 /// Whether authentication is on, and the auth revision.

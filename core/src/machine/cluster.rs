@@ -21,10 +21,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::api::kv::{put_varint, take_varint};
+use crate::api::response::Member;
 use crate::id::MemberId;
-use crate::kv::{put_varint, take_varint};
 use crate::machine::draft::Draft;
-use crate::response::Member;
 use crate::store::{Batch, Change, Mark, Table, View};
 
 /// The state with which every member begins. It contains only the initial members.

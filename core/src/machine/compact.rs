@@ -27,9 +27,9 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::api::rejection::Rejection;
 use crate::id::{RevSub, Revision};
 use crate::machine::draft::Draft;
-use crate::rejection::Rejection;
 use crate::store::{Batch, Change, Table, View};
 
 /// The row of `Table::Meta` that holds the cursor.

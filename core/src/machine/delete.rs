@@ -11,13 +11,13 @@
 
 use std::ops::{ControlFlow, Range};
 
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::request::DeleteRange;
+use crate::api::response::DeleteDone;
 use crate::id::LeaseId;
-use crate::key_range::{KeyRange, RangeEnd};
 use crate::machine::draft::Draft;
 use crate::mvcc::Budget;
 use crate::mvcc::range::after;
-use crate::request::DeleteRange;
-use crate::response::DeleteDone;
 use crate::store::Row;
 
 /// Keys of a slice that a deletion counts as.

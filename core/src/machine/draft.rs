@@ -18,15 +18,15 @@
 
 use bytes::Bytes;
 
-use crate::arena::Arena;
-use crate::auth::TokenChange;
+use crate::api::auth::TokenChange;
+use crate::api::kv::{KeyValue, key_slice};
+use crate::api::response::Event;
 use crate::id::{LeaseId, Position, RevSub, Revision};
-use crate::kv::{KeyValue, key_slice};
 use crate::machine::lease::attachment;
 use crate::machine::ledger::{Delta, record_bytes};
 use crate::machine::{Applied, LeaseChange};
-use crate::response::Event;
 use crate::store::{Batch, Change, Fault, Mark, Record, Row, Table, View};
+use crate::support::arena::Arena;
 
 /// Memory that one draft after the other uses, so that a command allocates little.
 #[derive(Clone, Debug)]

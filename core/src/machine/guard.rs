@@ -30,12 +30,12 @@ use bytes::Bytes;
 use super::auth::{auth_state, role, user};
 use super::lease::{lease_keys_from, lease_ttl};
 use super::rights::{Need, Rights};
-use crate::alarm::AlarmOp;
-use crate::auth::{AuthOp, AuthState, Permission, ROOT};
+use crate::api::alarm::AlarmOp;
+use crate::api::auth::{AuthOp, AuthState, Permission, ROOT};
+use crate::api::key_range::KeyRange;
+use crate::api::rejection::Rejection;
+use crate::api::request::{DeleteRange, Identity, Op, Put, Txn, TxnOp};
 use crate::id::LeaseId;
-use crate::key_range::KeyRange;
-use crate::rejection::Rejection;
-use crate::request::{DeleteRange, Identity, Op, Put, Txn, TxnOp};
 use crate::store::View;
 
 /// An action that may be allowed or not.

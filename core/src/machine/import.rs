@@ -21,11 +21,11 @@ use super::cluster::{self, genesis};
 use super::compact::{PROGRESS_KEY, cursor_row, target_of};
 use super::lease::{attachment, key_of, row_of};
 use super::ledger::{Delta, Ledger, record_bytes};
-use crate::alarm::LEASE_OVERHEAD;
-use crate::auth::{AuthState, Role, User};
+use crate::api::alarm::LEASE_OVERHEAD;
+use crate::api::auth::{AuthState, Role, User};
+use crate::api::kv::{KeyValue, key_slice};
+use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
-use crate::kv::{KeyValue, key_slice};
-use crate::response::Member;
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
 
 /// An import in progress.
@@ -158,7 +158,7 @@ impl Import {
     /// Adds a role. etcd can have several permissions for one range, and grants their union. They
     /// become one permission.
     pub fn role(&mut self, store: &mut dyn Store, name: &str, mut role: Role) {
-        let range = |one: &crate::auth::Permission| (one.key.clone(), one.range_end.clone());
+        let range = |one: &crate::api::auth::Permission| (one.key.clone(), one.range_end.clone());
         role.permissions.sort_by_key(range);
         role.permissions.dedup_by(|later, kept| {
             let is_same = range(later) == range(kept);

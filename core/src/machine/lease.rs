@@ -26,13 +26,13 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::api::rejection::Rejection;
+use crate::api::request::LeaseNote;
 use crate::id::{Index, LeaseId};
 use crate::machine::LeaseChange;
 use crate::machine::delete::DELETION_KEYS;
 use crate::machine::draft::Draft;
 use crate::mvcc::Budget;
-use crate::rejection::Rejection;
-use crate::request::LeaseNote;
 use crate::store::{Table, View};
 
 /// etcd's longest TTL, in seconds.

@@ -34,11 +34,11 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::alarm::LEASE_OVERHEAD;
+use crate::api::alarm::LEASE_OVERHEAD;
+use crate::api::rejection::Rejection;
+use crate::api::response::Body;
 use crate::id::Revision;
 use crate::machine::LeaseChange;
-use crate::rejection::Rejection;
-use crate::response::Body;
 use crate::store::{Batch, Change, Table, View};
 
 /// Bytes that a record counts beside its key and value: about what index and log need for it.

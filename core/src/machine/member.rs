@@ -22,11 +22,11 @@ use bytes::Bytes;
 
 use super::cluster::{encode, key_of, members};
 use super::draft::Draft;
+use crate::api::membership::{MemberChange, Membership, Started, Version};
+use crate::api::rejection::Rejection;
+use crate::api::response::{Body, Member};
 use crate::history;
 use crate::id::MemberId;
-use crate::membership::{MemberChange, Membership, Started, Version};
-use crate::rejection::Rejection;
-use crate::response::{Body, Member};
 use crate::store::{Batch, Change, Store, Table, View};
 
 const BIRTH: &[u8] = b"birth/";

@@ -18,13 +18,13 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::rejection::Rejection;
+use crate::api::request::{Compare, CompareResult, CompareTarget, Put, Range, Txn, TxnOp};
 use crate::id::{LeaseId, RevSub, Revision};
-use crate::key_range::{KeyRange, RangeEnd};
 use crate::machine::lease::lease_ttl;
 use crate::mvcc::range::after;
 use crate::mvcc::{Budget, decode};
-use crate::rejection::Rejection;
-use crate::request::{Compare, CompareResult, CompareTarget, Put, Range, Txn, TxnOp};
 use crate::store::{Fault, Row, View};
 
 /// The branches that a transaction takes.

@@ -8,11 +8,11 @@
 
 use bytes::Bytes;
 
-use crate::kv::KeyValue;
+use crate::api::kv::KeyValue;
+use crate::api::request::Put;
+use crate::api::response::PutDone;
 use crate::machine::draft::{Draft, Written};
 use crate::mvcc::Budget;
-use crate::request::Put;
-use crate::response::PutDone;
 use crate::store::{Fault, Row};
 
 /// Writes the key. Spends the length of its value, whether that is new or kept.

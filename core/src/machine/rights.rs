@@ -11,8 +11,8 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::auth::Permission;
-use crate::key_range::{KeyRange, RangeEnd};
+use crate::api::auth::Permission;
+use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::mvcc::range::after;
 
 /// The access that a request needs.
@@ -115,9 +115,10 @@ fn further(end: &Option<Bytes>, other: &Option<Bytes>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::auth::PermissionType;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::api::auth::PermissionType;
 
     fn grant(key: &str, range_end: &str, kind: PermissionType) -> Permission {
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());

@@ -13,16 +13,16 @@
 //! r4.0, write the tombstone r4.1, and find nothing more: two keys are deleted. Until the end
 //! readers have the snapshot of r3.
 
+use crate::api::key_range::RangeEnd;
+use crate::api::request::{Compare, CompareTarget, DeleteRange, Op, Put, Txn, TxnOp};
+use crate::api::response::Body;
 use crate::id::RevSub;
-use crate::key_range::RangeEnd;
 use crate::machine::delete::{DELETION_KEYS, Removal};
 use crate::machine::draft::Draft;
 use crate::machine::lease::Revocation;
 use crate::machine::ledger::Delta;
 use crate::machine::txn::TxnTask;
 use crate::mvcc::{Budget, ReadError};
-use crate::request::{Compare, CompareTarget, DeleteRange, Op, Put, Txn, TxnOp};
-use crate::response::Body;
 
 /// A command in progress.
 #[derive(Clone, Debug)]

@@ -15,13 +15,13 @@
 //! Worked example: `if version(a) = 0 then put a 1; range a; del b else …` on an empty store at r1
 //! writes a at r2.0, answers the range as "below r2.1", and deletes nothing.
 
+use crate::api::request::{Txn, TxnOp};
+use crate::api::response::{OpDone, TxnDone};
 use crate::machine::delete::Removal;
 use crate::machine::draft::Draft;
 use crate::machine::precheck::{self, Compared, Path};
 use crate::machine::put;
 use crate::mvcc::{Budget, ReadError};
-use crate::request::{Txn, TxnOp};
-use crate::response::{OpDone, TxnDone};
 
 /// A transaction in progress.
 #[derive(Clone, Debug)]

@@ -20,9 +20,9 @@ use bytes::Bytes;
 
 use super::range::{Found, TOGETHER};
 use super::{Budget, read_within};
-use crate::arena::Arena;
 use crate::id::RevSub;
 use crate::store::{Fault, Pair, View};
+use crate::support::arena::Arena;
 
 /// Makes the bytes that are kept of a pair; `None` if the pair is kept as it is.
 pub(super) type Make<'a> = dyn Fn(RevSub, &[u8]) -> Result<Option<Bytes>, Fault> + 'a;

@@ -30,13 +30,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::rejection::Rejection;
 use crate::id::Revision;
-use crate::key_range::{KeyRange, RangeEnd};
 use crate::machine::granted_ttl;
 use crate::mvcc::kept::Kept;
 use crate::mvcc::range::after;
 use crate::mvcc::{Budget, ReadError, VersionSearch};
-use crate::rejection::Rejection;
 use crate::store::{Fault, Record, Row, Table, View};
 
 /// What HashKV answers.

@@ -12,14 +12,13 @@
 //! Worked example: after puts of "a" at r2 and r3 and a compaction at r3, `reclaim` removes r2.0.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::kv::KeyValue;
 use crate::id::RevSub;
-use crate::key_range::{KeyRange, RangeEnd};
-use crate::kv::KeyValue;
 use crate::machine::compaction_cursor;
 use crate::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View, VisitTable};
 

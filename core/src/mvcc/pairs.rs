@@ -21,8 +21,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
-use crate::kv::{put_varint, take_varint, varint_len};
+use crate::api::kv::{put_varint, take_varint, varint_len};
+use crate::mvcc::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
 use crate::store::Pair;
 
 /// A chunk is closed before it grows beyond this.

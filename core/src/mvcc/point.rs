@@ -13,9 +13,9 @@
 use std::ops::ControlFlow;
 
 use super::Pairs;
-use crate::key_range::RangeEnd;
-use crate::query::RangeAnswer;
-use crate::request::Range;
+use crate::api::key_range::RangeEnd;
+use crate::api::query::RangeAnswer;
+use crate::api::request::Range;
 use crate::store::{Fault, View};
 
 /// Pairs of at least this size are left to [`super::range::RangeScan`], which counts the memory of

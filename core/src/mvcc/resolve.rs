@@ -19,15 +19,15 @@
 use std::ops::ControlFlow;
 use std::vec::IntoIter;
 
-use crate::answer_memory::{Hold, Sealed};
+use crate::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
+use crate::api::request::{Txn, TxnOp};
+use crate::api::response::{Body, DeleteDone, OpDone, TxnDone};
 use crate::id::{RevSub, Revision};
 use crate::machine::precheck::{self, Comparison, Path};
+use crate::mvcc::answer_memory::{Hold, Sealed};
 use crate::mvcc::pairs::{self, Pairs};
 use crate::mvcc::range::RangeScan;
 use crate::mvcc::{Budget, ReadError, read_within};
-use crate::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
-use crate::request::{Txn, TxnOp};
-use crate::response::{Body, DeleteDone, OpDone, TxnDone};
 use crate::store::{Fault, View};
 
 /// The first step from a result to an answer.

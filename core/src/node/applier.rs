@@ -27,22 +27,23 @@
 //! Leaves out what the node does with the results, and entries that change the members
 //! (`apply.rs`).
 
+pub(super) mod ahead;
+pub(super) mod results;
+
 use std::collections::VecDeque;
 use std::vec::IntoIter;
 
-use crate::auth::TokenChange;
-use crate::codec;
-use crate::command::Command;
-use crate::entry::Entry;
+use super::NodeConfig;
+use super::requests::Answer;
+use crate::api::auth::TokenChange;
+use crate::api::response::Event;
+use crate::entry::command::Command;
+use crate::entry::{Entry, codec};
 use crate::id::{LeaseId, MemberId, Position, Revision, Term};
 use crate::machine::{self, Applied, LeaseChange, Machine};
 use crate::message::SnapshotMeta;
 use crate::mvcc::Budget;
-use crate::response::Event;
 use crate::store::{Fault, Mark, Store};
-
-use super::NodeConfig;
-use super::requests::Answer;
 
 /// See the module.
 pub(super) struct Applier {

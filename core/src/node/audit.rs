@@ -15,17 +15,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::AlarmOp;
+use super::NodeContext;
+use super::proposer::Proposer;
+use crate::api::alarm::AlarmOp;
+use crate::api::request::Op;
+use crate::api::response::{Alarm, AlarmKind};
 use crate::audit::{Audit, Trail};
 use crate::id::{Index, MemberId};
 use crate::limits::Limits;
 use crate::machine::ActiveAlarm;
-use crate::request::Op;
-use crate::response::{Alarm, AlarmKind};
 use crate::time::Instant;
-
-use super::NodeContext;
-use super::proposer::Proposer;
 
 /// The digests that this member knows, and what they show.
 #[derive(Debug, Default)]

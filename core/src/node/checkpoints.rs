@@ -18,11 +18,13 @@
 //! checkpoint at 2,000 is durable, the log drops all entries up to 1,900. A member that is alone
 //! drops all up to 2,000.
 
-use crate::fact::Fact;
+pub(super) mod unsaved;
+
 use crate::id::{Index, Position, Revision};
 use crate::limits::Limits;
 use crate::message::SnapshotMeta;
-use crate::output::{Effect, Output, Reclaim};
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output, Reclaim};
 use crate::raft::Raft;
 
 /// Smallest size of an entry in the log: a block for its head and one for its bytes.

@@ -16,16 +16,15 @@
 
 use std::time::Duration;
 
-use crate::fact::Fact;
-use crate::id::{MemberId, Term};
-use crate::output::Output;
-use crate::raft::Raft;
-use crate::status::Role;
-use crate::time::Instant;
-
 use super::NodeContext;
-use super::appends::Appended;
 use super::proposer::Proposer;
+use super::ready::appends::Appended;
+use crate::api::status::Role;
+use crate::id::{MemberId, Term};
+use crate::node::fact::Fact;
+use crate::node::output::Output;
+use crate::raft::Raft;
+use crate::time::Instant;
 
 /// The role and the leader that a node has last seen.
 #[derive(Debug)]

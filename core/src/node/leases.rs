@@ -8,24 +8,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::fact::Fact;
-use crate::id::{Index, LeaseId, MemberId, RequestId};
-use crate::lessor::{ExpiredLease, Lessor, Renewal, TimeLeft};
-use crate::limits::Limits;
-use crate::machine::LeaseChange;
-use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
-use crate::output::{Effect, Output};
-use crate::raft::reads::Reads;
-use crate::request::{LeaseNote, Op};
-use crate::response::Body;
-use crate::rng::Rng;
-use crate::status::Role;
-use crate::time::Instant;
-
 use super::applier::EntryResults;
 use super::proposer::Proposer;
 use super::requests::Requests;
 use super::{IndexWaiter, NodeConfig, NodeContext};
+use crate::api::request::{LeaseNote, Op};
+use crate::api::response::Body;
+use crate::api::status::Role;
+use crate::id::{Index, LeaseId, MemberId, RequestId};
+use crate::limits::Limits;
+use crate::machine::LeaseChange;
+use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
+use crate::node::fact::Fact;
+use crate::node::lease_expiry::{ExpiredLease, Lessor, Renewal, TimeLeft};
+use crate::node::output::{Effect, Output};
+use crate::raft::reads::Reads;
+use crate::support::rng::Rng;
+use crate::time::Instant;
 
 /// The receiver of an answer.
 #[derive(Clone, Copy, Debug)]

@@ -30,27 +30,26 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::codec;
-use crate::command::Command;
-use crate::entry::Entry;
-use crate::fact::Fact;
-use crate::id::{Index, MemberId, Position, RequestId, Term, WalSeq};
-use crate::limits::Limits;
-use crate::machine::{self, Machine};
-use crate::membership::{MemberChange, Membership, Started};
-use crate::message::{ChangeRefused, Message, PeerHello};
-use crate::output::{Effect, Output};
-use crate::raft::Raft;
-use crate::request::Op;
-use crate::status::Role;
-use crate::store::{Fault, Store, View};
-use crate::time::Instant;
-
 use super::proposer::{IfLost, Proposer};
 use super::requests::Requests;
 use super::{NodeConfig, NodeContext};
+use crate::api::membership::{MemberChange, Membership, Started};
+use crate::api::request::Op;
+use crate::api::status::Role;
+use crate::entry::command::Command;
+use crate::entry::{Entry, codec};
+use crate::id::{Index, MemberId, Position, RequestId, Term, WalSeq};
+use crate::limits::Limits;
+use crate::machine::{self, Machine};
+use crate::message::{ChangeRefused, Message, PeerHello};
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
+use crate::raft::Raft;
+use crate::store::{Fault, Store, View};
+use crate::time::Instant;
 
 mod checks;
+pub(super) mod disputes;
 
 use checks::{ChangeError, Reconfiguration};
 
@@ -108,7 +107,7 @@ pub(super) struct Members {
     start: Option<Started>,
     changes: VecDeque<AskedChange>,
     /// Changes whose clients have no answer yet. They are proposed again if their leader loses
-    /// them, by the rules of [`super::unanswered`].
+    /// them, by the rules of [`super::proposer::in_flight`].
     proposed: Vec<ProposedChange>,
     /// When this member has applied the first entry of the latest term.
     term_begun: Instant,
@@ -567,9 +566,9 @@ pub fn reborn(member: MemberId) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::response::Member;
     use crate::entry::EntryKind;
     use crate::mvcc::memory_store::MemoryStore;
-    use crate::response::Member;
 
     fn members(ids: &[u64], forced: Vec<Entry>) -> Members {
         let member = |id: &u64| Member { id: MemberId(*id), ..Member::default() };

@@ -2,7 +2,7 @@
 //! have forwarded.
 //!
 //! Commands of this member wait in a [`Queue`]. On a follower raft forwards them to the leader. The
-//! leader keeps them in its [`Gathering`] until its next log batch. [`plan`](super::plan) decides
+//! leader keeps them in its [`Gathering`] until its next log batch. [`plan`](super::turn::plan) decides
 //! when that is.
 //!
 //! Laws:
@@ -13,7 +13,7 @@
 //!     deposed leader drops those in its queue. Its successor has given the leases more time, and
 //!     must not get decisions from before.
 //!  3. A forwarded proposal is taken only in the term in which it was sent (law 1 of
-//!     [`super::unanswered`]).
+//!     [`crate::node::proposer::in_flight`]).
 //!
 //! Worked example: a follower's client puts `a`. The command waits in the follower's queue until
 //! the end of the turn, and then leaves as a proposal. The leader gathers it, and proposes it
@@ -21,25 +21,29 @@
 //!
 //! Leaves out commands that change the members: `members.rs` keeps them.
 
-use crate::codec;
-use crate::command::Command;
+pub(super) mod dater;
+pub(super) mod gathering;
+pub(super) mod in_flight;
+pub(super) mod queue;
+
+use super::NodeConfig;
+use super::ready::appends::Appends;
+use super::requests::Requests;
+use super::turn::plan::Proposals;
+use crate::api::rejection::Rejection;
+use crate::api::request::Op;
+use crate::api::status::Role;
+use crate::entry::codec;
+use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, MemberId, RequestId, Term};
 use crate::limits::Limits;
 use crate::message::RaftMessage;
 use crate::raft::Raft;
-use crate::rejection::Rejection;
-use crate::request::Op;
-use crate::status::Role;
 use crate::time::Instant;
-
-use super::NodeConfig;
-use super::appends::Appends;
-use super::dater::Dater;
-use super::gathering::Gathering;
-use super::plan::Proposals;
-use super::queue::Queue;
-use super::requests::Requests;
-use super::unanswered::Unanswered;
+use dater::Dater;
+use gathering::Gathering;
+use in_flight::Unanswered;
+use queue::Queue;
 
 /// What happens to commands that a leader has taken and lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,16 +1,17 @@
 //! Handles the `Ready`s of the crate `raft`: log writes, messages, and committed entries.
 
+pub(super) mod appends;
+
 use raft::Ready;
 
+use super::Node;
 use crate::entry::Entry;
-use crate::fact::Fact;
 use crate::id::Index;
 use crate::message::{RaftKind, RaftMessage};
-use crate::output::{Effect, Output};
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
 use crate::raft::message;
 use crate::time::Instant;
-
-use super::Node;
 
 impl Node {
     /// Handles one `Ready`. The log write comes first, so that the disk works in the meantime. Then

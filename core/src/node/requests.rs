@@ -11,14 +11,16 @@
 //!
 //! Leaves out the order of the deadlines ([`Pending`]).
 
-use crate::id::{Incarnation, MemberId, RequestId};
-use crate::output::{Effect, Output};
-use crate::rejection::Rejection;
-use crate::response::Response;
-use crate::time::Instant;
+pub(super) mod admit;
+pub(super) mod by_sequence;
 
 use super::NodeConfig;
-use super::pending::{OpenRequest, Pending};
+use crate::api::rejection::Rejection;
+use crate::api::response::Response;
+use crate::id::{Incarnation, MemberId, RequestId};
+use crate::node::output::{Effect, Output};
+use crate::time::Instant;
+use by_sequence::{OpenRequest, Pending};
 
 /// The answer to a request.
 #[derive(Debug)]

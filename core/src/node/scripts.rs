@@ -16,18 +16,16 @@ mod runner;
 
 use bytes::Bytes;
 
-use crate::codec;
-use crate::command::Command;
-use crate::entry::{Entry, HardState};
+use super::NodeConfig;
+use crate::api::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
+use crate::api::status::Role;
+use crate::entry::command::Command;
+use crate::entry::{Entry, HardState, codec};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term, WalSeq};
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
 use crate::raft::{Boot, Raft, message};
-use crate::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
-use crate::rng::Rng;
-use crate::status::Role;
-
-use super::NodeConfig;
+use crate::support::rng::Rng;
 
 /// The member whose parts the scripts drive.
 const OWN: MemberId = MemberId(1);

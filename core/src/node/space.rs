@@ -26,19 +26,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::alarm::{AlarmOp, crosses};
-use crate::id::{MemberId, RequestId};
-use crate::machine::{self, Machine};
-use crate::rejection::Rejection;
-use crate::request::Op;
-use crate::response::{Alarm, AlarmKind};
-use crate::status::Role;
-use crate::store::View;
-use crate::time::Instant;
-
 use super::proposer::Proposer;
 use super::requests::Requests;
 use super::{NodeConfig, NodeContext};
+use crate::api::alarm::{AlarmOp, crosses};
+use crate::api::rejection::Rejection;
+use crate::api::request::Op;
+use crate::api::response::{Alarm, AlarmKind};
+use crate::api::status::Role;
+use crate::id::{MemberId, RequestId};
+use crate::machine::{self, Machine};
+use crate::store::View;
+use crate::time::Instant;
 
 /// The longest pause between two attempts at a checkpoint on a full disk (law 3).
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);

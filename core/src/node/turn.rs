@@ -11,23 +11,24 @@
 //!
 //! Leaves out whether a turn compacts, proposes or applies: `plan.rs` decides that.
 
-use crate::auth::TokenChange;
-use crate::fact::Fact;
-use crate::limits::Limits;
-use crate::machine;
-use crate::output::{Effect, Output};
-use crate::raft::log::WantedEntries;
-use crate::response::{Body, Event};
-use crate::store::{Fault, Store};
-use crate::time::Instant;
+pub(super) mod plan;
 
 use super::applier::EntryResults;
-use super::apply::ApplyContext;
+use super::applier::results::ApplyContext;
 use super::checkpoints::CheckpointContext;
 use super::leases::{AnswerContext, LeaseReply};
 use super::members::{ChangeContext, removed};
-use super::plan::Applies;
 use super::{IndexWaiter, Node, NodeContext};
+use crate::api::auth::TokenChange;
+use crate::api::response::{Body, Event};
+use crate::limits::Limits;
+use crate::machine;
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
+use crate::raft::log::WantedEntries;
+use crate::store::{Fault, Store};
+use crate::time::Instant;
+use plan::Applies;
 
 /// What the turn before has done, for the next plan.
 #[derive(Default)]

@@ -4,20 +4,18 @@
 //! Leaves out the effect of a change on the replicated tables, and the permission to ask for one.
 
 use bytes::Bytes;
-use raft::eraftpb;
 use raft::eraftpb::{ConfChange, ConfChangeType};
-use raft::{Progress, ProgressState};
+use raft::{Progress, ProgressState, eraftpb};
 
 use super::{Boot, Raft};
-use crate::codec;
-use crate::command::Command;
-use crate::entry::{Entry, EntryKind};
+use crate::api::membership::MemberChange;
+use crate::api::request::Op;
+use crate::api::status::Role;
+use crate::entry::command::Command;
+use crate::entry::{Entry, EntryKind, codec};
 use crate::history;
 use crate::id::{Index, MemberId, Position, Term};
-use crate::membership::MemberChange;
 use crate::node::NodeConfig;
-use crate::request::Op;
-use crate::status::Role;
 
 impl Boot {
     /// The end of the log.

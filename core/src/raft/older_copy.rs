@@ -29,9 +29,9 @@ use std::collections::BTreeMap;
 use raft::{INVALID_ID, ProgressState};
 
 use super::Raft;
+use crate::api::status::Role;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
 use crate::message::{PeerHello, RaftKind, RaftMessage};
-use crate::status::Role;
 
 /// State for the laws above.
 #[derive(Debug, Default)]

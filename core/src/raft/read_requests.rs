@@ -85,7 +85,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::rng::Rng;
+    use crate::support::rng::Rng;
 
     const FROM: MemberId = MemberId(2);
 

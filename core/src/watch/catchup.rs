@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::log::EventLog;
+use crate::api::kv::KeyValue;
+use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
-use crate::kv::KeyValue;
-use crate::response::Event;
 use crate::store::{Fault, Record, View};
 
 /// How much one pass may do.

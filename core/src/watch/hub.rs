@@ -34,14 +34,14 @@ use super::index::KeyIndex;
 use super::log::EventLog;
 use super::stream::{PollContext, Stream};
 use super::{WatchRequest, WatchResponse, WatchStreamId};
+use crate::api::kv::KeyValue;
+use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
-use crate::kv::KeyValue;
 use crate::limits::Limits;
 use crate::mvcc::Budget;
 use crate::mvcc::preload::Preload;
-use crate::response::Event;
-use crate::rng::Rng;
 use crate::store::{Fault, Mark, View};
+use crate::support::rng::Rng;
 use crate::time::Instant;
 
 /// The most publications whose previous pairs are loaded at the same time.

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::interval::{IntervalMap, Stop};
-use crate::key_range::{KeyRange, RangeEnd};
-use crate::rng::Rng;
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::support::rng::Rng;
 
 /// Targets, such as watchers, by their keys.
 #[derive(Debug)]

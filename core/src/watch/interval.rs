@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::rng::Rng;
+use crate::support::rng::Rng;
 
 /// The end of a range. `Open` is behind every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -240,7 +240,7 @@ mod tests {
         fn a_key_finds_the_ranges_a_list_would(
             steps in prop::collection::vec((0..3u8, 0..9u8, prop::option::of(0..12u8), 0..4u8), 1..80)
         ) {
-            let mut map = IntervalMap::new(crate::rng::Rng::new(7));
+            let mut map = IntervalMap::new(crate::support::rng::Rng::new(7));
             let mut list = BTreeSet::new();
             for (kind, start, end, target) in steps {
                 let (from, to) = (Bytes::copy_from_slice(&[start]), stop(end));

@@ -19,8 +19,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
-use crate::response::Event;
 use crate::store::Fault;
 
 /// Recent events in order.

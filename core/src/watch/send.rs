@@ -16,10 +16,10 @@ use bytes::Bytes;
 use super::log::EventLog;
 use super::watcher::Watcher;
 use super::{WatchEvent, WatchResponse};
+use crate::api::kv::varint_len;
+use crate::api::response::Event;
 use crate::id::Revision;
-use crate::kv::varint_len;
 use crate::mvcc::Budget;
-use crate::response::Event;
 use crate::store::{Fault, View};
 
 /// A message without events, for a watcher or, with id -1, for the stream.

@@ -16,8 +16,8 @@ use std::ops::Range;
 
 use super::WatchCreate;
 use super::few::InlineQueue;
+use crate::api::key_range::KeyRange;
 use crate::id::Revision;
-use crate::key_range::KeyRange;
 
 /// A watcher of a stream.
 #[derive(Debug)]

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::auth::{AuthOp, AuthReply, AuthState, Permission, PermissionType};
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, AuthReply, AuthState, Permission, PermissionType};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, KeyRange, Op, Txn, TxnOp};
 use holdfast_core::id::LeaseId;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, KeyRange, Op, Txn, TxnOp};
 
 #[derive(Clone, Debug, Default)]
 pub struct User {

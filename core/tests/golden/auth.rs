@@ -13,9 +13,11 @@
 //! A name, key or hash of `-` is empty. An END of `*` means "no end".
 
 use bytes::Bytes;
-use holdfast_core::auth::{AuthOp, AuthReply, Permission, PermissionType, Secret, TokenChange};
+use holdfast_core::api::auth::{
+    AuthOp, AuthReply, Permission, PermissionType, Secret, TokenChange,
+};
+use holdfast_core::api::request::Identity;
 use holdfast_core::machine;
-use holdfast_core::request::Identity;
 use holdfast_core::store::View;
 
 use crate::golden::parse::Words;

@@ -1,14 +1,14 @@
 //! Parses the commands of scripts into the core's types.
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::id::{LeaseId, MemberId, Revision};
-use holdfast_core::membership::{MemberChange, Started, Version};
-use holdfast_core::request::{
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::membership::{MemberChange, Started, Version};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range, RangeEnd,
     SortOrder, SortTarget, Txn, TxnOp,
 };
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::id::{LeaseId, MemberId, Revision};
 
 /// Words not yet read.
 pub struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);

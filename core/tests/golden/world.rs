@@ -2,20 +2,20 @@
 
 use std::ops::ControlFlow;
 
-use holdfast_core::codec;
-use holdfast_core::command::Command;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::{AnswerBody, OpAnswer, RangeAnswer, TxnAnswer};
+use holdfast_core::api::request::{Identity, KeyRange, Op, RangeEnd};
+use holdfast_core::api::response::{Body, Member};
+use holdfast_core::entry::codec;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, MemberId, Position, RequestId};
-use holdfast_core::kv::KeyValue;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::guard::{Act, Guard};
 use holdfast_core::machine::{self, Applied, LeaseChange, Machine};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::range;
 use holdfast_core::mvcc::resolve::{read_txn, resolve};
-use holdfast_core::query::{AnswerBody, OpAnswer, RangeAnswer, TxnAnswer};
-use holdfast_core::request::{Identity, KeyRange, Op, RangeEnd};
-use holdfast_core::response::{Body, Member};
-use holdfast_core::state_hash::state_hash;
+use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::store::{Store, View};
 
 use crate::golden::auth;

@@ -6,10 +6,10 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::response::Event;
 use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
-use holdfast_core::key_range::KeyRange;
-use holdfast_core::kv::KeyValue;
-use holdfast_core::response::Event;
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitTable};
 
 /// One change of a key.

@@ -8,14 +8,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::id::{LeaseId, Revision};
-use holdfast_core::kv::KeyValue;
-use holdfast_core::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, KeyRange, Op, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };
+use holdfast_core::id::{LeaseId, Revision};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pair {

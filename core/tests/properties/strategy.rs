@@ -1,17 +1,17 @@
 //! Random requests over few keys, values, leases and revisions, so that many concern the same ones.
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::audit::Audit;
-use holdfast_core::auth::{AuthOp, Permission, PermissionType, Secret};
-use holdfast_core::command::Command;
-use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
-use holdfast_core::membership::{MemberChange, Started, Version};
-use holdfast_core::request::{
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::api::membership::{MemberChange, Started, Version};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, LeaseNote, Op, Put,
     Range, RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
 };
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::audit::Audit;
+use holdfast_core::entry::command::Command;
+use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Op, Put};
+use holdfast_core::api::response::{Body, Response};
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{LeaseId, MemberId, Position, Revision, Term};
-use holdfast_core::input::Input;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Op, Put};
-use holdfast_core::response::{Body, Response};
-use holdfast_core::status::{Role, Status};
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 
 use super::world::World;

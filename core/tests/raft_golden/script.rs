@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::{Ask, DeleteRange, KeyRange, Op, Put, RangeEnd};
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::{LeaseId, MemberId, RequestId, Revision};
-use holdfast_core::input::Input;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::{Ask, DeleteRange, KeyRange, Op, Put, RangeEnd};
-use holdfast_core::response::AlarmKind;
-use holdfast_core::status::Role;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 
 use super::show;

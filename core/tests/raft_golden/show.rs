@@ -1,16 +1,15 @@
 //! Prints facts, effects and answers in the notation of the scripts.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::codec;
-use holdfast_core::entry::{Entry, EntryKind};
-use holdfast_core::fact::Fact;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{LeaseNote, Op};
+use holdfast_core::api::response::{Body, Member, Response};
+use holdfast_core::api::status::Status;
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
-use holdfast_core::output::Effect;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{LeaseNote, Op};
-use holdfast_core::response::{Body, Member, Response};
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::node::output::Effect;
 
 /// Whether scripts print a fact. The others are visible in the output of `show`.
 pub fn is_told(fact: &Fact) -> bool {

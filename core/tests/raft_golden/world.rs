@@ -4,22 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::membership::{Started, Version};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity, Request};
+use holdfast_core::api::response::{Member, Response};
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term};
-use holdfast_core::input::Input;
-use holdfast_core::kv::KeyValue;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::membership::{Started, Version};
 use holdfast_core::message::{PeerHello, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::mvcc::state_hash::state_hash;
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{Node, NodeConfig};
-use holdfast_core::output::{Effect, Output};
 use holdfast_core::raft::Boot;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Identity, Request};
-use holdfast_core::response::{Member, Response};
-use holdfast_core::state_hash::state_hash;
-use holdfast_core::status::{Role, Status};
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
 use holdfast_core::time::Instant;
 

@@ -6,12 +6,12 @@
 //! Worked example: kind 0 and `[1, 2, 0]` put the key `b` with the value `2` and no options.
 
 use bytes::Bytes;
-use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };
+use holdfast_core::id::LeaseId;
 use holdfast_sim::model::Model;
 
 use crate::choices::Choices;

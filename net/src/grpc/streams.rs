@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use holdfast_core::arena::Arena;
+use holdfast_core::support::arena::Arena;
 use holdfast_core::time::Instant;
 
 use super::tally::CallStatistics;
@@ -617,7 +617,8 @@ mod tests {
     #[test]
     fn a_ring_wakes_a_sleeper_once_and_keeps_a_runner_awake() {
         use std::sync::Arc;
-        use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+        use std::sync::atomic::AtomicUsize;
+        use std::sync::atomic::Ordering::SeqCst;
         use std::task::Wake;
 
         #[derive(Default)]

@@ -15,7 +15,8 @@
 //! [`Latency`] that ends at 3.2 ms.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::call::{Code, Metadata, Method};
 
@@ -319,7 +320,7 @@ impl Versions {
 mod tests {
     use std::sync::Arc;
 
-    use holdfast_core::rng::Rng;
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests of the JSON mapping: examples of etcd's rules, and a comparison with prost-reflect's own
 //! JSON for all messages of the gateway.
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use prost::Message;
 use prost_reflect::{
     DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,

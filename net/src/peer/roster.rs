@@ -13,8 +13,8 @@
 //! cluster `c9`, its two present members, and the member that it began with.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
-use holdfast_core::response::Member;
 
 use super::codec::{Fields, put_bytes, put_len};
 use super::frame::{FrameError, FrameReader, Kind, write_frame};
@@ -136,9 +136,10 @@ fn take_text(fields: &mut Fields) -> Result<String, FrameError> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::message::PeerHello;
+
     use super::*;
     use crate::peer::{Link, LinkEvent, LocalPeer, Role};
-    use holdfast_core::message::PeerHello;
 
     fn member(id: u64) -> Member {
         Member {

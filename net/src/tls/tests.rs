@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};

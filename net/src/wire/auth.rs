@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::query::Query;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::query::Query;
 
 use super::{append, decode};
 use crate::call::{GrpcStatus, Method};
@@ -155,10 +155,11 @@ fn permission(permission: &Permission) -> authpb::Permission {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
     use crate::call::Code;
     use crate::wire::{WireLimits, decode_query};
-    use prost::Message;
 
     fn decoded(method: Method, message: &impl Message) -> AuthQuery {
         let message = Bytes::from(message.encode_to_vec());

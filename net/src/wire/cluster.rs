@@ -7,11 +7,11 @@
 //! Worked example: `http://10.0.0.1:2380/` has a path, `/`, and is refused.
 
 use bytes::Bytes;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Header, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{MemberId, Revision};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::{Header, Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::response::Member;
 
 use super::decode;
 use super::header::Origin;

@@ -4,8 +4,8 @@
 //! answer of a cluster with version 3.7 contains its own version `3.7`, not the target.
 
 use bytes::Bytes;
-use holdfast_core::membership::Version;
-use holdfast_core::query::{Downgrade, Query};
+use holdfast_core::api::membership::Version;
+use holdfast_core::api::query::{Downgrade, Query};
 
 use super::decode as read;
 use crate::call::{Code, GrpcStatus};

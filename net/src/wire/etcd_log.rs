@@ -18,11 +18,11 @@
 
 use base64::Engine as _;
 use bytes::{Buf, Bytes};
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::auth::{AuthOp, AuthQuery, Secret};
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, Secret};
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{Identity, LeaseNote, Op};
 use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{Identity, LeaseNote, Op};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost::{DecodeError, Message};
 

@@ -1,8 +1,8 @@
 //! The response header: cluster, member, revision and term.
 
 use bytes::BytesMut;
+use holdfast_core::api::query::Header;
 use holdfast_core::id::{ClusterId, MemberId, Revision};
-use holdfast_core::query::Header;
 
 use super::write;
 use crate::proto::etcdserverpb::ResponseHeader;

@@ -7,11 +7,11 @@
 //! about the key.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::{DeleteAnswer, Header, Query, RangeAnswer, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{DeleteRange, KeyRange, Put, Range, SortOrder, SortTarget};
 use holdfast_core::id::LeaseId;
 use holdfast_core::mvcc::Pairs;
-use holdfast_core::query::{DeleteAnswer, Header, Query, RangeAnswer, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{DeleteRange, KeyRange, Put, Range, SortOrder, SortTarget};
 
 use super::header::Origin;
 use super::{WireLimits, decode, read, write};

@@ -1,8 +1,8 @@
 //! The Lease service.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::{Header, Query, Write};
 use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Header, Query, Write};
 
 use super::header::Origin;
 use super::status::malformed_stream;

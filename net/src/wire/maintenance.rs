@@ -1,12 +1,12 @@
 //! The Maintenance service.
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::query::{Query, StatusAnswer, Write};
+use holdfast_core::api::response::{Alarm, AlarmKind};
+use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::mvcc::hash::KvHash;
-use holdfast_core::query::{Query, StatusAnswer, Write};
-use holdfast_core::response::{Alarm, AlarmKind};
-use holdfast_core::status::Role;
 
 use super::decode;
 use crate::call::{Code, GrpcStatus};

@@ -219,12 +219,12 @@ fn varint(message: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::rng::Rng;
+    use holdfast_core::support::rng::Rng;
+    use pb::request_op::Request;
     use prost::Message;
 
     use super::*;
     use crate::proto::etcdserverpb as pb;
-    use pb::request_op::Request;
 
     fn put(key: &'static [u8], value: &'static [u8]) -> pb::PutRequest {
         pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() }

@@ -3,7 +3,7 @@
 //! The codes are those that etcd's clients get, including the wrong ones: "too many requests" has
 //! the code Unknown, and a missing key with `ignore_value` has InvalidArgument.
 
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::rejection::Rejection;
 
 use super::read::{Malformed, Unreadable};
 use crate::call::{Code, GrpcStatus};

@@ -20,12 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_core::id::Revision;
-use holdfast_core::query::{Header, OpAnswer, Query, TxnAnswer};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{
+use holdfast_core::api::query::{Header, OpAnswer, Query, TxnAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, KeyRange, RangeEnd, Txn, TxnOp,
 };
+use holdfast_core::id::Revision;
 
 use super::header::{self, Origin};
 use super::{WireLimits, kv, read, write};
@@ -352,8 +352,8 @@ fn op_field(op: &OpAnswer) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::{DeleteRange, Put};
     use holdfast_core::id::LeaseId;
-    use holdfast_core::request::{DeleteRange, Put};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -6,9 +6,9 @@
 //! Worked example: a create request without a key watches `"\0"`.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::Header;
+use holdfast_core::api::request::KeyRange;
 use holdfast_core::id::Term;
-use holdfast_core::query::Header;
-use holdfast_core::request::KeyRange;
 use holdfast_core::watch::{WatchCreate, WatchEvent, WatchRequest, WatchResponse};
 
 use super::header::Origin;

@@ -25,10 +25,10 @@ use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use holdfast_core::auth::Secret;
+use holdfast_core::api::auth::Secret;
 use serde_json::{Value, json};
 
-use self::key::Key;
+use key::Key;
 
 /// Go's `RawURLEncoding`: no padding, and the bits after the last byte do not matter.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

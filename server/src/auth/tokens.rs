@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::auth::TokenChange;
+use holdfast_core::api::auth::TokenChange;
 use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 

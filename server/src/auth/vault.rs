@@ -17,8 +17,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_core::auth::Secret;
-use holdfast_core::rng::Rng;
+use holdfast_core::api::auth::Secret;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use ring::rand::{SecureRandom, SystemRandom};
 

@@ -17,9 +17,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
-use holdfast_core::rejection::Rejection;
 use holdfast_core::store::{Record, View};
 use holdfast_etcdfile::{Plan, RecordKey, Writer};
 use holdfast_storage::snapshot::Snapshot;

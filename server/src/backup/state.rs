@@ -5,10 +5,9 @@
 
 use std::ops::ControlFlow;
 
-use holdfast_core::history;
-use holdfast_core::machine;
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
 use holdfast_core::store::{Table, View};
+use holdfast_core::{history, machine};
 use holdfast_etcdfile::{
     Alarm, ConfState, Lease, Member, Permission, Role, State, User, UserOptions,
 };
@@ -52,7 +51,7 @@ pub(crate) fn of(view: &dyn View) -> State {
     }
 }
 
-fn member(member: &holdfast_core::response::Member) -> Member {
+fn member(member: &holdfast_core::api::response::Member) -> Member {
     Member {
         id: member.id.0,
         name: member.name.clone(),
@@ -62,7 +61,7 @@ fn member(member: &holdfast_core::response::Member) -> Member {
     }
 }
 
-fn alarm(alarm: holdfast_core::response::Alarm) -> Alarm {
+fn alarm(alarm: holdfast_core::api::response::Alarm) -> Alarm {
     let kind = match alarm.kind {
         AlarmKind::NoSpace => holdfast_etcdfile::AlarmKind::NoSpace,
         AlarmKind::Corrupt => holdfast_etcdfile::AlarmKind::Corrupt,

@@ -4,8 +4,8 @@
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Position, RevSub, Revision};
-use holdfast_core::kv::KeyValue;
 use holdfast_core::machine::import::Import;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Batch, Mark};

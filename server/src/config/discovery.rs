@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::auth::Secret;
+use holdfast_core::api::auth::Secret;
 
 use super::scan::Values;
 use super::{ConfigError, period};

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::auth::Secret;
+use holdfast_core::api::auth::Secret;
 use tokio::time::Instant;
 
 use super::auth::ask_password;

@@ -23,7 +23,7 @@ use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::Answer;
 use domain::resolv::stub::conf::{ResolvConf, ServerConf, Transport};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::identity;
 

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::Index;
-use holdfast_core::input::Input;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Fault;
 use holdfast_storage::disk::DiskSpace;
 

@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::Index;
-use holdfast_core::input::Input;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Fault;
 use holdfast_storage::disk::{Disk, DiskOp, Job, Owner, Token};
 use holdfast_storage::wal::{LogRead, Wal};

@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_core::api::membership::Membership;
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::Membership;
 use holdfast_core::message::PeerHello;
 use holdfast_storage::engine::Formats;
 

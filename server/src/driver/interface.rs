@@ -15,17 +15,17 @@
 //!
 //! Leaves out how the results reach the edges ([`crate::router`]).
 
-use holdfast_core::auth::TokenChange;
+use holdfast_core::api::auth::TokenChange;
+use holdfast_core::api::membership::{Membership, PeerRefusal};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Request;
+use holdfast_core::api::response::{Event, Response};
+use holdfast_core::api::status::Status;
 use holdfast_core::entry::Entry;
-use holdfast_core::fact::Fact;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::{MemberId, RequestId, Revision};
-use holdfast_core::membership::{Membership, PeerRefusal};
 use holdfast_core::message::{Message, PeerHello};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Request;
-use holdfast_core::response::{Event, Response};
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use holdfast_storage::snapshot::Snapshot;
 

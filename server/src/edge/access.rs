@@ -13,11 +13,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::auth::{AuthState, TokenChange};
+use holdfast_core::api::auth::{AuthState, TokenChange};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Identity;
 use holdfast_core::id::Index;
 use holdfast_core::machine::guard::{Act, Guard, KeyReader};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Identity;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 

@@ -1,24 +1,23 @@
 //! Tests of logins, tokens and permissions with an engine in memory. The tests play the driver.
 
-use std::collections::BTreeMap;
-
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::command::Command;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::query::{Downgrade, Write, lease_status};
+use holdfast_core::api::request::{KeyRange, Put, Range, RangeEnd};
+use holdfast_core::api::response::{AlarmKind, Member};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::query::{Downgrade, Write, lease_status};
-use holdfast_core::request::{KeyRange, Put, Range, RangeEnd};
-use holdfast_core::response::{AlarmKind, Member};
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_net::call::{Metadata, Method};
 use holdfast_net::wire::{Origin, WireLimits};
@@ -26,10 +25,9 @@ use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 
 use super::*;
-use crate::auth::AuthOptions;
 use crate::auth::jwt::{JwtOptions, Signer};
 use crate::auth::vault::{CryptoWorker, Done, InlineCrypto, Work};
-use crate::auth::{Token, TokenOptions};
+use crate::auth::{AuthOptions, Token, TokenOptions};
 use crate::multi_step::{MultiStepCall, Step};
 
 const MEMBER: MemberId = MemberId(1);

@@ -45,11 +45,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_core::ascending::Ascending;
+use holdfast_core::api::query::{Answer, AnswerBody, Header};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
-use holdfast_core::query::{Answer, AnswerBody, Header};
-use holdfast_core::rejection::Rejection;
 use holdfast_core::store::View;
+use holdfast_core::support::ascending::Ascending;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;

@@ -1,11 +1,11 @@
 //! Proposes automatic compactions, like a client's. The [`Compactor`] chooses the time and the
 //! revision.
 
-use holdfast_core::compactor::Compactor;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Identity, Op};
-use holdfast_core::response::Response;
-use holdfast_core::status::Role;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity, Op};
+use holdfast_core::api::response::Response;
+use holdfast_core::api::status::Role;
+use holdfast_core::mvcc::compactor::Compactor;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 

@@ -4,9 +4,9 @@
 //! Worked example: at 3.7, `validate 3.6` succeeds, `validate 3.5` is an invalid target, and
 //! `enable 3.6` is refused, because no etcd reads the data's format.
 
-use holdfast_core::membership::Version;
-use holdfast_core::query::Downgrade;
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::membership::Version;
+use holdfast_core::api::query::Downgrade;
+use holdfast_core::api::rejection::Rejection;
 
 /// The answer of a cluster at this version. Makes etcd's checks in etcd's order.
 pub(super) fn answer(asked: &Downgrade, cluster: Option<Version>) -> Result<Version, Rejection> {

@@ -25,7 +25,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity, Op};
+use holdfast_core::api::response::{Alarm, AlarmKind};
+use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::inspector::{
     Accusation, CompactionHashes, Finished, Inspector, InspectorOrder, InspectorRules, Situation,
@@ -33,10 +36,7 @@ use holdfast_core::inspector::{
 use holdfast_core::machine;
 use holdfast_core::message::{HashAnswer, HashAsk, HashOutcome, Message};
 use holdfast_core::mvcc::hash::{HashKv, KvHash};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Identity, Op};
-use holdfast_core::response::{Alarm, AlarmKind};
-use holdfast_core::status::Role;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_storage::snapshot::Snapshot;

@@ -21,12 +21,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Secret};
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
+use holdfast_core::api::query::{Answer, AnswerBody, Header};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity, Op};
+use holdfast_core::api::response::{Body, Response};
 use holdfast_core::machine;
-use holdfast_core::query::{Answer, AnswerBody, Header};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Identity, Op};
-use holdfast_core::response::{Body, Response};
 use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 

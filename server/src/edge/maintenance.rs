@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::query::{Answer, AnswerBody, Header};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity};
+use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::Act;
-use holdfast_core::query::{Answer, AnswerBody, Header};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Ask, Identity};
-use holdfast_core::status::Role;
 use holdfast_core::watch::HubCounts;
 use holdfast_net::call::StreamId;
 

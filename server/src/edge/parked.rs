@@ -11,9 +11,9 @@
 //! Worked example: a client logs in on member 1 and sends a call to member 3, which is behind.
 //! Member 3 takes up the call when it has applied the login.
 
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Index;
 use holdfast_core::machine::guard::Act;
-use holdfast_core::rejection::Rejection;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};

@@ -29,11 +29,11 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 use holdfast_core::mvcc::{Budget, ReadError};
-use holdfast_core::query::AnswerBody;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 

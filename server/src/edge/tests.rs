@@ -1,24 +1,24 @@
 //! Tests of the edge with an engine in memory. The tests play the driver.
 
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::command::Command;
+use holdfast_core::api::query::{OpAnswer, RangeAnswer, Write, lease_status};
+use holdfast_core::api::request::{
+    Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Txn, TxnOp,
+};
+use holdfast_core::api::response;
+use holdfast_core::api::response::Member;
+use holdfast_core::api::status::Role;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::query::{OpAnswer, RangeAnswer, Write, lease_status};
-use holdfast_core::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Txn, TxnOp,
-};
-use holdfast_core::response::{self, Member};
-use holdfast_core::status::Role;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_storage::disk::{Disk, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};

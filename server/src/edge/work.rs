@@ -11,17 +11,17 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::answer_memory::Hold;
+use holdfast_core::api::query::{AnswerBody, lease_status};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::LeaseId;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::KeyReader;
+use holdfast_core::mvcc::answer_memory::Hold;
 use holdfast_core::mvcc::hash::{HashAll, HashKv};
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::{RangeScan, after};
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
-use holdfast_core::query::{AnswerBody, lease_status};
-use holdfast_core::rejection::Rejection;
 use holdfast_core::store::Pair;
 use holdfast_storage::snapshot::Snapshot;
 

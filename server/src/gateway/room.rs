@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::grpc::Sleep;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;

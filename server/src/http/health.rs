@@ -4,7 +4,7 @@
 //! `{"health":"false","reason":"ALARM CORRUPT"}`, and `/readyz` has
 //! `[-]data_corruption failed: alarm activated: CORRUPT`. `/livez` does not change.
 
-use holdfast_core::response::AlarmKind;
+use holdfast_core::api::response::AlarmKind;
 use http::StatusCode;
 
 use super::query::Query;

@@ -11,7 +11,7 @@
 //!  2. The cache may always have a sixteenth of the budget. A member whose index does not fit
 //!     exceeds the budget and warns, and never refuses a request for that reason.
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
-//!     checkpoint before that is used up (`core/src/node/unsaved.rs`).
+//!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
 //! for that long.

@@ -4,10 +4,10 @@
 //! Worked example: `member add m4` is `added member` in the log of every member, with
 //! `added-peer-id`.
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::{ClusterId, MemberId};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::status::Role;
+use holdfast_core::node::fact::Fact;
 use tracing::{debug, error, info, warn};
 
 use crate::identity::Hex;

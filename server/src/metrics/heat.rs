@@ -14,9 +14,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{Txn, TxnOp};
-use holdfast_core::rng::Rng;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{Txn, TxnOp};
+use holdfast_core::support::rng::Rng;
 
 use super::prefixes::label;
 use super::series::{Page, escaped};
@@ -170,8 +170,8 @@ pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use holdfast_core::api::request::{KeyRange, Put, Range};
     use holdfast_core::id::LeaseId;
-    use holdfast_core::request::{KeyRange, Put, Range};
 
     use super::*;
 

@@ -53,7 +53,7 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::rng::Rng;
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 

@@ -8,9 +8,9 @@
 
 use std::cell::Cell;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Term};
-use holdfast_core::status::Role;
+use holdfast_core::node::fact::Fact;
 
 use super::series::{Counter, Page};
 

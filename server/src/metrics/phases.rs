@@ -20,8 +20,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use holdfast_core::api::status::Status;
 use holdfast_core::id::Index;
-use holdfast_core::status::Status;
 use holdfast_core::time::Instant;
 
 use super::series::{Counter, Histogram, Page};

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::View;
 
 use super::series::{Page, escaped};
@@ -221,11 +221,11 @@ fn hex(byte: u8, text: &mut String) {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::kv::KeyValue;
     use holdfast_core::id::{LeaseId, RevSub, Revision};
-    use holdfast_core::kv::KeyValue;
     use holdfast_core::mvcc::memory_store::MemoryStore;
-    use holdfast_core::rng::Rng;
     use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store};
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 

@@ -13,11 +13,11 @@
 use std::cell::Cell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_core::fact::Fact;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::response::Event;
-use holdfast_core::status::{Role, Status};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
 use super::series::{Counter, Gauge, Histogram, Page};

@@ -4,9 +4,9 @@
 //! value. If the client stops waiting, its candidacy is withdrawn.
 
 use bytes::Bytes;
-use holdfast_core::query::{Answer, AnswerBody, Header, Query};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{KeyRange, Range, Txn, TxnOp};
+use holdfast_core::api::query::{Answer, AnswerBody, Header, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Range, Txn, TxnOp};
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::GrpcStatus;
 use holdfast_net::proto::v3electionpb as pb;

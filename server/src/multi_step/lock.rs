@@ -5,9 +5,9 @@
 //! held ends with its lease or with Unlock.
 
 use bytes::Bytes;
-use holdfast_core::query::{Answer, AnswerBody, Query};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{KeyRange, Range, Txn, TxnOp};
+use holdfast_core::api::query::{Answer, AnswerBody, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Range, Txn, TxnOp};
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::GrpcStatus;
 use holdfast_net::proto::v3lockpb as pb;

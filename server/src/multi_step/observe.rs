@@ -6,10 +6,10 @@
 //! call ends without an error, as in etcd.
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::{Answer, Header};
 use holdfast_core::id::Revision;
-use holdfast_core::key_range::KeyRange;
-use holdfast_core::kv::KeyValue;
-use holdfast_core::query::{Answer, Header};
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::GrpcStatus;
 use holdfast_net::proto::v3electionpb as pb;
@@ -99,8 +99,8 @@ impl Observe {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::query::{AnswerBody, RangeAnswer};
-    use holdfast_core::rejection::Rejection;
+    use holdfast_core::api::query::{AnswerBody, RangeAnswer};
+    use holdfast_core::api::rejection::Rejection;
     use holdfast_net::call::{Code, Method};
     use holdfast_net::wire::WireLimits;
 

@@ -5,9 +5,9 @@
 //! watched until it is deleted, then that of 3.
 
 use bytes::Bytes;
-use holdfast_core::query::{Answer, Query};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{KeyRange, Range, SortOrder, SortTarget};
+use holdfast_core::api::query::{Answer, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Range, SortOrder, SortTarget};
 use holdfast_core::watch::WatchResponse;
 
 use super::{Step, first_pair, prefixed, ranged};

@@ -17,11 +17,11 @@
 //! Worked example: a=3, b=1, c=2 by value, without an order, are one read and one piece: b, c, a.
 
 use bytes::Bytes;
-use holdfast_core::kv::KeyValue;
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::api::query::{AnswerBody, Answered, Header, Query, RangeAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Range, RangeEnd, SortOrder, SortTarget};
 use holdfast_core::mvcc::range::after;
-use holdfast_core::query::{AnswerBody, Answered, Header, Query, RangeAnswer};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Range, RangeEnd, SortOrder, SortTarget};
 use holdfast_net::call::{Code, GrpcStatus, Method};
 use holdfast_net::wire::{self, Origin, WireLimits};
 

@@ -15,10 +15,10 @@
 
 use std::rc::Rc;
 
+use holdfast_core::api::membership::{Membership, PeerRefusal};
+use holdfast_core::api::response::Member;
 use holdfast_core::history::{Introduction, LogFacts};
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::{Membership, PeerRefusal};
-use holdfast_core::response::Member;
 use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
 
 use super::{Peers, Places, Queue};

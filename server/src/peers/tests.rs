@@ -1,15 +1,16 @@
 //! Tests of peer connections that fall silent, break or are refused, with pipes in memory and a
 //! simulated clock.
 
-use super::*;
 use std::collections::VecDeque;
 use std::io;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::membership::{Membership, PeerRefusal};
+use holdfast_core::api::status::Status;
 use holdfast_core::id::{ClusterId, Incarnation, Position};
-use holdfast_core::membership::{Membership, PeerRefusal};
-use holdfast_core::status::Status;
+use holdfast_core::node::fact::Fact;
 use tokio::io::DuplexStream;
+
+use super::*;
 
 /// A runtime whose connections are pipes that a test has prepared. Nobody listens at `nowhere:1`.
 #[derive(Clone)]

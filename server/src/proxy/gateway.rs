@@ -21,9 +21,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::socket::{Listener, Socket};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::lookup_host;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -38,6 +37,7 @@ use crate::launch::{connections_max, tell_service_manager};
 use crate::probe::bind;
 use crate::process::{Ended, Signals};
 use crate::runtime::Runtime;
+use crate::socket::{Listener, Socket};
 use crate::tokio_runtime::TokioRuntime;
 
 /// How long a member may take to accept a connection.

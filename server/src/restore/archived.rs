@@ -15,7 +15,7 @@ use holdfast_archive::catalog::Catalog;
 use holdfast_archive::history::dates::Located;
 use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
 use holdfast_archive::name::{Content, Timeline};
-use holdfast_archive::segment::Segment;
+use holdfast_archive::piece::Segment;
 use holdfast_archive::time::Time;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};

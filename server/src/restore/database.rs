@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use holdfast_bolt::ReadAt;
-use holdfast_core::auth::{AuthState, Permission, PermissionType, Role, Secret, User};
+use holdfast_core::api::auth::{AuthState, Permission, PermissionType, Role, Secret, User};
 use holdfast_core::id::{LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::machine::import::Import;
 use holdfast_core::store::Store;

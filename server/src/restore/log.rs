@@ -21,12 +21,12 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::api::membership;
+use holdfast_core::api::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use holdfast_core::id::{LeaseId, MemberId, Position};
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, Guard};
-use holdfast_core::membership;
-use holdfast_core::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use holdfast_core::store::Store;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
 use holdfast_etcdfile::{MemberChange, State};

@@ -14,13 +14,12 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_archive::segment::{Dated, Segment};
+use holdfast_archive::piece::{Dated, Segment};
 use holdfast_archive::time::Time;
-use holdfast_core::codec;
-use holdfast_core::entry::EntryKind;
+use holdfast_core::api::request::{LeaseNote, Op};
+use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::machine;
-use holdfast_core::request::{LeaseNote, Op};
 use holdfast_core::store::Store;
 
 use super::site::Site;

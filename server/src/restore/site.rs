@@ -1,13 +1,13 @@
 //! Applies the requests of a log to a state that is being restored. All of them count as one entry
 //! of the new log.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::command::Command;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::request::{Identity, Op};
-use holdfast_core::response::AlarmKind;
 use holdfast_core::store::Store;
 use holdfast_etcdfile::State;
 

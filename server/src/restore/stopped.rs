@@ -21,8 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_archive::time::Time;
-use holdfast_core::codec;
-use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, Index};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};

@@ -5,9 +5,12 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::answer_memory::AnswerMemory;
-use holdfast_core::auth::TokenChange;
-use holdfast_core::command::Command;
+use holdfast_core::api::auth::TokenChange;
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
+use holdfast_core::api::response::{Body, Member, Response};
+use holdfast_core::api::status::Role;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{
     ClusterId, Incarnation, LeaseId, MemberId, Position, RequestId, Revision, Term,
 };
@@ -15,11 +18,8 @@ use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::output::Reclaim;
-use holdfast_core::query::{AnswerBody, Query, Write};
-use holdfast_core::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
-use holdfast_core::response::{Body, Member, Response};
-use holdfast_core::status::Role;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;
@@ -148,7 +148,7 @@ impl Rig {
             other => panic!("an edge only asks, not {other:?}"),
         });
         let ops = requests.map(|request| match request.ask {
-            holdfast_core::request::Ask::Propose(op) => (request.id, op),
+            holdfast_core::api::request::Ask::Propose(op) => (request.id, op),
             other => panic!("only writes are asked here, not {other:?}"),
         });
         ops.collect()

@@ -12,7 +12,7 @@
 //! not supported for learner" even if it has no key, and so is a transaction that only reads.
 
 use bytes::Bytes;
-use holdfast_core::query::Query;
+use holdfast_core::api::query::Query;
 use holdfast_net::call::Method;
 use holdfast_net::proto::etcdserverpb::RangeRequest;
 use holdfast_net::wire;

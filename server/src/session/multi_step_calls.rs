@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_core::query::{Answered, Query};
+use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_net::call::{GrpcStatus, Method, StreamId};
 use holdfast_net::wire;
@@ -127,7 +127,7 @@ impl Sessions {
         let mut responses = std::mem::take(&mut self.scratch);
         let read = self.edge.poll_watch(WatchStreamId(watch.0), &mut responses);
         if read.is_err() {
-            self.end(owner, wire::status_of(holdfast_core::rejection::Rejection::Corrupt));
+            self.end(owner, wire::status_of(holdfast_core::api::rejection::Rejection::Corrupt));
         }
         for response in responses.drain(..) {
             // A step may have ended this watch. Its further responses are dropped.
@@ -270,7 +270,12 @@ impl Sessions {
         call
     }
 
-    fn watch_for(&mut self, owner: StreamId, keys: holdfast_core::request::KeyRange, start: i64) {
+    fn watch_for(
+        &mut self,
+        owner: StreamId,
+        keys: holdfast_core::api::request::KeyRange,
+        start: i64,
+    ) {
         let Some((_, by)) = self.multi_step_calls.open.get(&owner) else { return };
         let by = by.clone();
         self.next_internal += 1;

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use holdfast_core::response::Member;
+use holdfast_core::api::response::Member;
 
 use crate::identity::Hex;
 

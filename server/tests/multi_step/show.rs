@@ -1,8 +1,8 @@
 //! Prints the requests and answers of multi-step calls for the golden scripts.
 
 use bytes::Bytes;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{
     CompareTarget, KeyRange, Range, RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
 };
 use holdfast_net::call::{GrpcStatus, Method};

@@ -6,9 +6,9 @@
 //! the keys.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::Query;
+use holdfast_core::api::request::{DeleteRange, KeyRange, Op, Put};
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Revision};
-use holdfast_core::query::Query;
-use holdfast_core::request::{DeleteRange, KeyRange, Op, Put};
 use holdfast_net::call::{Code, GrpcStatus, Method};
 use holdfast_net::proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use holdfast_net::wire::{self, Origin, WireLimits};

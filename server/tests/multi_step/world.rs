@@ -4,19 +4,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::command::Command;
+use holdfast_core::api::query::{Answer, AnswerBody, Answered, Header, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put};
+use holdfast_core::api::response::Event;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Position, RequestId, Revision, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
-use holdfast_core::mvcc::Budget;
-use holdfast_core::mvcc::ReadError;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::{RangeScan, range};
 use holdfast_core::mvcc::resolve::resolve;
-use holdfast_core::query::{Answer, AnswerBody, Answered, Header, Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{DeleteRange, Identity, KeyRange, Op, Put};
-use holdfast_core::response::Event;
+use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::store::View;
 use holdfast_core::watch::{WatchEvent, WatchResponse};
 use holdfast_net::call::Method;

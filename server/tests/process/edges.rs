@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use pb::{KvClient, LeaseClient};
 use tokio::sync::mpsc;
 use tonic::Code;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
@@ -13,7 +14,6 @@ use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
 use crate::rig::{Server, delete, get, http_get, put, refused};
 use crate::streams::{Watching, watch};
 use crate::users::{log_in, populate, with};
-use pb::{KvClient, LeaseClient};
 
 const TWO_MORE: &str = "--experimental-edge-threads=2";
 
@@ -189,7 +189,7 @@ async fn edges_without_clients_keep_no_reclaimed_files() {
     let server = Server::start("edges-idle", &[TWO_MORE, "--snapshot-count=50"]).await;
     let (mut kv, folder) = (server.kv().await, server.layout.data_dir(0));
     // Space is reclaimed when 256 MiB are unreadable. The value must not shrink when compressed.
-    let mut rng = holdfast_core::rng::Rng::new(1);
+    let mut rng = holdfast_core::support::rng::Rng::new(1);
     let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
     let large = pb::PutRequest { value: value.into(), ..put("a", "") };
     for _ in 0..270 {

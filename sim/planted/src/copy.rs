@@ -8,7 +8,7 @@
 //!     the rest can be added by hand.
 //!  4. Changes that were made in the copy and not saved are never overwritten.
 //!
-//! Worked example: `core/src/alarm.rs` has moved a function. Its hunk fits at the new place. If the
+//! Worked example: `core/src/api/alarm.rs` has moved a function. Its hunk fits at the new place. If the
 //! changed line itself is new, the error names the hunk.
 
 use std::collections::BTreeSet;

@@ -5,11 +5,11 @@
 //! Requests that do not go through the log are left out: A4 checks watches, A5 reads and other
 //! local requests, and A6 and A7 passwords and tokens.
 
-use holdfast_core::auth::AuthQuery;
+use holdfast_core::api::auth::AuthQuery;
+use holdfast_core::api::query::Query;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, Op};
 use holdfast_core::id::RequestId;
-use holdfast_core::query::Query;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, Op};
 
 use super::{Checker, Scene, Seen};
 use crate::history::{OpId, Outcome, Record};

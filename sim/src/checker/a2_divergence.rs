@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{Index, MemberId, Position};
-use holdfast_core::rejection::Rejection;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 
 use super::{Checker, Scene, Seen};

@@ -15,12 +15,12 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::{Alarm, AlarmKind};
 use holdfast_core::id::MemberId;
 use holdfast_core::machine;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Op;
-use holdfast_core::response::{Alarm, AlarmKind};
 use holdfast_core::store::View;
 
 use super::{Checker, Scene, Seen};

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::rejection::Rejection;
 
 use super::span::{Newest, PossibleStates};
 use super::{Checker, Scene, Seen};
@@ -119,7 +119,7 @@ fn is_right(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::key_range::KeyRange;
+    use holdfast_core::api::key_range::KeyRange;
 
     use super::*;
     use crate::checker::trial::{watch, with_users};

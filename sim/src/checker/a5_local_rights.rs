@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::query::{Answer, AnswerBody, Query};
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::query::{Answer, AnswerBody, Query};
+use holdfast_core::api::rejection::Rejection;
 
 use super::span::{Newest, PossibleStates};
 use super::{Checker, Scene, Seen};
@@ -127,8 +127,8 @@ impl RightToCall {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::{KeyRange, Op, Put, Range};
     use holdfast_core::id::LeaseId;
-    use holdfast_core::request::{KeyRange, Op, Put, Range};
 
     use super::*;
     use crate::checker::trial::{plain, with_users};

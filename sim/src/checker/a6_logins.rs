@@ -10,11 +10,11 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 
-use holdfast_core::auth::{AuthOp, AuthQuery, Secret};
+use holdfast_core::api::auth::{AuthOp, AuthQuery, Secret};
+use holdfast_core::api::query::Query;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::RequestId;
-use holdfast_core::query::Query;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Op;
 
 use super::{Checker, Scene, Seen};
 use crate::history::{Outcome, Record};
@@ -122,10 +122,10 @@ impl Logins {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::auth::AuthReply;
+    use holdfast_core::api::auth::AuthReply;
+    use holdfast_core::api::query::AnswerBody;
+    use holdfast_core::api::request::Identity;
     use holdfast_core::id::{Incarnation, MemberId, Position, Revision};
-    use holdfast_core::query::AnswerBody;
-    use holdfast_core::request::Identity;
 
     use super::*;
     use crate::checker::trial::{Trial, answered};

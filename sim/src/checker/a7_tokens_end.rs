@@ -20,12 +20,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_core::auth::{AuthOp, AuthQuery};
-use holdfast_core::fact::Fact;
+use holdfast_core::api::auth::{AuthOp, AuthQuery};
+use holdfast_core::api::query::Query;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, Term};
-use holdfast_core::query::Query;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Op;
+use holdfast_core::node::fact::Fact;
 
 use super::span::{Newest, PossibleStates};
 use super::{Checker, Scene, Seen, Terms};

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, MemberId};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::Op;
+use holdfast_core::node::fact::Fact;
 
 use super::{Scene, Seen};
 use crate::clock::Moment;

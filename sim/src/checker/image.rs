@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::{RevSub, Revision};
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{Row, Table, View};
 
 use crate::model::{Model, encode};

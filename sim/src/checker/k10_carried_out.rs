@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use holdfast_core::api::query::{Query, Write};
 use holdfast_core::id::Revision;
-use holdfast_core::query::{Query, Write};
 use holdfast_core::store::View;
 
 use super::image::all_keys;

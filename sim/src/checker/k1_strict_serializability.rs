@@ -11,10 +11,10 @@
 //! keys. If the log as the checkers see it, or the revisions, were wrong, K1b would find that for
 //! registers.
 
-use holdfast_core::auth::{AuthQuery, AuthReply};
+use holdfast_core::api::auth::{AuthQuery, AuthReply};
+use holdfast_core::api::query::{Answer, AnswerBody, Query, Write};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
-use holdfast_core::query::{Answer, AnswerBody, Query, Write};
-use holdfast_core::rejection::Rejection;
 
 use super::{Checker, Scene, Seen};
 use crate::history::{OpId, Outcome, Record};

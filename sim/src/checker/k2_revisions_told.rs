@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::api::query::{Query, Write};
 use holdfast_core::id::{Revision, Term};
-use holdfast_core::query::{Query, Write};
 
 use super::{Checker, Scene, Seen};
 use crate::history::{OpId, Outcome};
@@ -93,10 +93,11 @@ impl Monotonic {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::query::{Answer, AnswerBody, Header, RangeAnswer};
+    use holdfast_core::api::request::Range;
+
     use super::*;
     use crate::checker::trial::{Trial, all, answered, put};
-    use holdfast_core::query::{Answer, AnswerBody, Header, RangeAnswer};
-    use holdfast_core::request::Range;
 
     /// The checker's verdict on the last of several answers of one member, which have these
     /// revisions. The newest revision is 3.

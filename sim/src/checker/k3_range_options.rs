@@ -6,8 +6,8 @@
 //! This holds for linearizable and serializable ranges, and for ranges inside transactions. K5
 //! checks ranges at an older revision.
 
-use holdfast_core::query::RangeAnswer;
-use holdfast_core::request::Range;
+use holdfast_core::api::query::RangeAnswer;
+use holdfast_core::api::request::Range;
 
 use super::ranges::{Told, told};
 use super::{Checker, Scene, Seen};
@@ -59,10 +59,11 @@ pub(super) fn check(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::query::{AnswerBody, Query};
+    use holdfast_core::api::request::{KeyRange, RangeEnd, SortOrder, SortTarget};
+
     use super::*;
     use crate::checker::trial::{Trial, answered, key, put};
-    use holdfast_core::query::{AnswerBody, Query};
-    use holdfast_core::request::{KeyRange, RangeEnd, SortOrder, SortTarget};
 
     fn all() -> Range {
         Range::of(KeyRange { start: key("a"), end: RangeEnd::Open })

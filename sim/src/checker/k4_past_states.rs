@@ -1,6 +1,6 @@
 //! K4: a serializable read returns the exact state of the revision in its header, which may be old.
 
-use holdfast_core::query::{AnswerBody, Query};
+use holdfast_core::api::query::{AnswerBody, Query};
 
 use super::{Checker, Scene, Seen};
 use crate::history::Outcome;
@@ -40,10 +40,11 @@ impl Checker for PastState {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::Range;
+    use holdfast_core::id::Revision;
+
     use super::*;
     use crate::checker::trial::{Trial, all, answered, put};
-    use holdfast_core::id::Revision;
-    use holdfast_core::request::Range;
 
     /// The checker's verdict on an answer that has the revision `told` and the keys of the revision
     /// `shown`.

@@ -7,8 +7,8 @@
 //! be refused. A read of the newest revision is refused only if its answer is sent in pieces, and a
 //! compaction overtakes it between two pieces.
 
-use holdfast_core::query::Query;
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::query::Query;
+use holdfast_core::api::rejection::Rejection;
 
 use super::ranges::{named, told};
 use super::{Checker, Scene, Seen, k3_range_options};
@@ -129,11 +129,12 @@ fn check_refusal(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::query::AnswerBody;
+    use holdfast_core::api::request::{KeyRange, Op, Range, RangeEnd, Txn, TxnOp};
+    use holdfast_core::id::Revision;
+
     use super::*;
     use crate::checker::trial::{Trial, answered, key, put};
-    use holdfast_core::id::Revision;
-    use holdfast_core::query::AnswerBody;
-    use holdfast_core::request::{KeyRange, Op, Range, RangeEnd, Txn, TxnOp};
 
     fn at(revision: i64) -> Range {
         let keys = KeyRange { start: key("a"), end: RangeEnd::Open };
@@ -199,7 +200,7 @@ mod tests {
         let txn = Txn { compares: Vec::new(), success, failure: Vec::new() };
         let op = trial.ask(Query::Txn(txn.clone()));
         trial.commit_of(op, Op::Txn(txn));
-        let body = AnswerBody::Txn(holdfast_core::query::TxnAnswer::default());
+        let body = AnswerBody::Txn(holdfast_core::api::query::TxnAnswer::default());
         trial.answer(op, answered(Revision(6), body));
         assert!(trial.see(&mut OldRevisions, &Seen::Returned { op }).is_err());
     }

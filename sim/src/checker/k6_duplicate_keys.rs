@@ -8,9 +8,9 @@
 //! that transactions are atomic, and that the branch that is not taken has no effect.
 
 use bytes::Bytes;
-use holdfast_core::query::Query;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{KeyRange, Op, Txn, TxnOp};
+use holdfast_core::api::query::Query;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Op, Txn, TxnOp};
 
 use super::{Checker, Scene, Seen};
 use crate::history::Outcome;
@@ -101,9 +101,9 @@ fn meet(one: &Write<'_>, other: &Write<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::query::{AnswerBody, TxnAnswer};
+    use holdfast_core::api::request::DeleteRange;
     use holdfast_core::id::Revision;
-    use holdfast_core::query::{AnswerBody, TxnAnswer};
-    use holdfast_core::request::DeleteRange;
 
     use super::*;
     use crate::checker::trial::{Trial, answered, key, plain};

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::api::query::{AnswerBody, Query};
 use holdfast_core::id::Revision;
 use holdfast_core::mvcc::hash::KvHash;
-use holdfast_core::query::{AnswerBody, Query};
 
 use super::{Checker, Scene, Seen};
 use crate::history::Outcome;
@@ -53,7 +53,7 @@ impl Checker for TrueHash {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::request::Op;
+    use holdfast_core::api::request::Op;
 
     use super::*;
     use crate::checker::trial::{Trial, answered, put};

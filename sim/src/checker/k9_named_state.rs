@@ -12,13 +12,13 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::api::query::{AnswerBody, Query, lease_status};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::Alarm;
 use holdfast_core::id::LeaseId;
 use holdfast_core::mvcc::Pairs;
-use holdfast_core::query::{AnswerBody, Query, lease_status};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::Op;
-use holdfast_core::response::Alarm;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::span::{Newest, PossibleStates};
 use super::{Checker, Scene, Seen};

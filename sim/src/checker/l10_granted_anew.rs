@@ -15,9 +15,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::LeaseId;
 use holdfast_core::machine;
-use holdfast_core::request::Op;
 use holdfast_core::store::View;
 
 use super::span::Newest;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::LeaseId;
-use holdfast_core::query::AnswerBody;
-use holdfast_core::request::Op;
 
 use super::{Checker, Scene, Seen};
 use crate::clock::{Moment, RATE_TRUE};

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::LeaseId;
-use holdfast_core::request::Op;
+use holdfast_core::node::fact::Fact;
 
 use super::{Checker, Scene, Seen};
 use crate::clock::{Moment, RATE_TRUE};
@@ -86,8 +86,8 @@ const PROMPT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::Op;
     use holdfast_core::id::LeaseId;
-    use holdfast_core::request::Op;
 
     use super::*;
     use crate::checker::trial::Trial;

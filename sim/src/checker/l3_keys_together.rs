@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{LeaseId, Revision};
-use holdfast_core::request::Op;
 use holdfast_core::store::View;
 
 use super::{Checker, Scene, Seen};

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, LeaseId, Term};
-use holdfast_core::request::Op;
 
 use super::{Checker, Scene, Seen};
 use crate::clock::{Moment, RATE_TRUE};
@@ -96,10 +96,11 @@ impl Checker for NeverShortened {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::Identity;
+    use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
+
     use super::*;
     use crate::checker::trial::{NoLog, Trial};
-    use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
-    use holdfast_core::request::Identity;
 
     const EXPIRE: Op = Op::LeaseExpire { id: LeaseId(7), granted: Index(1) };
     const REVOKE: Op = Op::LeaseRevoke { id: LeaseId(7) };

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{LeaseId, Revision};
-use holdfast_core::query::{AnswerBody, Query};
-use holdfast_core::request::Op;
 
 use super::{Checker, Scene, Seen};
 use crate::history::Outcome;
@@ -108,11 +108,12 @@ impl AcknowledgedLives {
 mod tests {
     use std::slice::from_ref as only;
 
+    use holdfast_core::api::query::Query;
+    use holdfast_core::api::request::Identity;
+    use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
+
     use super::*;
     use crate::checker::trial::{Trial, answered, put};
-    use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
-    use holdfast_core::query::Query;
-    use holdfast_core::request::Identity;
 
     /// The checker's verdict on a renewal that returns `ttl`, with commands before the request, and
     /// between the request and the answer.

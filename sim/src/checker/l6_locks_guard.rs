@@ -7,9 +7,9 @@
 //!  - Campaign names the revision at which the candidate's key was created or found. When the
 //!    candidate is elected, there is no older key.
 
+use holdfast_core::api::query::{Answer, AnswerBody, OpAnswer};
+use holdfast_core::api::request::{KeyRange, Op, Range};
 use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Answer, AnswerBody, OpAnswer};
-use holdfast_core::request::{KeyRange, Op, Range};
 
 use super::{Checker, Scene, Seen, l1_not_early};
 use crate::history::Outcome;

@@ -17,10 +17,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, LeaseId, Term};
-use holdfast_core::query::{AnswerBody, Query};
-use holdfast_core::request::Op;
+use holdfast_core::node::fact::Fact;
 
 use super::{Checker, Scene, Seen};
 use crate::clock::{Moment, RATE_TRUE};

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::membership::MemberChange;
 use holdfast_core::id::{MemberId, Term};
-use holdfast_core::membership::MemberChange;
 use holdfast_core::message::{Message, RaftKind};
+use holdfast_core::node::fact::Fact;
 
 use super::config::{Configs, Voters, is_quorum};
 use super::{Checker, Scene, Seen};

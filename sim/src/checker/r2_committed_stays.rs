@@ -3,8 +3,8 @@
 //! All members apply the same bytes, of the same term, at an index. A log that is read after a
 //! restart has the same bytes at the position of a committed entry.
 
-use holdfast_core::fact::Fact;
 use holdfast_core::id::{Index, Position};
+use holdfast_core::node::fact::Fact;
 
 use super::{Checker, Committed, Scene, Seen};
 

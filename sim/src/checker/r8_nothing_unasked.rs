@@ -4,11 +4,11 @@
 //! refusal. Lease expiries, automatic alarms, digests, and what members publish about themselves
 //! belong to the cluster.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::auth::{AuthOp, AuthQuery};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::Op;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, AuthQuery};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::Op;
 
 use super::{Checker, Scene, Seen};
 use crate::history::{Outcome, Record};

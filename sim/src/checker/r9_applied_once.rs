@@ -3,11 +3,10 @@
 //! No two commands of the log have the same request id. A member's next entry always follows the
 //! last entry of its state.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::fact::Fact;
 use holdfast_core::id::{Index, RequestId};
+use holdfast_core::node::fact::Fact;
 
 use super::{Checker, Scene, Seen};
 
@@ -63,10 +62,11 @@ impl Once {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::Identity;
+    use holdfast_core::id::{Incarnation, MemberId, Position, Revision};
+
     use super::*;
     use crate::checker::trial::{Trial, put};
-    use holdfast_core::id::{Incarnation, MemberId, Position, Revision};
-    use holdfast_core::request::Identity;
 
     fn committed(checker: &mut Once, sequence: u64) -> Result<(), String> {
         let id = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence };

@@ -3,9 +3,9 @@
 //! It leaves out transaction answers that have another form than the model's, because K1 reports
 //! them.
 
+use holdfast_core::api::query::{AnswerBody, OpAnswer, Query, RangeAnswer, TxnAnswer};
+use holdfast_core::api::request::{Range, Txn, TxnOp};
 use holdfast_core::id::Revision;
-use holdfast_core::query::{AnswerBody, OpAnswer, Query, RangeAnswer, TxnAnswer};
-use holdfast_core::request::{Range, Txn, TxnOp};
 
 use super::Scene;
 use crate::history::{OpId, Outcome};

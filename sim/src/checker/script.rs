@@ -27,9 +27,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::command::Command;
-use holdfast_core::fact::Fact;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::query::{AnswerBody, Query, Write, lease_status};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put, Range};
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{
     Incarnation, Index, LeaseId, MemberId, Position, RequestId, Revision, Term,
 };
@@ -37,9 +39,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::query::{AnswerBody, Query, Write, lease_status};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{DeleteRange, Identity, KeyRange, Op, Put, Range};
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 
 use super::trial::{NoLog, Trial, answered};

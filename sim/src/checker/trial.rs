@@ -8,10 +8,10 @@
 use std::cell::{Cell, OnceCell};
 
 use bytes::Bytes;
-use holdfast_core::auth::{AuthOp, Permission, PermissionType};
+use holdfast_core::api::auth::{AuthOp, Permission, PermissionType};
+use holdfast_core::api::query::{Answer, AnswerBody, Header, Query};
+use holdfast_core::api::request::{Identity, KeyRange, Op, Put, RangeEnd};
 use holdfast_core::id::{Index, LeaseId, Position, Revision, Term};
-use holdfast_core::query::{Answer, AnswerBody, Header, Query};
-use holdfast_core::request::{Identity, KeyRange, Op, Put, RangeEnd};
 
 use super::{Checker, Committed, Requests, Scene, Seen, Terms};
 use crate::clock::{Moment, RATE_TRUE};

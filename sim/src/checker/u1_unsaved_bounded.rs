@@ -13,8 +13,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::fact::Fact;
 use holdfast_core::id::Index;
+use holdfast_core::node::fact::Fact;
 
 use super::{Checker, Scene, Seen};
 
@@ -92,8 +92,8 @@ impl UnsavedBounded {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::{Op, Put};
     use holdfast_core::id::{LeaseId, Position, Revision};
-    use holdfast_core::request::{Op, Put};
 
     use super::*;
     use crate::checker::trial::Trial;

@@ -51,7 +51,7 @@ impl Checker for Resumable {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::request::Op;
+    use holdfast_core::api::request::Op;
 
     use super::*;
     use crate::checker::trial::{Trial, all, key, put, watch};

@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::query::{Answer, AnswerBody, OpAnswer, Query, Write};
-use holdfast_core::request::{CompareTarget, KeyRange, RangeEnd, Txn, TxnOp};
+use holdfast_core::api::query::{Answer, AnswerBody, OpAnswer, Query, Write};
+use holdfast_core::api::request::{CompareTarget, KeyRange, RangeEnd, Txn, TxnOp};
 
 use super::{Outcome, Record};
 use crate::pair::Pair;
@@ -398,7 +398,7 @@ fn parse_line(line: &str) -> Result<Access, String> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use holdfast_core::rng::Rng;
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::auth::{AuthOp, AuthReply, AuthState, Permission, PermissionType};
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::auth::{AuthOp, AuthReply, AuthState, Permission, PermissionType};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, KeyRange, Op, Put, RangeEnd, Txn, TxnOp};
 use holdfast_core::id::LeaseId;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Identity, KeyRange, Op, Put, RangeEnd, Txn, TxnOp};
 
 /// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

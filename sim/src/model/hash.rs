@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::{RevSub, Revision};
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 
 use super::{Model, Version, encode};
 

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::Member;
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::AnswerBody;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::response::Member;
 
 /// The members of a run.
 #[derive(Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use holdfast_core::api::query::RangeAnswer;
+use holdfast_core::api::request::{Range, SortOrder, SortTarget};
 use holdfast_core::id::RevSub;
 use holdfast_core::mvcc::Pairs;
-use holdfast_core::query::RangeAnswer;
-use holdfast_core::request::{Range, SortOrder, SortTarget};
 
 use super::{Model, Version, encode};
 

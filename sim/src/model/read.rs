@@ -7,8 +7,8 @@
 //! is refused as compacted, and one at revision 10 as in the future. A range at revision -1 reads
 //! revision 9, but inside a transaction it is refused as compacted.
 
-use holdfast_core::query::{AnswerBody, Query};
-use holdfast_core::request::Range;
+use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::api::request::Range;
 
 use super::{Model, Verdict, txn};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Op, Txn, TxnOp};
+use holdfast_core::api::response::{Alarm, AlarmKind};
 use holdfast_core::id::Revision;
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Op, Txn, TxnOp};
-use holdfast_core::response::{Alarm, AlarmKind};
 
 use super::{Model, Version};
 

@@ -1,6 +1,6 @@
 //! Tests of the model with histories made by hand.
 
-use holdfast_core::request::{
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Put, SortOrder, SortTarget, Txn, TxnOp,
 };
 
@@ -83,7 +83,7 @@ fn a_transaction_compares_before_it_writes_and_counts_once() {
     assert_eq!(again.revision, Revision(3), "the failed branch is empty");
 }
 
-use holdfast_core::query::OpAnswer;
+use holdfast_core::api::query::OpAnswer;
 
 #[test]
 fn the_value_of_a_missing_key_compares_false_even_with_not_equal() {

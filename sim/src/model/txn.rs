@@ -1,9 +1,9 @@
 //! The model's transactions: compare on the old state, check the taken branches, and run them.
 
+use holdfast_core::api::query::{AnswerBody, OpAnswer, TxnAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Compare, CompareResult, CompareTarget, Put, Range, Txn, TxnOp};
 use holdfast_core::id::{LeaseId, RevSub, Revision};
-use holdfast_core::query::{AnswerBody, OpAnswer, TxnAnswer};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Compare, CompareResult, CompareTarget, Put, Range, Txn, TxnOp};
 
 use super::{Model, Verdict, Version, range};
 

@@ -1,6 +1,6 @@
 //! The table of planted bugs.
 
-use holdfast_core::mutant::Bug;
+use holdfast_core::support::mutant::Bug;
 
 use super::Mutant;
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_net::http2::{Http2Options, KeepaliveOptions, Rate};
 
 use super::pick;

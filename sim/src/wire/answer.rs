@@ -11,15 +11,15 @@
 //! the request took effect.
 
 use bytes::Bytes;
-use holdfast_core::id::{ClusterId, LeaseId, MemberId, Revision, Term};
-use holdfast_core::mvcc::Pairs;
-use holdfast_core::mvcc::hash::KvHash;
-use holdfast_core::query::{
+use holdfast_core::api::query::{
     Answer, AnswerBody, DeleteAnswer, Header, OpAnswer, Query, RangeAnswer, StatusAnswer,
     TxnAnswer, Write, lease_status,
 };
-use holdfast_core::rejection::Rejection;
-use holdfast_core::response::{Alarm, AlarmKind, Member};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::{Alarm, AlarmKind, Member};
+use holdfast_core::id::{ClusterId, LeaseId, MemberId, Revision, Term};
+use holdfast_core::mvcc::Pairs;
+use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::store::Pair;
 use holdfast_core::watch::{WatchEvent, WatchResponse};
 

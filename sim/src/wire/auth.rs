@@ -6,7 +6,7 @@
 //! `/etcdserverpb.Auth/Authenticate`. Field 2 of the answer has the token.
 
 use bytes::Bytes;
-use holdfast_core::auth::{
+use holdfast_core::api::auth::{
     AuthOp, AuthQuery, AuthReply, AuthState, Permission, PermissionType, Secret,
 };
 

@@ -13,10 +13,9 @@
 
 use std::collections::VecDeque;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
-use super::Breach;
-use super::huffman;
+use super::{Breach, huffman};
 
 /// A name and a value.
 pub type Field = (String, String);

@@ -8,17 +8,16 @@
 //! would have returned.
 
 use bytes::Bytes;
-use holdfast_core::id::{LeaseId, Revision};
-use holdfast_core::query::{
+use holdfast_core::api::query::{
     Answer, AnswerBody, DeleteAnswer, Header, OpAnswer, Query, RangeAnswer, TxnAnswer,
 };
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{Range, SortOrder, SortTarget};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Range, SortOrder, SortTarget};
+use holdfast_core::id::{LeaseId, Revision};
 
-use super::Breach;
 use super::answer::{self, Origin, odd, range_field, whole_header};
 use super::protobuf::{Writer, fields};
-use super::request;
+use super::{Breach, request};
 use crate::caller::Kind;
 use crate::history::OpId;
 use crate::workload::lock::{self, LockCall};
@@ -203,8 +202,8 @@ fn range(origin: Origin, message: &[u8]) -> Result<Answer, Breach> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::key_range::KeyRange;
     use holdfast_core::id::{ClusterId, MemberId};
-    use holdfast_core::key_range::KeyRange;
 
     use super::*;
 

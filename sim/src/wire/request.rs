@@ -9,10 +9,10 @@
 //! Worked example: a put of the value `b` at the key `a` is `0a 01 61 12 01 62`, for
 //! `/etcdserverpb.KV/Put`.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };

@@ -8,7 +8,7 @@
 //! Worked example: the client `RapidReset` opens and resets up to 240 streams in each step, until
 //! it has made all its steps.
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::wire::frame::{self, END_HEADERS, END_STREAM};
 use crate::wire::hpack::Encoder;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };
-use holdfast_core::rng::Rng;
+use holdfast_core::id::LeaseId;
+use holdfast_core::support::rng::Rng;
 
 use super::{Client, Told};
 use crate::swarm::WorkMix;

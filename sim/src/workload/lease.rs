@@ -5,10 +5,10 @@
 //! the new lease before the leader proposes the end of the old one.
 
 use bytes::Bytes;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::Put;
 use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::Put;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::Client;
 use crate::swarm::{RngPurpose, SeedConfig, WorkMix};

@@ -12,13 +12,13 @@
 //! the same prefix, so candidates and clients that want the lock wait in one queue.
 
 use bytes::Bytes;
-use holdfast_core::id::LeaseId;
-use holdfast_core::query::{AnswerBody, OpAnswer, Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::query::{AnswerBody, OpAnswer, Query, Write};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, SortOrder,
     SortTarget, Txn, TxnOp,
 };
-use holdfast_core::rng::Rng;
+use holdfast_core::id::LeaseId;
+use holdfast_core::support::rng::Rng;
 
 use super::Client;
 use crate::history::Outcome;

@@ -9,11 +9,11 @@
 //! one.
 
 use bytes::Bytes;
-use holdfast_core::id::LeaseId;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::request::{
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Txn, TxnOp,
 };
+use holdfast_core::id::LeaseId;
 
 use super::Client;
 use crate::clock::Moment;

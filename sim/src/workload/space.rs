@@ -4,13 +4,13 @@
 //! an alarm, as an operator can, and clears it later.
 
 use bytes::Bytes;
-use holdfast_core::alarm::AlarmOp;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{DeleteRange, KeyRange, RangeEnd};
+use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::MemberId;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::request::{DeleteRange, KeyRange, RangeEnd};
-use holdfast_core::response::AlarmKind;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::{Client, Told, kv};
 use crate::swarm::{RngPurpose, SeedConfig};

@@ -9,11 +9,11 @@
 //! then tries the second one, which is right.
 
 use bytes::Bytes;
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::{AnswerBody, Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::rng::Rng;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::support::rng::Rng;
 use holdfast_server::auth::Credential;
 
 use crate::history::{OpId, Outcome};

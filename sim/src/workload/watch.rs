@@ -15,10 +15,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchResponse};
 use holdfast_server::auth::Credential;
 

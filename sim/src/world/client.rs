@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::auth::AuthQuery;
+use holdfast_core::api::auth::AuthQuery;
+use holdfast_core::api::query::{Answer, AnswerBody, Answered, OpAnswer, Query, TxnAnswer, Write};
 use holdfast_core::mvcc::Pairs;
-use holdfast_core::query::{Answer, AnswerBody, Answered, OpAnswer, Query, TxnAnswer, Write};
-
 use holdfast_server::auth::Credential;
 use holdfast_server::session::learner::may_answer;
 use holdfast_storage::snapshot::Snapshot;
@@ -16,9 +15,8 @@ use super::{Happening, Phase, World};
 use crate::checker::Seen;
 use crate::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::network::Link;
-use crate::workload::Told;
-use crate::workload::lease;
 use crate::workload::users::Account;
+use crate::workload::{Told, lease};
 
 /// Whether a request goes through the log.
 pub(super) fn is_write(query: &Query) -> bool {
@@ -98,7 +96,7 @@ impl World {
         let life = self.members[member].life.as_mut();
         // In the server, the sessions in front of the edge refuse this.
         if life.as_ref().is_some_and(|life| life.is_learner() && !may_answer(&query)) {
-            let refused = Err(holdfast_core::rejection::Rejection::NotSupportedForLearner);
+            let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
             return self.send_answer(member, op, refused);
         }
         let place = life.as_ref().map_or(0, |life| life.edges.place_of(op.0));
@@ -111,7 +109,7 @@ impl World {
                 // The connection is refused. The client learns this at once, but cannot know
                 // whether an earlier attempt has reached the member.
                 let delay = Duration::from_millis(1);
-                let refused = Box::new(Err(holdfast_core::rejection::Rejection::Stopped));
+                let refused = Box::new(Err(holdfast_core::api::rejection::Rejection::Stopped));
                 self.after(delay, Happening::Answer { op, run: 0, answered: refused });
             }
         }
@@ -125,7 +123,7 @@ impl World {
         }
         match answered {
             Ok(_) => self.see(&Seen::CarriedOut { op, view }),
-            Err(holdfast_core::rejection::Rejection::Compacted) => {
+            Err(holdfast_core::api::rejection::Rejection::Compacted) => {
                 self.see(&Seen::CompactedBefore { op, view });
             }
             Err(_) => {}
@@ -162,7 +160,7 @@ impl World {
                 self.say(|| format!("request {} is refused: {rejection}", op.0));
                 self.clients[client].refused(*rejection);
                 self.see(&Seen::Refused { op, rejection: *rejection });
-                if *rejection == holdfast_core::rejection::Rejection::NotSupportedForLearner {
+                if *rejection == holdfast_core::api::rejection::Rejection::NotSupportedForLearner {
                     let members = self.members.len();
                     self.clients[client].move_on(members);
                 }

@@ -20,8 +20,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::id::{Index, Term};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_server::driver::DriverInput;
 use holdfast_server::edge::Edge;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::status::Role;
+use holdfast_core::api::status::Role;
 
 use super::member::{Armed, Life};
 use super::operator::Goal;

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::query::{Answered, Query};
-use holdfast_core::rejection::Rejection;
+use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::watch::WatchRequest;
 use holdfast_server::auth::Credential;
 

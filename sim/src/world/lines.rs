@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_net::sniff::{Sniffed, sniff};
 
 use super::doing::ConnectionEvent;

@@ -13,10 +13,10 @@
 
 use std::time::Duration;
 
-use holdfast_core::fact::Fact;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::Term;
 use holdfast_core::machine;
-use holdfast_core::status::Role;
+use holdfast_core::node::fact::Fact;
 
 use super::debt::PROMPT;
 use super::member::{Life, Slot};
@@ -246,7 +246,7 @@ mod tests {
         assert!(world.agrees_on_leader());
 
         let mut all = world.genesis.clone();
-        all.push(holdfast_core::response::Member { id: member_id(spare), ..all[0].clone() });
+        all.push(holdfast_core::api::response::Member { id: member_id(spare), ..all[0].clone() });
         world.model = Model::with_members(&all);
         assert!(world.agrees_on_leader(), "the added member waits for the operator");
         world.members[spare].started = true;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::Member;
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::Op;
-use holdfast_core::response::Member;
 
 use super::member::Slot;
 use super::operator::Goal;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::id::Index;
-use holdfast_core::rng::Rng;
 use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_server::boot::boot;
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, FileName};

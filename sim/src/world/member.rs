@@ -7,22 +7,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::answer_memory::AnswerMemory;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::status::Role;
 use holdfast_core::entry::HardState;
-use holdfast_core::fact::Fact;
 use holdfast_core::history::Admission;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
-use holdfast_core::machine;
 use holdfast_core::mvcc::Budget;
-use holdfast_core::node;
-use holdfast_core::request::Op;
-use holdfast_core::rng::Rng;
-use holdfast_core::status::Role;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::HubOptions;
+use holdfast_core::{machine, node};
 use holdfast_net::call::StreamId;
 use holdfast_net::wire::Origin;
 use holdfast_server::archive::Archive;
@@ -203,7 +202,7 @@ impl Slot {
     pub(super) fn config(
         &mut self,
         swarm: &SeedConfig,
-        genesis: &[holdfast_core::response::Member],
+        genesis: &[holdfast_core::api::response::Member],
     ) -> BootConfig {
         let storage = &swarm.storage;
         BootConfig {

@@ -27,8 +27,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Position, Term};
-use holdfast_core::status::Role;
 
 use super::member::Slot;
 use super::{Happening, Phase, World, member_id};

@@ -9,11 +9,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use holdfast_core::membership::MemberChange;
-use holdfast_core::query::{Query, Write};
-use holdfast_core::rejection::Rejection;
-use holdfast_core::rng::Rng;
-
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::support::rng::Rng;
 use holdfast_server::auth::Credential;
 
 use super::{Happening, Phase, World, member_id};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::MemberId;
-use holdfast_core::membership::PeerRefusal;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
 use holdfast_net::peer::codec;
 use holdfast_net::peer::frame::FrameReader;

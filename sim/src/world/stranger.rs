@@ -8,12 +8,11 @@
 //! Worked example: the copy of m1 introduces itself to m0 as m1 of the cluster `bad`. The link code
 //! of m0 refuses it.
 
-use holdfast_core::codec;
-use holdfast_core::command::Command;
-use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::api::request::{Identity, Op, Put};
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
-use holdfast_core::request::{Identity, Op, Put};
 use holdfast_net::peer::link::{Link, LinkEvent, LocalPeer, Role};
 use holdfast_server::driver::DriverInput;
 

@@ -4,15 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::auth::AuthOp;
-use holdfast_core::codec;
-use holdfast_core::entry::{Entry, EntryKind};
-use holdfast_core::fact::Fact;
+use holdfast_core::api::auth::AuthOp;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::Alarm;
+use holdfast_core::api::status::Role;
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Index, Position, Term};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::Op;
-use holdfast_core::response::Alarm;
-use holdfast_core::status::Role;
+use holdfast_core::node::fact::Fact;
 use holdfast_server::driver::Driver;
 
 use super::member::Life;

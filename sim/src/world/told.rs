@@ -6,9 +6,9 @@
 
 use std::fmt::Write;
 
-use holdfast_core::auth::AuthReply;
+use holdfast_core::api::auth::AuthReply;
+use holdfast_core::api::query::{Answer, AnswerBody, Answered, OpAnswer, RangeAnswer, TxnAnswer};
 use holdfast_core::mvcc::Pairs;
-use holdfast_core::query::{Answer, AnswerBody, Answered, OpAnswer, RangeAnswer, TxnAnswer};
 use holdfast_core::watch::WatchResponse;
 
 /// The hash of an answer or a refusal.
@@ -101,9 +101,9 @@ fn put_text(bytes: &mut Vec<u8>, what: &impl std::fmt::Debug) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use holdfast_core::api::query::Header;
+    use holdfast_core::api::rejection::Rejection;
     use holdfast_core::id::Revision;
-    use holdfast_core::query::Header;
-    use holdfast_core::rejection::Rejection;
 
     use super::*;
 

@@ -19,14 +19,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::{Op, Put};
 use holdfast_core::id::{LeaseId, Position};
-use holdfast_core::machine;
-use holdfast_core::membership::MemberChange;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::node;
-use holdfast_core::request::{Op, Put};
 use holdfast_core::store::{Store, View};
+use holdfast_core::{machine, node};
 use holdfast_server::restore::{Target, copy};
 
 use super::member::OWN;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 
-use holdfast_core::status::{Role, Status};
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::time::Instant;
 use holdfast_sim::clock::Moment;
 

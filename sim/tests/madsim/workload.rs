@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,

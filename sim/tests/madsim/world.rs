@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_net::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_sim::clock::{Moment, RATE_TRUE};

@@ -26,8 +26,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::codec;
-use holdfast_core::entry::Entry;
+use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{ClusterId, Index, Position, Revision};
 use holdfast_core::store::Mark;
 use holdfast_core::time::Instant;
@@ -35,7 +34,7 @@ use holdfast_core::time::Instant;
 use crate::backlog::{Backlog, Note};
 use crate::history::{History, Retention};
 use crate::name::{Content, Moment, Name, Owner, Timeline};
-use crate::segment::{Dated, ENTRY_HEAD};
+use crate::piece::{Dated, ENTRY_HEAD};
 use crate::time::Time;
 
 mod cleaning;

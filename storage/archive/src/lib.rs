@@ -16,5 +16,9 @@ mod backlog;
 pub mod catalog;
 pub mod history;
 pub mod name;
-pub mod segment;
+pub mod piece;
 pub mod time;
+
+mod old_paths;
+#[doc(hidden)]
+pub use old_paths::*;

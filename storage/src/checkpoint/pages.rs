@@ -5,7 +5,7 @@
 //! Worked example: with pieces of 256 KiB, a tree of 100 pages gives pieces of 64 and 36 pages.
 
 use crate::disk::{BLOCK, Buffer};
-use crate::manifest::FileRef;
+use crate::state_files::manifest::FileRef;
 use crate::tree::{PageRef, PageWriter, Root};
 
 /// A page file that is being written.

@@ -7,12 +7,12 @@
 
 use holdfast_core::store::Fault;
 
+use crate::checkpoint::reclaim::Readable;
 use crate::disk::{Buffer, FileName};
-use crate::reclaim::Readable;
-use crate::segment::active::Run;
-use crate::segment::sealed::{Sealed, Source};
-use crate::segment::writer::SegmentWriter;
 use crate::sizes::Sizes;
+use crate::values::active::Run;
+use crate::values::sealed::{Sealed, Source};
+use crate::values::writer::SegmentWriter;
 
 /// A value segment that is being written.
 #[derive(Debug)]

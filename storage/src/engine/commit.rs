@@ -9,18 +9,19 @@ use std::io;
 use std::sync::Arc;
 
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::output::Reclaim;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
 use super::{Durable, Engine, EngineEvent};
-use crate::changes::{self, Changes};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, Formats};
 use crate::disk::{DiskOp, Done, FileName, Token, is_full};
-use crate::manifest::IndexFiles;
 use crate::operation_queue::Purpose;
 use crate::snapshot::Snapshot;
-use crate::superblock::{MEMBERS_MAX, Superblock};
+use crate::state_files::changes;
+use crate::state_files::changes::Changes;
+use crate::state_files::manifest::IndexFiles;
+use crate::state_files::superblock::{MEMBERS_MAX, Superblock};
 
 impl Engine {
     /// Whether a checkpoint can begin. None can begin during another checkpoint, during the

@@ -22,10 +22,10 @@ use holdfast_core::store::Fault;
 use super::Engine;
 use crate::data_files::DataFile;
 use crate::disk::{Disk, DiskOp, Done, FileName, NoRoom};
-use crate::load::OPENING;
-use crate::manifest::MANIFEST_BYTES_MAX;
 use crate::operation_queue::Purpose;
-use crate::superblock::{Pair, Superblock};
+use crate::state_files::load::OPENING;
+use crate::state_files::manifest::MANIFEST_BYTES_MAX;
+use crate::state_files::superblock::{Pair, Superblock};
 
 /// Writes the superblock again. Returns the operation if there is no room for it.
 pub(super) fn confirm(

@@ -17,8 +17,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::id::RevSub;
-use holdfast_core::key_range::KeyRange;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,

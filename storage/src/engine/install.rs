@@ -13,12 +13,12 @@ use holdfast_core::store::{Fault, View};
 
 use super::state::State;
 use super::{Durable, Engine, EngineEvent};
-use crate::changes::Journal;
 use crate::disk::{DiskOp, Done, Token};
 use crate::operation_queue::Purpose;
-use crate::segment::Values;
-use crate::superblock::Superblock;
+use crate::state_files::changes::Journal;
+use crate::state_files::superblock::Superblock;
 use crate::transfer::{Context, FilePosition, Staged};
+use crate::values::Values;
 
 /// Stale chunks of records that each call of [`Engine::tend`] frees, even if nothing is written.
 const STALE_CHUNKS: usize = 16;

@@ -12,25 +12,25 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_core::id::Position;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::rng::Rng;
 use holdfast_core::store::{Batch, Fault};
+use holdfast_core::support::rng::Rng;
 
 use super::confirm::{confirm, files_of};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
-use crate::changes::Journal;
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, FOLDER, Files, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
-use crate::load::{OPENING, load_manifest, load_tree, open_segment};
-use crate::manifest::Manifest;
+use crate::engine::warm::Warming;
 use crate::operation_queue::{OperationQueue, Purpose};
-use crate::segment::Values;
-use crate::segment::sealed::{Sealed, Source};
 use crate::snapshot::Snapshot;
-use crate::superblock::{MEMBERS_MAX, Pair, Superblock};
+use crate::state_files::changes::Journal;
+use crate::state_files::load::{OPENING, load_manifest, load_tree, open_segment};
+use crate::state_files::manifest::Manifest;
+use crate::state_files::superblock::{MEMBERS_MAX, Pair, Superblock};
 use crate::transfer::{Receiver, Sender};
-use crate::warm::Warming;
+use crate::values::Values;
+use crate::values::sealed::{Sealed, Source};
 
 pub(super) const CREATING: &str = "cannot create the data of this member";
 

@@ -8,19 +8,19 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::RevSub;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::{
     Batch, Change, Fault, Mark, Record, Row, Table, View, VisitRow, VisitTable,
 };
 
-use crate::changes::Journal;
 use crate::row::{self, KEYS, TreeKey};
-use crate::segment::Values;
-use crate::segment::active::{CHUNK_BYTES, Chunk, SealedRun};
-use crate::segment::sealed::{Sealed, Source};
 use crate::snapshot::Snapshot;
+use crate::state_files::changes::Journal;
 use crate::tree::Tree;
+use crate::values::Values;
+use crate::values::active::{CHUNK_BYTES, Chunk, SealedRun};
+use crate::values::sealed::{Sealed, Source};
 
 /// The key tree, the values, the mark, and the logical size of the values in files.
 pub(super) struct State {

@@ -24,9 +24,9 @@ use super::{Context, FILES_MAX, PIECE_BYTES_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName};
 use crate::event::EngineEvent;
-use crate::manifest::MANIFEST_BYTES_MAX;
 use crate::operation_queue::{OperationQueue, Purpose};
-use crate::superblock::MEMBERS_MAX;
+use crate::state_files::manifest::MANIFEST_BYTES_MAX;
+use crate::state_files::superblock::MEMBERS_MAX;
 
 /// The largest file that is accepted, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 44;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::PIECE_BYTES_MAX;
 use crate::data_files::DataFile;

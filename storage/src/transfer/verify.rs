@@ -16,11 +16,11 @@ use holdfast_core::store::Fault;
 use super::Context;
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{Disk, DiskOp, Job};
-use crate::load::{IndexLoader, load_manifest, open_segment};
-use crate::manifest::{FileRef, Manifest, ManifestRef};
-use crate::segment::block::Block;
-use crate::segment::sealed::Sealed;
+use crate::state_files::load::{IndexLoader, load_manifest, open_segment};
+use crate::state_files::manifest::{FileRef, Manifest, ManifestRef};
 use crate::tree::Tree;
+use crate::values::block::Block;
+use crate::values::sealed::Sealed;
 
 /// A snapshot that is complete, verified and loaded.
 pub(crate) struct Staged {
@@ -245,7 +245,7 @@ mod tests {
     use holdfast_core::store::Record;
 
     use super::*;
-    use crate::segment::block::BlockBuilder;
+    use crate::values::block::BlockBuilder;
 
     fn block(mains: &[i64]) -> Block {
         let mut builder = BlockBuilder::new(1 << 10);

@@ -3,7 +3,7 @@
 //! A batch consists of a header, records, and zeros to the end of the block. A *descriptor* is an
 //! identical copy of the header in the segment's directory. FORMAT.md defines both. Left out: the
 //! places of batches ([`segment`](super::segment)), and whether recovery accepts them
-//! ([`classify`](super::classify)).
+//! ([`classify`](super::recover::classify)).
 //!
 //! Laws:
 //!  1. Any bytes decode to a value or to nothing. Decoding never panics, and never takes more

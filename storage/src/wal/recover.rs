@@ -2,8 +2,8 @@
 //!
 //! Recovery scans each file that may have entries above the checkpoint, and finds the one chain of
 //! batches. It cuts the batches that were being written when the last run ended, and returns the
-//! rest. Left out: the decision about a single batch ([`classify`](super::classify)), and the
-//! meaning of the batches ([`replay`](super::replay)).
+//! rest. Left out: the decision about a single batch ([`classify`](crate::wal::recover::classify)), and the
+//! meaning of the batches ([`replay`](crate::wal::recover::replay)).
 //!
 //! Laws:
 //!  1. No batch that a durable watermark or the witness covers is lost without a fault.
@@ -16,6 +16,11 @@
 //! The log is 1 to 7. The headers of 8 and 9 are zeroed, a note says which entries are gone, and a
 //! seal becomes the new batch 8.
 
+pub(super) mod classify;
+pub(super) mod replay;
+pub(super) mod scan;
+pub(super) mod settled;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -24,17 +29,17 @@ use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSe
 use holdfast_core::store::Fault;
 
 use super::batch::{HEADER, Header, RESTART, VOID, header_crc};
-use super::classify::{Body, Descriptor, Seen, Verdict, classify};
-use super::replay::Replay;
-use super::reserve::Reserve;
-use super::scan::{Scan, scan, survey};
+use super::room::reserve::Reserve;
 use super::segment::{self, sequence_of};
-use super::settled::settled;
 use super::spares::{Spare, Spares};
 use super::tail::Tail;
 use super::witness::{Reached, Witness};
 use super::{Segment, Wal, WalIdentity, WalOptions};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, MemoryDisk, NoRoom};
+use classify::{Body, Descriptor, Seen, Verdict, classify};
+use replay::Replay;
+use scan::{Scan, scan, survey};
+use settled::settled;
 
 /// The content of a recovered log.
 #[derive(Default, Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 //! recovery cuts the log before the waiting batch.
 //!
 //! Meanwhile reads continue, nothing acknowledged is lost, and no refused write counts as durable,
-//! in part or as a whole. The first refused write also removes the [`reserve`](super::reserve), so
+//! in part or as a whole. The first refused write also removes the [`reserve`](crate::wal::room::reserve), so
 //! that deletes and elections can continue. A failed sync is different, even if the cause is a full
 //! disk: it stops the log, like any failed sync, and the next start finds out which data is on the
 //! disk.
@@ -21,14 +21,16 @@
 //! Worked example: batches 7 and 8 are in flight. 7 is refused, 8 succeeds. The reserve is removed,
 //! 7 is written again, and 7 and 8 are acknowledged together.
 
+pub(super) mod reserve;
+
 use std::io;
 
 use holdfast_core::store::Fault;
 
-use super::reserve::Reserve;
 use super::segment::file_name;
 use super::{Purpose, Wal, WalEvent};
 use crate::disk::{DiskOp, Done, NoRoom, Owner, Token, is_full};
+use reserve::Reserve;
 
 impl Wal {
     /// The result of an operation; `None` if it was a refused write, which is handled here.

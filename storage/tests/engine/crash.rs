@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 
 use holdfast_core::id::{MemberId, RevSub};
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Mark, Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, EngineEvent};
 
 use super::rig::{Rig, counts_for, identity, meta, options};
@@ -200,9 +200,10 @@ fn a_folder_is_used_by_its_own_member_only() {
 
 #[test]
 fn a_crash_while_the_first_state_is_made_leaves_none_or_all_of_it() {
-    use holdfast_storage::disk::{Disk, DiskOp, DiskSpace, Done, FileName};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
+
+    use holdfast_storage::disk::{Disk, DiskOp, DiskSpace, Done, FileName};
 
     /// Fails every operation after the first few.
     struct Fuse(super::crash_disk::CrashDisk, AtomicU64);

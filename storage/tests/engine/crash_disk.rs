@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 use holdfast_storage::engine::files_behind;
 

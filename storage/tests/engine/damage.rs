@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use holdfast_core::id::RevSub;
-use holdfast_core::rng::Rng;
 use holdfast_core::store::{Batch, Fault, Mark, Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::FileName;
 use holdfast_storage::engine::{Engine, Formats};
 

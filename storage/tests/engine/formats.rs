@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
+use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::RevSub;
-use holdfast_core::key_range::{KeyRange, RangeEnd};
-use holdfast_core::kv::KeyValue;
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineOptions, Formats};
 

@@ -1,6 +1,6 @@
 //! Tests of an engine on a full disk, where not even the superblock can be written again.
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp};
 use holdfast_storage::engine::EngineEvent;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, Term};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::Store;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, Import};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 

@@ -1,8 +1,8 @@
 //! Tests that the planted bugs of this crate do what their names say.
 
-use holdfast_core::mutant;
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
+use holdfast_core::support::mutant;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::EngineEvent;
 
 use super::rig::Rig;

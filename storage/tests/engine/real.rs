@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::Store;
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, FileDisk};
 use holdfast_storage::engine::{Engine, EngineEvent};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use holdfast_core::id::{ClusterId, MemberId, Position, RevSub};
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Mark, Record, Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp, Token};
 use holdfast_storage::engine::{
     Engine, EngineEvent, EngineIdentity, EngineOptions, Formats, Sizes, ValueCache,

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use holdfast_core::id::{Index, MemberId, Position, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::output::Reclaim;
-use holdfast_core::rng::Rng;
+use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::EngineEvent;
 
 use super::rig::{Rig, meta};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
-use holdfast_core::key_range::{KeyRange, RangeEnd};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::{Batch, Change, Mark, Record, Row, Table, View};
+use holdfast_core::support::rng::Rng;
 
 #[derive(Clone, Debug)]
 pub struct Twin {

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Found, limit_of};
-use crate::kv::KeyValue;
-use crate::request::{Range, SortOrder, SortTarget};
+use crate::api::kv::KeyValue;
+use crate::api::request::{Range, SortOrder, SortTarget};
 
 /// The keys in sorted order.
 #[derive(Debug)]

@@ -11,16 +11,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::super::NodeConfig;
+use crate::api::membership::Membership;
+use crate::api::rejection::Rejection;
+use crate::api::response::Member;
 use crate::id::{Index, MemberId};
 use crate::machine;
-use crate::membership::Membership;
 use crate::raft::Raft;
-use crate::rejection::Rejection;
-use crate::response::Member;
 use crate::store::View;
 use crate::time::Instant;
-
-use super::super::NodeConfig;
 
 /// How long a member must have been connected to count as healthy (etcd's health interval).
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);

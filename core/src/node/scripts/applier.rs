@@ -8,8 +8,7 @@
 use super::super::applier::{Applier, Progress, Schedule};
 use super::runner::Printed;
 use super::{command, config, show_op, text};
-use crate::codec;
-use crate::entry::{Entry, EntryKind};
+use crate::entry::{Entry, EntryKind, codec};
 use crate::id::Position;
 use crate::limits::Limits;
 use crate::machine::{self, Machine};

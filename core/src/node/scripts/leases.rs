@@ -20,20 +20,20 @@ use std::time::Duration;
 
 use super::super::applier::EntryResults;
 use super::super::leases::{AnswerContext, LeaseQuestion, LeaseReply, Leases, WaitingQuestion};
-use super::super::pending::OpenRequest;
 use super::super::proposer::{IfLost, Proposer};
 use super::super::requests::Requests;
 use super::super::{IndexWaiter, NodeConfig, NodeContext};
 use super::runner::Printed;
 use super::{OWN, config, leader, request_id, show_entry, take_entries};
+use crate::api::response::Body;
+use crate::api::status::Role;
 use crate::id::{Index, LeaseId, MemberId};
 use crate::machine::LeaseChange;
 use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
-use crate::output::{Effect, Output};
+use crate::node::output::{Effect, Output};
+use crate::node::requests::by_sequence::OpenRequest;
 use crate::raft::Raft;
 use crate::raft::reads::Reads;
-use crate::response::Body;
-use crate::status::Role;
 use crate::time::Instant;
 
 struct World {

@@ -15,19 +15,18 @@
 //! show               what waits
 //! ```
 
-use super::super::appends::Appends;
-use super::super::pending::OpenRequest;
 use super::super::proposer::{IfLost, Proposer};
 use super::super::requests::Requests;
 use super::runner::Printed;
 use super::{OWN, command, config, leader, raft, request_id, show_entry, take_entries};
-use crate::codec;
-use crate::entry::{Entry, EntryKind};
+use crate::api::rejection::Rejection;
+use crate::api::request::{LeaseNote, Op};
+use crate::entry::{Entry, EntryKind, codec};
 use crate::id::{Index, LeaseId, MemberId, Position, Term, WalSeq};
 use crate::message::{RaftKind, RaftMessage};
+use crate::node::ready::appends::Appends;
+use crate::node::requests::by_sequence::OpenRequest;
 use crate::raft::Raft;
-use crate::rejection::Rejection;
-use crate::request::{LeaseNote, Op};
 use crate::time::Instant;
 
 struct World {

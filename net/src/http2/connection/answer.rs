@@ -13,6 +13,8 @@
 //! Worked example: a watch sends 20 KiB, and the client's window has room for 16 KiB. One frame
 //! leaves at once. The other 4 KiB leave after the next WINDOW_UPDATE.
 
+use holdfast_core::mvcc::answer_memory::ANSWER_BYTES_MAX;
+
 use super::super::gzip::STEP_BYTES;
 use super::super::head::NotGrpc;
 use super::super::inbox::Inbox;
@@ -21,7 +23,6 @@ use super::super::slab::Stream;
 use super::*;
 use crate::call::Reply;
 use crate::payload::Payload;
-use holdfast_core::answer_memory::ANSWER_BYTES_MAX;
 
 const OK: GrpcStatus = GrpcStatus { code: Code::Ok, message: String::new() };
 

@@ -9,6 +9,8 @@
 //! stream. At the end the call gets its id, and the services get the call with its message in one
 //! event.
 
+use holdfast_core::mvcc::answer_memory::ALLOWANCE_BYTES;
+
 use super::super::frame::{END_HEADERS, END_STREAM, Head, PRIORITY, Reason, number_31, unpadded};
 use super::super::gzip;
 use super::super::head::{self, Request};
@@ -18,7 +20,6 @@ use super::super::slab::{Closed, STREAM_BYTES};
 use super::*;
 use crate::call::Call;
 use crate::trace::{self, TraceParent};
-use holdfast_core::answer_memory::ALLOWANCE_BYTES;
 
 /// A header list above its limit is an error of the stream. A header block or list above the limit
 /// times this factor is an error of the connection.

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Mutex;
 
-use holdfast_core::output::Reclaim;
+use holdfast_core::node::output::Reclaim;
 use holdfast_storage::disk::{DiskOp, DiskSpace, Done, FileName};
 
 use super::*;

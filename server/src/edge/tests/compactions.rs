@@ -1,6 +1,6 @@
 //! Tests of what a compaction means for the calls and the watchers of an edge.
 
-use holdfast_core::output::Reclaim;
+use holdfast_core::node::output::Reclaim;
 
 use super::*;
 

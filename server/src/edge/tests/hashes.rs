@@ -1,10 +1,10 @@
 //! Tests of three edges that compare their hashes. The tests carry the messages.
 
-use holdfast_core::alarm::AlarmOp;
-use holdfast_core::fact::Fact;
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::Revision;
 use holdfast_core::message::{HashAsk, Message};
-use holdfast_core::status::{Role, Status};
+use holdfast_core::node::fact::Fact;
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Tests each state of a waiting call: what it waits for, what ends it, and what a cancellation
 //! does. [`super::super::calls`] describes the states.
 
-use holdfast_core::auth::{AuthOp, AuthQuery, AuthReply, Secret};
-use holdfast_core::response::PutDone;
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
+use holdfast_core::api::response::PutDone;
 
 use super::*;
 

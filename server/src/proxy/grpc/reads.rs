@@ -154,7 +154,7 @@ pub fn written_by(txn: &pb::TxnRequest) -> Vec<Span> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use holdfast_core::rng::Rng;
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 

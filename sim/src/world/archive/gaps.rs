@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use holdfast_archive::history::Stretch;
 use holdfast_archive::name::Content;
+use holdfast_core::api::status::Role;
 use holdfast_core::id::{Index, Term};
-use holdfast_core::rng::Rng;
-use holdfast_core::status::Role;
+use holdfast_core::support::rng::Rng;
 
 use super::{Life, PACE, Phase, World};
 use crate::clock::Moment;

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use holdfast_archive::history::{History, Object, Target};
 use holdfast_archive::time::Time;
+use holdfast_core::api::request::Op;
 use holdfast_core::id::{Position, Revision};
-use holdfast_core::request::Op;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::wall::{BEHIND_MAX, JUMP_MIN};
 use super::{KEPT_MS, Objects, WRONG, World, catalog, log_place, segment};

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use holdfast_archive::time::Time;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use crate::clock::Moment;
 

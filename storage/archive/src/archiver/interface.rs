@@ -10,7 +10,7 @@ use holdfast_core::time::Instant;
 
 use crate::catalog::Listing;
 use crate::name::{Moment, Name, Owner, Timeline};
-use crate::segment::Segment;
+use crate::piece::Segment;
 use crate::time::Time;
 
 /// The archiver's pauses and sizes.

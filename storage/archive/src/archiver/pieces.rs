@@ -17,7 +17,7 @@ use holdfast_core::time::Instant;
 
 use super::{Archiver, Order, Question, UnderWay};
 use crate::name::{Content, Moment, Name};
-use crate::segment::{Dated, ENTRY_HEAD, Segment};
+use crate::piece::{Dated, ENTRY_HEAD, Segment};
 
 /// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
 const READS_MAX: u32 = 6;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use holdfast_core::entry::EntryKind;
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::timelines::LISTINGS_MIN;
 use super::*;
 use crate::catalog::{Catalog, Listing};
 use crate::history::{Object, Target};
-use crate::segment::Segment;
+use crate::piece::Segment;
 
 mod queue;
 mod without_log;

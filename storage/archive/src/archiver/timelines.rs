@@ -16,11 +16,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::codec;
-use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::Index;
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::Op;
 
 use crate::backlog::Backlog;
 use crate::catalog::Catalog;

@@ -16,14 +16,13 @@
 //! Worked example: four entries have the times 10:00, next year, 10:05 and 10:09. The second time
 //! is unknown. 10:07 stands for the third entry. 10:02 is refused by law 3, and 10:10 by law 4.
 
-use holdfast_core::codec;
-use holdfast_core::entry::EntryKind;
+use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::Position;
 use holdfast_core::time::SKEW_MS_MAX;
 
 use super::{History, Object, Plan, Retention, Stretch, told};
 use crate::name::Moment;
-use crate::segment::{Dated, Segment};
+use crate::piece::{Dated, Segment};
 use crate::time::Time;
 
 /// A clock that differs from another one by more than this is broken, not just inexact.

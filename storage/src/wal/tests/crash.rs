@@ -5,7 +5,7 @@
 //! data.
 
 use holdfast_core::id::{Index, Position};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::world::{State, World, entry, hard_state};
 use crate::disk::{BLOCK, Disk, DiskSpace, MemoryDisk};

@@ -4,7 +4,7 @@
 //! several segments, some of them used again, and replaced entries. Left out: crashes.
 
 use holdfast_core::id::{ClusterId, Index, MemberId, Position};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::world::{World, entry, hard_state, identity};
 use crate::disk::{BLOCK, FileName, Image, MemoryDisk};

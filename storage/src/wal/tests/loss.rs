@@ -3,8 +3,8 @@
 //! Left out: damage within the log ([`damage`](super::damage)).
 
 use holdfast_core::id::{Index, Position, WalSeq};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
 
 use super::world::{World, entry, hard_state, identity};
 use crate::disk::{BLOCK, DiskOp, Image, MemoryDisk};

@@ -6,7 +6,7 @@ use std::io;
 
 use holdfast_core::entry::{Append, Entry};
 use holdfast_core::id::{Index, Position, WalSeq};
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 
 use super::world::{World, entry, hard_state, identity};
 use crate::disk::{BLOCK, Disk, DiskOp, MemoryDisk, Token};

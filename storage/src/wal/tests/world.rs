@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, Term};
-use holdfast_core::rng::Rng;
 use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
 
 use crate::disk::{Buffer, Disk, DiskOp, Image, MemoryDisk, Token};
 use crate::wal::{RecoveredLog, Wal, WalIdentity, WalOptions};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::rng::Rng;
+use holdfast_core::support::rng::Rng;
 use holdfast_net::call::StreamId;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};

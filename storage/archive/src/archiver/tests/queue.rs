@@ -1,9 +1,9 @@
 //! Tests that the log is the archive's queue, and that the archiver tells what the archive lacks.
 
-use holdfast_core::command::Command;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, MemberId};
-use holdfast_core::membership::MemberChange;
-use holdfast_core::request::Op;
 
 use super::*;
 

@@ -1,0 +1,162 @@
+//! Types for membership: the changes that clients ask for, and what each member knows of the
+//! others.
+//!
+//! Leaves out: deciding a change ([`crate::machine`]), and when one may be proposed
+//! ([`crate::node`]).
+//!
+//! Laws:
+//!  1. A change is the only command of its entry, and the entry's kind is
+//!     [`ConfChange`](crate::entry::EntryKind::ConfChange) exactly if it carries one.
+//!  2. Each change adds, promotes or removes at most one voter, so that the majorities before and
+//!     after it overlap (thesis 4.1). [`MemberChange::ForceNew`] is the exception: with it an
+//!     operator gives up all other members.
+//!
+//! Worked example: replacing n3 by n4 is `Add n4 (learner)`, `Promote n4`, `Remove n3`. These are
+//! three entries. The voters after each entry commit the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::api::response::Member;
+use crate::id::MemberId;
+
+/// One change of the set of members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberChange {
+    /// Cluster.MemberAdd. The edge has chosen the id.
+    Add {
+        /// The new member.
+        id: MemberId,
+        /// Its peer URLs; at least one.
+        peer_urls: Vec<String>,
+        /// Whether it begins as a learner, without a vote.
+        is_learner: bool,
+        /// `--max-learners` of the member that was asked.
+        learners_max: u64,
+    },
+    /// Cluster.MemberPromote: a learner gets its vote.
+    Promote {
+        /// The learner.
+        id: MemberId,
+    },
+    /// Cluster.MemberUpdate: other peer URLs; nothing else changes.
+    Update {
+        /// The member.
+        id: MemberId,
+        /// Its peer URLs from now on, instead of all others.
+        peer_urls: Vec<String>,
+    },
+    /// Cluster.MemberRemove
+    Remove {
+        /// The member.
+        id: MemberId,
+    },
+    /// `--force-new-cluster`: `id` is the only member from now on, and has a vote.
+    ForceNew {
+        /// The member that stays.
+        id: MemberId,
+    },
+}
+
+impl MemberChange {
+    /// The member that the change concerns.
+    pub fn id(&self) -> MemberId {
+        match self {
+            MemberChange::Add { id, .. }
+            | MemberChange::Promote { id }
+            | MemberChange::Update { id, .. }
+            | MemberChange::Remove { id }
+            | MemberChange::ForceNew { id } => *id,
+        }
+    }
+}
+
+impl fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MemberChange::Add { id, is_learner: true, .. } => write!(f, "add learner {id}"),
+            MemberChange::Add { id, .. } => write!(f, "add {id}"),
+            MemberChange::Promote { id } => write!(f, "promote {id}"),
+            MemberChange::Update { id, .. } => write!(f, "update {id}"),
+            MemberChange::Remove { id } => write!(f, "remove {id}"),
+            MemberChange::ForceNew { id } => write!(f, "force a new cluster of {id}"),
+        }
+    }
+}
+
+/// The version of a member's program, or of the cluster: one that all members support. `Display` is
+/// etcd's text, `3.7.0`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version {
+    /// Major number.
+    pub major: u8,
+    /// Minor number.
+    pub minor: u8,
+}
+
+impl Version {
+    /// The version of this program.
+    pub const OWN: Version = Version { major: 3, minor: 7 };
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.0", self.major, self.minor)
+    }
+}
+
+/// What a started member tells the cluster, beside its name and client URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Started {
+    /// Its birth: a random number that is drawn when the data directory is made, and kept there;
+    /// never 0. A member that returns with another birth has lost the votes and entries that it had
+    /// confirmed.
+    pub birth: u64,
+    /// The version of its program.
+    pub version: Version,
+}
+
+/// All members, as one member's state knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Membership {
+    /// By id.
+    pub members: BTreeMap<MemberId, Member>,
+    /// Ids of removed members. They are never used again.
+    pub removed: BTreeSet<MemberId>,
+    /// The births that started members have announced.
+    pub births: BTreeMap<MemberId, u64>,
+}
+
+impl Membership {
+    /// Members with a vote.
+    pub fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.values().filter(|member| !member.is_learner)
+    }
+
+    /// Why a peer with this id and birth is refused; `None` if it is accepted.
+    pub fn refusal(&self, peer: MemberId, birth: u64) -> Option<PeerRefusal> {
+        if self.removed.contains(&peer) {
+            return Some(PeerRefusal::Removed);
+        }
+        if !self.members.contains_key(&peer) {
+            return Some(PeerRefusal::Unknown);
+        }
+        let known = self.births.get(&peer);
+        let is_reborn = known.is_some_and(|known| *known != birth);
+        is_reborn.then_some(PeerRefusal::Reborn)
+    }
+}
+
+/// Why another process is not accepted as a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerRefusal {
+    /// Its id is not in the list of members, or not yet.
+    Unknown,
+    /// The member was removed.
+    Removed,
+    /// A member's id with another birth: its data directory is not the one that contains the
+    /// member's votes and confirmed entries.
+    Reborn,
+    /// A restore or a forced start has separated the two ([`crate::history`]).
+    OtherHistory,
+}

@@ -1,0 +1,285 @@
+//! Client calls and their complete answers, as types.
+//!
+//! `net/wire` turns protobuf into a [`Query`], and an [`Answer`] into protobuf. The server's edge
+//! answers the query with the node's help. In three quarters of the simulator's seeds clients use
+//! these types directly. In the others they send protobuf through the server's own connection code.
+
+use bytes::Bytes;
+
+use crate::api::alarm::AlarmOp;
+use crate::api::auth::{AuthQuery, AuthReply};
+use crate::api::kv::put_varint;
+use crate::api::membership::{MemberChange, Version};
+use crate::api::rejection::Rejection;
+use crate::api::request::{DeleteRange, Put, Range, Txn};
+use crate::api::response::{Alarm, Member};
+use crate::api::status::Status;
+use crate::id::{LeaseId, MemberId, Revision, Term};
+use crate::mvcc::Pairs;
+use crate::mvcc::hash::KvHash;
+
+/// One unary call, or one message of a keep-alive stream. Watch streams have their own types in
+/// [`crate::watch`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Query {
+    /// KV.Range
+    Range(Range),
+    /// A later piece of KV.RangeStream, from the member's own state. Its count is valid only if it
+    /// has all remaining keys.
+    RangePiece(Range),
+    /// KV.Txn; it goes through the log unless all its operations read
+    Txn(Txn),
+    /// A call that always goes through the log
+    Write(Write),
+    /// One message of a Lease.LeaseKeepAlive stream
+    LeaseKeepAlive {
+        /// Which lease.
+        id: LeaseId,
+    },
+    /// Lease.LeaseTimeToLive
+    LeaseTimeToLive {
+        /// Which lease.
+        id: LeaseId,
+        /// List the attached keys.
+        keys: bool,
+    },
+    /// Lease.LeaseLeases
+    LeaseLeases,
+    /// Cluster.MemberList
+    MemberList {
+        /// Whether to wait for a read index.
+        linearizable: bool,
+    },
+    /// Maintenance.Downgrade
+    Downgrade(Downgrade),
+    /// Maintenance.Status
+    Status,
+    /// Maintenance.Defragment
+    Defragment,
+    /// Maintenance.Hash
+    Hash,
+    /// Maintenance.HashKV
+    HashKv {
+        /// Hash the records up to this revision; 0 is the newest.
+        revision: i64,
+    },
+    /// Maintenance.MoveLeader
+    MoveLeader {
+        /// The new leader.
+        to: MemberId,
+    },
+    /// A call of the Auth service
+    Auth(AuthQuery),
+}
+
+/// A call that always goes through the log. A transaction may only read, so it is not one of these.
+/// The writes of the Auth service are in [`AuthQuery`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// KV.Put
+    Put(Put),
+    /// KV.DeleteRange
+    DeleteRange(DeleteRange),
+    /// KV.Compact; `physical` waits until this member has removed the old revisions.
+    Compact {
+        /// As the client gave it: not yet compared with the state.
+        revision: i64,
+        /// Wait for the removal.
+        physical: bool,
+    },
+    /// Lease.LeaseGrant; id 0 asks the server to choose, the TTL is as given.
+    LeaseGrant {
+        /// The wanted id, or 0.
+        id: LeaseId,
+        /// Seconds, not yet raised to the minimum.
+        ttl: i64,
+    },
+    /// Lease.LeaseRevoke
+    LeaseRevoke {
+        /// Which lease.
+        id: LeaseId,
+    },
+    /// Cluster.MemberAdd; the id is chosen at the edge
+    MemberAdd {
+        /// At least one, checked.
+        peer_urls: Vec<String>,
+        /// Whether it begins as a learner, without a vote.
+        is_learner: bool,
+    },
+    /// Cluster.MemberPromote, MemberUpdate and MemberRemove
+    MemberChange(MemberChange),
+    /// Maintenance.Alarm with action GET and no kind
+    AlarmList,
+    /// Maintenance.Alarm with any other action, or with a kind
+    Alarm(AlarmOp),
+}
+
+/// What Maintenance.Downgrade asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Downgrade {
+    /// Check whether a downgrade to this version, as the client gave it, is possible.
+    Validate(String),
+    /// Begin a downgrade to this version.
+    Enable(String),
+    /// Stop a downgrade.
+    Cancel,
+}
+
+/// What the header of an answer contains beside the ids of the cluster and the member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    /// The store revision; 0 where etcd leaves it out.
+    pub revision: Revision,
+    /// The raft term; 0 in the inner headers of a transaction.
+    pub term: Term,
+}
+
+/// The answer to a [`Query`].
+pub type Answered = Result<Answer, Rejection>;
+
+/// A complete, successful answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// For the response header.
+    pub header: Header,
+    /// The answer itself.
+    pub body: AnswerBody,
+}
+
+/// One kind for each kind of query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AnswerBody {
+    /// KV.Range
+    Range(RangeAnswer),
+    /// KV.Put: the previous encoded pair, if asked for and there was one
+    Put(Option<Bytes>),
+    /// KV.DeleteRange
+    DeleteRange(DeleteAnswer),
+    /// KV.Txn
+    Txn(TxnAnswer),
+    /// KV.Compact
+    Compact,
+    /// Lease.LeaseGrant
+    LeaseGrant {
+        /// The granted id.
+        id: LeaseId,
+        /// The granted seconds.
+        ttl: i64,
+    },
+    /// Lease.LeaseRevoke
+    LeaseRevoke,
+    /// Lease.LeaseKeepAlive; 0 when there is no such lease
+    LeaseKeepAlive {
+        /// Which lease.
+        id: LeaseId,
+        /// Seconds.
+        ttl: i64,
+    },
+    /// Lease.LeaseTimeToLive; -1 and 0 when there is no such lease
+    LeaseTimeToLive {
+        /// Which lease.
+        id: LeaseId,
+        /// Seconds left.
+        ttl: i64,
+        /// Seconds granted.
+        granted: i64,
+        /// The attached keys, if asked for.
+        keys: Pairs<5>,
+    },
+    /// Lease.LeaseLeases: an encoded [`lease_status`] for each lease
+    LeaseLeases(Pairs),
+    /// Cluster.MemberList
+    MemberList(Vec<Member>),
+    /// Cluster.MemberAdd: the new member, and all members by id
+    MemberAdd {
+        /// The new member.
+        member: Member,
+        /// All members.
+        members: Vec<Member>,
+    },
+    /// Cluster.MemberPromote, MemberUpdate and MemberRemove: all members by id
+    Members(Vec<Member>),
+    /// Maintenance.Downgrade: the cluster's version
+    Downgrade(Version),
+    /// Maintenance.Status
+    Status(StatusAnswer),
+    /// Maintenance.Alarm
+    Alarms(Vec<Alarm>),
+    /// Maintenance.Defragment
+    Defragment,
+    /// Maintenance.Hash
+    Hash(u32),
+    /// Maintenance.HashKV
+    HashKv(KvHash),
+    /// Maintenance.MoveLeader
+    MoveLeader,
+    /// A call of the Auth service
+    Auth(AuthReply),
+}
+
+/// Maintenance.Status, without the versions, which `net` adds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StatusAnswer {
+    /// The node's public state.
+    pub status: Status,
+    /// Logical bytes of live data and of the history that can be read.
+    pub db_size: i64,
+    /// The used part of `db_size`, which is all of it.
+    pub db_size_in_use: i64,
+    /// The quota in bytes; negative if there is none. A quota of 0 is reported as 2 GiB.
+    pub quota: i64,
+    /// Texts such as "etcdserver: no leader".
+    pub errors: Vec<String>,
+}
+
+/// A read's result. Pairs are encoded `mvccpb.KeyValue`s, ready to be put into the reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RangeAnswer {
+    /// The pairs, in the order asked for.
+    pub kvs: Pairs,
+    /// Whether the limit has cut off results.
+    pub more: bool,
+    /// Number of keys in the range at that revision, regardless of limit and filters.
+    pub count: i64,
+}
+
+/// A removal's result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeleteAnswer {
+    /// Number of keys removed.
+    pub deleted: i64,
+    /// The previous encoded pairs, in key order, if asked for.
+    pub prev_kvs: Pairs<3>,
+}
+
+/// A transaction's result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TxnAnswer {
+    /// Whether all compares held, so that `success` ran.
+    pub succeeded: bool,
+    /// One for each operation of that branch.
+    pub ops: Vec<OpAnswer>,
+}
+
+/// The result of one operation of a transaction; the revision is for its inner header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpAnswer {
+    /// A read.
+    Range(Revision, RangeAnswer),
+    /// A put.
+    Put(Revision, Option<Bytes>),
+    /// A removal.
+    DeleteRange(Revision, DeleteAnswer),
+    /// A nested transaction; its header is empty.
+    Txn(TxnAnswer),
+}
+
+/// An encoded etcdserverpb.LeaseStatus.
+pub fn lease_status(id: LeaseId) -> Bytes {
+    let mut status = Vec::with_capacity(11);
+    if id != LeaseId::NONE {
+        status.push(1 << 3);
+        put_varint(&mut status, id.0 as u64);
+    }
+    status.into()
+}

@@ -1,0 +1,381 @@
+//! Requests to the core, as checked types.
+//!
+//! `net/wire` makes them from protobuf. It refuses everything that etcd refuses before consensus
+//! (empty keys, unknown sort options, too many operations, overlapping puts, …). A refusal that
+//! depends on the state (a lease that does not exist, a compacted revision) is decided when the
+//! request is applied, as a [`Rejection`](crate::api::rejection::Rejection).
+//!
+//! Leaves out how a request has arrived, and who waits for its answer.
+
+use bytes::Bytes;
+
+use crate::api::alarm::AlarmOp;
+use crate::api::auth::AuthOp;
+// Requests contain key ranges, so whoever makes a request finds both here.
+pub use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::membership::{MemberChange, Started, Version};
+use crate::audit::Audit;
+use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
+use crate::time::Instant;
+
+/// The property that results are sorted by.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SortTarget {
+    /// The key's bytes.
+    #[default]
+    Key,
+    /// The number of puts since the key was created.
+    Version,
+    /// Create revision.
+    Create,
+    /// Modification revision.
+    Mod,
+    /// The value's bytes.
+    Value,
+}
+
+/// The direction of the order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SortOrder {
+    /// Key order. With another target: ascending by it, but sorted only after the limit has cut off
+    /// results (etcd's rule).
+    #[default]
+    None,
+    /// Smallest first.
+    Ascend,
+    /// Largest first.
+    Descend,
+}
+
+/// A read. A filter of 0 is off. Negative filters do filter, as in etcd.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Range {
+    /// Which keys.
+    pub keys: KeyRange,
+    /// Most results; 0 or negative is no limit.
+    pub limit: i64,
+    /// The state to read; 0 or negative is the newest (inside a transaction a negative one is
+    /// refused as compacted).
+    pub revision: i64,
+    /// Order of the results.
+    pub order: SortOrder,
+    /// The property that results are sorted by.
+    pub target: SortTarget,
+    /// Answer from this member's state, without a read index.
+    pub serializable: bool,
+    /// Leave values out.
+    pub keys_only: bool,
+    /// Only count.
+    pub count_only: bool,
+    /// Keep keys modified at this revision or later.
+    pub mod_min: i64,
+    /// Keep keys modified at this revision or earlier.
+    pub mod_max: i64,
+    /// Keep keys created at this revision or later.
+    pub create_min: i64,
+    /// Keep keys created at this revision or earlier.
+    pub create_max: i64,
+}
+
+impl Range {
+    /// A plain linearizable read of `keys` at the newest revision.
+    pub fn of(keys: KeyRange) -> Range {
+        Range {
+            keys,
+            limit: 0,
+            revision: 0,
+            order: SortOrder::None,
+            target: SortTarget::Key,
+            serializable: false,
+            keys_only: false,
+            count_only: false,
+            mod_min: 0,
+            mod_max: 0,
+            create_min: 0,
+            create_max: 0,
+        }
+    }
+}
+
+/// Writes one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Put {
+    /// Not empty.
+    pub key: Bytes,
+    /// Empty when `ignore_value`.
+    pub value: Bytes,
+    /// The lease to attach the key to. [`LeaseId::NONE`] detaches it, and is given with
+    /// `ignore_lease`.
+    pub lease: LeaseId,
+    /// Answer with the previous pair.
+    pub prev_kv: bool,
+    /// Keep the present value; the key must exist.
+    pub ignore_value: bool,
+    /// Keep the present lease; the key must exist.
+    pub ignore_lease: bool,
+}
+
+/// Removes every key of a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeleteRange {
+    /// Which keys.
+    pub keys: KeyRange,
+    /// Answer with the previous pairs.
+    pub prev_kv: bool,
+}
+
+/// How the stored value must relate to the given operand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompareResult {
+    /// stored = given
+    Equal,
+    /// stored > given
+    Greater,
+    /// stored < given
+    Less,
+    /// stored ≠ given
+    NotEqual,
+    /// An enum number etcd does not know: always true.
+    Unknown,
+}
+
+/// The operand of a compare.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CompareTarget {
+    /// Puts since creation.
+    Version(i64),
+    /// Create revision; 0 of a missing key.
+    Create(i64),
+    /// Modification revision; 0 of a missing key.
+    Mod(i64),
+    /// The value. If the key is missing, every compare of its value is false.
+    Value(Bytes),
+    /// The lease id; 0 of a missing key.
+    Lease(i64),
+    /// An enum number etcd does not know: compares as equal.
+    Unknown,
+}
+
+/// One condition of a transaction. For a range it must hold for every key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare {
+    /// Which keys.
+    pub keys: KeyRange,
+    /// The relation.
+    pub result: CompareResult,
+    /// The stored property, and the operand that it is compared with.
+    pub target: CompareTarget,
+}
+
+/// One operation of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnOp {
+    /// A read; sees the earlier writes of its transaction.
+    Range(Range),
+    /// A write.
+    Put(Put),
+    /// A removal.
+    DeleteRange(DeleteRange),
+    /// A transaction of its own at the same revision.
+    Txn(Box<Txn>),
+}
+
+/// A transaction. If all compares hold, `success` runs, otherwise `failure`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Txn {
+    /// The conditions. Without any, `success` runs.
+    pub compares: Vec<Compare>,
+    /// The branch taken when all hold.
+    pub success: Vec<TxnOp>,
+    /// The branch taken otherwise.
+    pub failure: Vec<TxnOp>,
+}
+
+impl Txn {
+    /// Whether both branches contain only ranges. Such a transaction is answered from a snapshot
+    /// and never logged.
+    pub fn is_read_only(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
+    }
+
+    /// Whether either branch contains a put, at any depth.
+    pub fn has_put(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            TxnOp::Put(_) => true,
+            TxnOp::Txn(inner) => inner.has_put(),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
+        })
+    }
+
+    /// Whether all operations are serializable ranges, or there is none. Then this member's state
+    /// answers it.
+    pub fn is_serializable(&self) -> bool {
+        let mut ops = self.success.iter().chain(&self.failure);
+        ops.all(|op| matches!(op, TxnOp::Range(range) if range.serializable))
+    }
+}
+
+/// A request that goes through the log: it changes replicated state, or is answered in log order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Op {
+    /// KV.Put
+    Put(Put),
+    /// KV.DeleteRange
+    DeleteRange(DeleteRange),
+    /// KV.Txn with at least one write or nested transaction in either branch
+    Txn(Txn),
+    /// KV.Compact
+    Compact {
+        /// The oldest revision that stays readable.
+        revision: Revision,
+    },
+    /// Lease.LeaseGrant. The edge has chosen the id, and raised the TTL to the minimum.
+    LeaseGrant {
+        /// Not 0.
+        id: LeaseId,
+        /// Seconds.
+        ttl: i64,
+    },
+    /// Lease.LeaseRevoke
+    LeaseRevoke {
+        /// Which lease.
+        id: LeaseId,
+    },
+    /// A lease has expired by the leader's clock.
+    LeaseExpire {
+        /// Which lease.
+        id: LeaseId,
+        /// The entry that granted it. A newer lease with the same id stays.
+        granted: Index,
+    },
+    /// The leader notes how long leases have left, for the next leader.
+    LeaseCheckpoint(Vec<LeaseNote>),
+    /// Maintenance.Alarm with action GET: replicated in etcd too, so it needs a quorum.
+    AlarmList,
+    /// Maintenance.Alarm with any other action, or with a kind
+    Alarm(AlarmOp),
+    /// Digests of the proposing member's state after earlier entries. Changes nothing.
+    Audit(Audit),
+    /// A member publishes its name and client URLs after its start.
+    Publish {
+        /// Which member.
+        member: MemberId,
+        /// `--name`
+        name: String,
+        /// `--advertise-client-urls`
+        client_urls: Vec<String>,
+    },
+    /// A call of the Auth service.
+    Auth(AuthOp),
+    /// A change of the set of members: alone in its entry.
+    Member(MemberChange),
+    /// A started member announces the birth of its data directory and its version.
+    Started {
+        /// Which member.
+        member: MemberId,
+        /// The birth and the version.
+        started: Started,
+    },
+    /// The leader has decided the cluster's version.
+    ClusterVersion(Version),
+}
+
+/// A note of how long a lease has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseNote {
+    /// Which lease.
+    pub id: LeaseId,
+    /// The entry that granted it. The note does not apply to a newer lease with the same id.
+    pub granted: Index,
+    /// Seconds, rounded up. 0 deletes an earlier note: the lease has its whole TTL again.
+    pub left: i64,
+}
+
+impl Op {
+    /// Whether the request adds data, so that a full disk or quota refuses it. Deletes, compactions
+    /// and revocations free space and always pass.
+    pub fn needs_space(&self) -> bool {
+        match self {
+            Op::Put(_) | Op::LeaseGrant { .. } => true,
+            Op::Txn(txn) => txn.has_put(),
+            Op::DeleteRange(_)
+            | Op::Compact { .. }
+            | Op::LeaseRevoke { .. }
+            | Op::LeaseExpire { .. }
+            | Op::LeaseCheckpoint(_)
+            | Op::AlarmList
+            | Op::Alarm(_)
+            | Op::Audit(_)
+            | Op::Publish { .. }
+            | Op::Auth(_)
+            | Op::Member(_)
+            | Op::Started { .. }
+            | Op::ClusterVersion(_) => false,
+        }
+    }
+}
+
+/// What an edge asks of the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Replicate and apply.
+    Propose(Op),
+    /// Answer when this member's snapshot is recent enough for a linearizable read.
+    ReadIndex,
+    /// Renew a lease; a follower forwards it to the leader.
+    LeaseKeepAlive {
+        /// Which lease.
+        id: LeaseId,
+    },
+    /// How long a lease has left; a follower forwards it to the leader.
+    LeaseTimeToLive {
+        /// Which lease.
+        id: LeaseId,
+    },
+    /// All leases in the order of the time that they have left. Only a leader can answer.
+    LeasesByTimeLeft,
+    /// Hand leadership to this voter.
+    MoveLeader {
+        /// Which.
+        to: MemberId,
+    },
+    /// Hand leadership to another voter, since the process is about to end. Also make a checkpoint
+    /// if a start would have much to replay
+    /// ([`Status::is_saved`](crate::api::status::Status::is_saved)).
+    TransferLeadership,
+}
+
+/// The user who asks. The edge determines it, and the log entry contains it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// The user's name; empty without authentication.
+    pub user: Bytes,
+    /// The revision of the auth state under which the request was admitted; 0 while auth is off.
+    pub auth_revision: u64,
+}
+
+impl Identity {
+    /// The cluster itself. It revokes expired leases, publishes members' attributes and checks
+    /// health. No client has this identity, since none has this revision ([`Identity::is_system`]).
+    pub const SYSTEM: Identity = Identity { user: Bytes::new(), auth_revision: u64::MAX };
+
+    /// Whether it is [`Identity::SYSTEM`].
+    pub fn is_system(&self) -> bool {
+        self.auth_revision == u64::MAX && self.user.is_empty()
+    }
+}
+
+/// A request on its way into the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// Identifies the request until it is answered.
+    pub id: RequestId,
+    /// The user.
+    pub identity: Identity,
+    /// The question or operation.
+    pub ask: Ask,
+    /// When the node gives up and answers "request timed out". A later request of the same edge
+    /// must not have an earlier deadline, because the node looks only at the oldest request of each
+    /// edge.
+    pub deadline: Instant,
+}

@@ -1,0 +1,204 @@
+//! The core's answers to requests.
+//!
+//! An answer does not contain values, but their positions ([`RevSub`]) in the published snapshot.
+//! The edge reads and encodes the values there. So the state machine does not wait for a value to
+//! be read for an answer, and copies none.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::api::auth::AuthReply;
+use crate::api::request::Range;
+use crate::id::{Index, LeaseId, MemberId, RevSub, Revision, Term};
+
+/// The answer to one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Response {
+    /// The store revision for the response header.
+    pub revision: Revision,
+    /// The raft term for the response header.
+    pub term: Term,
+    /// The answer itself.
+    pub body: Body,
+}
+
+/// One kind for each [`Ask`](crate::api::request::Ask) and [`Op`](crate::api::request::Op).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Body {
+    /// See [`PutDone`].
+    Put(PutDone),
+    /// See [`DeleteDone`].
+    DeleteRange(DeleteDone),
+    /// See [`TxnDone`].
+    Txn(TxnDone),
+    /// The compaction is decided. The header has the current revision.
+    Compact,
+    /// The lease and the TTL granted, in seconds.
+    LeaseGrant {
+        /// Which lease.
+        id: LeaseId,
+        /// Seconds.
+        ttl: i64,
+    },
+    /// The lease and the keys attached to it are gone.
+    LeaseRevoke,
+    /// All active alarms.
+    Alarms(Vec<Alarm>),
+    /// A call of the Auth service.
+    Auth(AuthReply),
+    /// The operation was carried out, and the answer has no content.
+    Done,
+    /// A member was added.
+    MemberAdd {
+        /// The new member.
+        member: Member,
+        /// All members, by id.
+        members: Vec<Member>,
+    },
+    /// All members after a change, by id.
+    Members(Vec<Member>),
+    /// The snapshot published together with this answer is recent enough.
+    ReadIndex,
+    /// The lease's TTL, which it has again; 0 if there is no such lease.
+    LeaseKeepAlive {
+        /// Seconds.
+        ttl: i64,
+    },
+    /// Remaining and granted seconds; -1 and 0 if there is no such lease. The edge reads the
+    /// attached keys from a snapshot that includes the entry `applied`.
+    LeaseTimeToLive {
+        /// Seconds left, rounded down.
+        ttl: i64,
+        /// Seconds granted.
+        granted: i64,
+        /// The last entry that the leader had applied. It may be ahead of this member.
+        applied: Index,
+    },
+    /// All leases, the next one to expire first. `None` if this member does not keep their
+    /// deadlines.
+    LeasesByTimeLeft(Option<Arc<[LeaseId]>>),
+    /// The transfer of the leadership has begun, or there is no other voter.
+    TransferLeadership,
+}
+
+/// A put's result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PutDone {
+    /// The position of the previous pair, if asked for and if there was one.
+    pub prev: Option<RevSub>,
+}
+
+/// A removal's result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeleteDone {
+    /// Number of keys removed.
+    pub deleted: u64,
+    /// The positions of the previous pairs, in key order, if asked for.
+    pub prev: Vec<RevSub>,
+}
+
+/// A transaction's result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TxnDone {
+    /// Whether all compares held, so that `success` ran.
+    pub succeeded: bool,
+    /// One for each operation of that branch, in order.
+    pub ops: Vec<OpDone>,
+}
+
+/// The result of one operation of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpDone {
+    /// A read, which the edge evaluates on all changes strictly below `below`.
+    Range {
+        /// The revision for the inner header.
+        revision: Revision,
+        /// The read sees changes strictly below this.
+        below: RevSub,
+        /// The read itself.
+        range: Range,
+    },
+    /// The put and the revision for its inner header.
+    Put(Revision, PutDone),
+    /// The removal and the revision for its inner header.
+    DeleteRange(Revision, DeleteDone),
+    /// A nested transaction; its header is empty.
+    Txn(TxnDone),
+}
+
+/// The kind of an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AlarmKind {
+    /// The quota is exhausted.
+    NoSpace = 1,
+    /// Members disagree about the data.
+    Corrupt = 2,
+}
+
+impl AlarmKind {
+    /// etcd's name for it.
+    pub fn name(self) -> &'static str {
+        match self {
+            AlarmKind::NoSpace => "NOSPACE",
+            AlarmKind::Corrupt => "CORRUPT",
+        }
+    }
+}
+
+/// One active alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Alarm {
+    /// The member it concerns.
+    pub member: MemberId,
+    /// Its kind.
+    pub kind: AlarmKind,
+}
+
+impl fmt::Display for Alarm {
+    /// etcd's text of the message. A member id of 0 is left out.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.member.0 != 0 {
+            write!(f, "memberID:{} ", self.member.0)?;
+        }
+        write!(f, "alarm:{}", self.kind.name())
+    }
+}
+
+/// A member as the cluster knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    /// Its id.
+    pub id: MemberId,
+    /// Empty until the member has started and published its name.
+    pub name: String,
+    /// The URLs for its peers.
+    pub peer_urls: Vec<String>,
+    /// The URLs for clients, as published.
+    pub client_urls: Vec<String>,
+    /// Whether it has no vote.
+    pub is_learner: bool,
+}
+
+/// One change, as watchers see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// The position of the change.
+    pub at: RevSub,
+    /// The position of the key's previous version, unless there was none or it was deleted.
+    pub prev: Option<RevSub>,
+    /// Whether the key was deleted.
+    pub delete: bool,
+    /// The key.
+    pub key: Bytes,
+    /// The encoded `mvccpb.KeyValue` of the event: for a delete only key and mod_revision.
+    pub kv: Bytes,
+}
+
+impl Event {
+    /// Bytes that it takes in memory: its own, and an allowance for the lists that refer to it.
+    pub fn size(&self) -> usize {
+        self.kv.len() + self.key.len() + 128
+    }
+}

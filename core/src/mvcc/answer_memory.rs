@@ -1,0 +1,398 @@
+//! One memory budget for the answers of a member, shared by all its edges.
+//!
+//! An answer that needs more than a small allowance takes memory from the budget while it is read,
+//! step by step. When a part of a complete answer was sent, its memory returns to the budget.
+//! Leaves out which answers wait for memory, and for how long (the edge).
+//!
+//! Laws, with `max` the budget:
+//!  1. A hold is open while its answer grows. Open holds are ordered by a ticket, which each draws
+//!     when it first asks for memory. Any open hold may grow while all holds, open and complete,
+//!     stay within max/2.
+//!  2. The oldest open hold may also grow while it and the complete answers stay within max/2, or
+//!     if there is no complete answer. So answers that wait for memory cannot block each other: the
+//!     oldest waits only for clients.
+//!  3. So all holds together have at most max, or max/2 and one larger answer. Such an answer is
+//!     served while no other is in progress.
+//!  4. Dropping a hold or a part of it returns its memory.
+//!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it.
+//!
+//! Buffers of sent answers are kept for other answers, up to max/64 in addition to the budget. A
+//! large list takes thousands of buffers. The sending thread would free them while the reading
+//! thread allocates, and both would wait for the allocator's locks. Puts would wait, too.
+//!
+//! Price: the allowance of each answer in progress is not counted. The number of calls in progress
+//! is limited elsewhere.
+//!
+//! Worked example with max = 8 MiB: A and B take 2 MiB each, and by law 1 neither may grow. A is
+//! older and grows to 4 MiB by law 2. It is complete, and half of it is sent. Now B may have 2 MiB,
+//! which it has already. It waits until more of A is sent.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::api::rejection::Rejection;
+
+/// The budget. Clones share it.
+#[derive(Clone, Debug)]
+pub struct AnswerMemory(Arc<Account>);
+
+#[derive(Debug)]
+struct Account {
+    max: usize,
+    books: Mutex<Books>,
+    /// Empty buffers for reuse, each of [`BUFFER_BYTES`].
+    buffers: Mutex<Vec<Vec<u8>>>,
+}
+
+/// Size of the buffers for long answers. It is small enough for the allocator's heap, which reuses
+/// memory that was touched before.
+pub const BUFFER_BYTES: usize = 64 << 10;
+
+/// The longest message that gRPC clients accept.
+pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+
+#[derive(Debug, Default)]
+struct Books {
+    /// The last ticket that was drawn.
+    ticket: u64,
+    /// Bytes of open holds by ticket.
+    open: BTreeMap<u64, usize>,
+    /// The sum of `open`.
+    growing: usize,
+    /// Bytes of complete answers.
+    complete: usize,
+}
+
+impl AnswerMemory {
+    /// A budget of `max` bytes
+    /// ([`Limits::answer_bytes_max`](crate::limits::Limits::answer_bytes_max)).
+    pub fn new(max: usize) -> AnswerMemory {
+        AnswerMemory(Arc::new(Account { max, books: Mutex::default(), buffers: Mutex::default() }))
+    }
+
+    /// A hold for one answer. It has taken nothing yet.
+    pub fn hold(&self) -> Hold {
+        let memory = self.clone();
+        Hold { memory, ticket: None, taken: 0, kept: 0, starved: false, is_too_long: false }
+    }
+
+    /// Bytes taken from the budget.
+    pub fn used(&self) -> usize {
+        let books = self.books();
+        books.growing + books.complete
+    }
+
+    /// An empty buffer that another answer no longer needs.
+    pub fn used_buffer(&self) -> Option<Vec<u8>> {
+        self.buffers().pop()
+    }
+
+    /// Keeps a buffer for reuse, if nobody else uses it, it has the right size, and there is room.
+    fn reuse(&self, bytes: Bytes) {
+        let Ok(mut bytes) = bytes.try_into_mut() else { return };
+        bytes.clear();
+        let buffer = Vec::from(bytes);
+        let mut buffers = self.buffers();
+        if buffer.capacity() == BUFFER_BYTES
+            && (buffers.len() + 1) * BUFFER_BYTES <= self.0.max / 64
+        {
+            buffers.push(buffer);
+        }
+    }
+
+    fn buffers(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Bytes that an answer may use without taking any from the budget.
+    fn allowance(&self) -> usize {
+        (self.0.max / 32).min(ALLOWANCE_BYTES)
+    }
+
+    /// The books stay correct if another thread panics, since additions to them cannot fail.
+    fn books(&self) -> MutexGuard<'_, Books> {
+        self.0.books.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Most bytes that an answer may use without taking any from the budget.
+pub const ALLOWANCE_BYTES: usize = 64 << 10;
+
+/// Bytes that a hold takes at once if it can, so that a long answer needs few steps.
+const STEP_BYTES: usize = 1 << 20;
+
+/// The memory of an answer that is being read.
+#[derive(Debug)]
+pub struct Hold {
+    memory: AnswerMemory,
+    /// Drawn when the hold first asks for memory.
+    ticket: Option<u64>,
+    taken: usize,
+    /// Bytes of the answer's parts that are complete.
+    kept: usize,
+    starved: bool,
+    is_too_long: bool,
+}
+
+impl Hold {
+    /// Takes as much memory as the answer needs: `used` bytes, and those of its complete parts.
+    /// Returns false if the budget has too little now.
+    pub fn cover(&mut self, used: usize) -> bool {
+        let used = self.kept.saturating_add(used);
+        self.is_too_long = used > ANSWER_BYTES_MAX;
+        self.starved = used > self.taken
+            && used > self.memory.allowance()
+            && !{
+                let debt = used - self.taken;
+                let step = STEP_BYTES.min(self.memory.0.max / 16);
+                !self.is_too_long && ((step > debt && self.grow(step)) || self.grow(debt))
+            };
+        !self.starved
+    }
+
+    /// Whether waiting for memory can help.
+    ///
+    /// # Errors
+    /// The answer is too long for any client (law 5).
+    pub fn check(&self) -> Result<(), Rejection> {
+        if self.is_too_long { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
+    }
+
+    /// Counts a complete part of the answer, which stays in memory while other parts are read.
+    pub fn keep(&mut self, bytes: usize) {
+        self.kept = self.kept.saturating_add(bytes);
+    }
+
+    /// The budget.
+    pub fn memory(&self) -> &AnswerMemory {
+        &self.memory
+    }
+
+    /// The ticket, if the hold could not grow at its last attempt.
+    pub fn starved(&self) -> Option<u64> {
+        self.ticket.filter(|_| self.starved)
+    }
+
+    /// Ends the growth of a complete answer.
+    pub fn seal(mut self) -> Sealed {
+        if let Some(ticket) = self.ticket.take() {
+            let mut books = self.memory.books();
+            books.open.remove(&ticket);
+            books.growing -= self.taken;
+            books.complete += self.taken;
+        }
+        Sealed { memory: self.memory.clone(), bytes: std::mem::take(&mut self.taken) }
+    }
+
+    /// Takes more memory, if law 1 or law 2 allows it.
+    fn grow(&mut self, bytes: usize) -> bool {
+        let half = self.memory.0.max / 2;
+        let books = &mut *self.memory.books();
+        let ticket = *self.ticket.get_or_insert_with(|| {
+            books.ticket += 1;
+            books.open.insert(books.ticket, 0);
+            books.ticket
+        });
+        let fits = |held: usize| held.saturating_add(bytes) <= half;
+        let oldest = books.open.first_key_value().is_some_and(|(first, _)| *first == ticket);
+        let alone = oldest && (books.complete == 0 || fits(books.complete + self.taken));
+        let grows = alone || fits(books.growing + books.complete);
+        if grows {
+            self.taken += bytes;
+            books.growing += bytes;
+            books.open.insert(ticket, self.taken);
+        }
+        grows
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            let mut books = self.memory.books();
+            books.open.remove(&ticket);
+            books.growing -= self.taken;
+        }
+    }
+}
+
+/// The memory of a complete answer, or of a part of it.
+#[derive(Debug)]
+pub struct Sealed {
+    memory: AnswerMemory,
+    bytes: usize,
+}
+
+impl Sealed {
+    /// Bytes of memory.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Keeps the buffer of a sent part for reuse.
+    pub(crate) fn reuse(&self, bytes: Bytes) {
+        self.memory.reuse(bytes);
+    }
+
+    /// Splits off a part of `bytes`, or of all that is left. It returns its memory by itself.
+    pub fn split(&mut self, bytes: usize) -> Sealed {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        Sealed { memory: self.memory.clone(), bytes }
+    }
+}
+
+impl Drop for Sealed {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.memory.books().complete -= self.bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn the_oldest_goes_on_and_one_larger_than_all_is_served_alone() {
+        let memory = AnswerMemory::new(3200);
+        let [mut a, mut b, mut c] = [memory.hold(), memory.hold(), memory.hold()];
+        assert!(a.cover(100) && memory.used() == 0, "the allowance");
+        assert!(a.cover(700) && b.cover(800) && !c.cover(400));
+        assert!((a.starved(), b.starved(), c.starved()) == (None, None, Some(3)));
+        assert!(!b.cover(1500) && a.cover(10_000), "the oldest may, whatever it takes");
+        let mut a = a.seal();
+        assert!(!b.cover(1500) && !c.cover(400), "a client has not taken what is complete");
+        let rest = a.split(750);
+        drop(a);
+        assert!(b.cover(850) && !b.cover(851), "what is complete leaves so much to the oldest");
+        drop(rest);
+        assert!(b.cover(9000) && !c.cover(400));
+        drop(b);
+        assert!(c.cover(400) && memory.used() == 400, "dropped before it was complete");
+        drop(c);
+        let mut huge = memory.hold();
+        assert!(huge.cover(ANSWER_BYTES_MAX) && !huge.cover(ANSWER_BYTES_MAX + 1));
+        assert_eq!(huge.check(), Err(Rejection::NoAnswerMemory));
+        drop(huge);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn a_buffer_is_used_again_once_nobody_reads_it() {
+        let memory = AnswerMemory::new(64 * BUFFER_BYTES);
+        let sent = || Bytes::from(vec![7; BUFFER_BYTES]);
+        let read = sent();
+        memory.reuse(read.clone());
+        assert!(memory.used_buffer().is_none(), "somebody reads it");
+        (0..2).for_each(|_| memory.reuse(sent()));
+        let buffer = memory.used_buffer().expect("there was room for one");
+        assert!(buffer.is_empty() && buffer.capacity() == BUFFER_BYTES);
+        assert!(memory.used_buffer().is_none(), "and for no other");
+        drop(read);
+    }
+
+    #[derive(Clone, Debug)]
+    enum Move {
+        Begin,
+        Cover(usize, usize),
+        Seal(usize),
+        Split(usize, usize),
+        Drop(usize),
+        Send(usize),
+    }
+
+    fn moves() -> impl Strategy<Value = Vec<Move>> {
+        let one = prop_oneof![
+            2 => Just(Move::Begin),
+            8 => (0..9usize, 0..3000usize).prop_map(|(nth, more)| Move::Cover(nth, more)),
+            2 => (0..9usize).prop_map(Move::Seal),
+            2 => (0..9usize, 0..2000usize).prop_map(|(nth, bytes)| Move::Split(nth, bytes)),
+            1 => (0..9usize).prop_map(Move::Drop),
+            3 => (0..9usize).prop_map(Move::Send),
+        ];
+        vec(one, 0..120)
+    }
+
+    /// A simple model: sums over lists, in the order of the tickets.
+    #[derive(Default)]
+    struct Twin {
+        open: Vec<(u64, usize)>,
+        complete: Vec<usize>,
+    }
+
+    impl Twin {
+        fn used(&self) -> usize {
+            self.open.iter().map(|(_, bytes)| bytes).sum::<usize>()
+                + self.complete.iter().sum::<usize>()
+        }
+
+        fn grows(&self, ticket: u64, bytes: usize, max: usize) -> bool {
+            let complete: usize = self.complete.iter().sum();
+            let own = self.open.iter().find(|(other, _)| *other == ticket).map_or(0, |one| one.1);
+            let first = self.open.first().is_none_or(|(oldest, _)| *oldest >= ticket);
+            self.used() + bytes <= max / 2
+                || (first && (complete == 0 || complete + own + bytes <= max / 2))
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(256))]
+
+        #[test]
+        fn what_is_taken_is_bounded_and_given_back(max in 1..20_000usize, moves in moves()) {
+            let memory = AnswerMemory::new(max);
+            let (mut twin, mut holds, mut sealed) = (Twin::default(), Vec::new(), Vec::new());
+            let mut largest = 0;
+            for next in moves {
+                match next {
+                    Move::Begin => holds.push((memory.hold(), 0)),
+                    Move::Cover(nth, more) if nth < holds.len() => {
+                        let (hold, used) = &mut holds[nth];
+                        *used += more;
+                        let before = hold.taken;
+                        let asks = *used > before && *used > memory.allowance();
+                        let ticket = hold.ticket.unwrap_or(u64::MAX);
+                        let expected = !asks || twin.grows(ticket, *used - before, max);
+                        prop_assert_eq!(hold.cover(*used), expected);
+                        prop_assert_eq!(hold.starved().is_some(), !expected);
+                        prop_assert!(!expected || hold.taken.max(memory.allowance()) >= *used);
+                        if let Some(ticket) = hold.ticket {
+                            twin.open.retain(|(other, _)| *other != ticket);
+                            twin.open.push((ticket, hold.taken));
+                            twin.open.sort_unstable();
+                        }
+                        largest = largest.max(hold.taken);
+                    }
+                    Move::Seal(nth) if nth < holds.len() => {
+                        let (hold, _) = holds.remove(nth);
+                        twin.open.retain(|(other, _)| Some(*other) != hold.ticket);
+                        sealed.push(hold.seal());
+                    }
+                    Move::Split(nth, bytes) if nth < sealed.len() => {
+                        let part = sealed[nth].split(bytes);
+                        sealed.push(part);
+                    }
+                    Move::Drop(nth) if nth < holds.len() => {
+                        let (hold, _) = holds.remove(nth);
+                        twin.open.retain(|(other, _)| Some(*other) != hold.ticket);
+                    }
+                    Move::Send(nth) if nth < sealed.len() => drop(sealed.remove(nth)),
+                    _ => {}
+                }
+                twin.complete = sealed.iter().map(Sealed::bytes).collect();
+                prop_assert_eq!(memory.used(), twin.used());
+                prop_assert!(memory.used() <= max.max(max / 2 + largest));
+            }
+            drop((holds, sealed));
+            prop_assert_eq!(memory.used(), 0);
+            prop_assert!(memory.books().open.is_empty());
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Bounds the memory of records that no checkpoint has saved yet.
+//!
+//! The records of an entry stay in memory from the time when it is applied until a later checkpoint
+//! is durable. Their size does not follow from the log: a put with `ignore_value` is a small command
+//! that stores a whole value. So the node counts the bytes that entries store, in a replay and on a
+//! follower as on the leader. The thresholds are parts of [`Limits::unsaved_bytes_max`]:
+//!
+//! | from | what happens |
+//! |---|---|
+//! | a half, at the latest | a checkpoint is due (`checkpoints.rs`) |
+//! | three quarters | this member's clients wait with writes that need space; all other requests go on |
+//! | the limit | the member begins no further entry |
+//!
+//! The last step is for writes that are in the log already, or come through other members. Committed
+//! entries then pile up. From half of the limit on, a leader proposes no further entries, and a
+//! follower takes none.
+//!
+//! Laws:
+//!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond
+//!     the limit, and counts its disk as full. The alarm NOSPACE stops the writers of all members,
+//!     and deletes, compactions and lease renewals go on.
+//!  2. The key index does not count, because no checkpoint frees it.
+//!  3. Below the limit, a write waits at most a quarter of the request timeout. A checkpoint of a
+//!     large index can take longer than a request may. Writers then use up the last quarter slowly.
+//!
+//! Price: a checkpoint holds whole entries, so the limit can be exceeded by one entry. `queue.rs`
+//! keeps entries small, but cannot divide a transaction or the deletion of a range.
+//!
+//! Worked example, a limit of 64 MiB: a checkpoint begins at 16 MiB, and the disk is slow. At 48 MiB
+//! new puts wait. The checkpoint ends, 32 MiB are left, and the puts are proposed.
+
+use crate::api::rejection::Rejection;
+use crate::entry::codec;
+use crate::entry::command::Command;
+use crate::limits::Limits;
+use crate::message::{RaftKind, RaftMessage};
+use crate::node::Node;
+use crate::node::requests::Requests;
+use crate::time::Instant;
+
+/// The unsaved bytes of a member, and the writes that wait until they are fewer.
+#[derive(Debug)]
+pub(in crate::node) struct Unsaved {
+    bytes_max: u64,
+    /// Bytes that the entries after the durable checkpoint have stored.
+    bytes: u64,
+    /// The part of `bytes` that the checkpoint under way saves.
+    saving: u64,
+    /// After a failed checkpoint, the time from which the bytes make the next one due.
+    retry_from: Option<Instant>,
+    /// Writes that wait, each with its bytes in the log.
+    held: Vec<(Command, usize)>,
+    held_bytes: usize,
+    /// When they go on although no checkpoint has ended (law 3).
+    held_until: Option<Instant>,
+}
+
+impl Node {
+    /// Whether the next entry must wait for a checkpoint.
+    pub(in crate::node) fn waits_for_checkpoint(&self) -> bool {
+        self.unsaved.is_at_limit() && !self.space.is_disk_full() && !self.applier.is_within_entry()
+    }
+
+    /// Whether so many committed entries wait to be applied that the log must not grow.
+    pub(in crate::node) fn has_too_many_entries(&self) -> bool {
+        self.applier.bytes() >= self.config.limits.unapplied_bytes_max()
+    }
+
+    /// Whether a message brings entries for which there is no memory. Such a message is dropped.
+    /// Heartbeats and votes go on, and the leader sends the entries again.
+    pub(in crate::node) fn has_no_memory_for(&self, message: &RaftMessage) -> bool {
+        match message.kind {
+            RaftKind::Append => !message.entries.is_empty() && self.has_too_many_entries(),
+            RaftKind::Propose => {
+                self.proposer.gathered_bytes() >= self.config.limits.gathered_bytes_max()
+            }
+            _ => false,
+        }
+    }
+
+    /// A checkpoint could not be made (law 1). One that gives way to a snapshot says nothing about
+    /// the disk.
+    pub(in crate::node) fn checkpoint_failed(&mut self, now: Instant) {
+        self.space.plan_retry(now, self.config.limits.election_timeout);
+        if !self.checkpoints.failed() && !self.raft.is_installing() {
+            self.unsaved.retry_from = Some(now + self.config.limits.election_timeout);
+            self.space.is_checkpoint_stuck = self.unsaved.is_high();
+        }
+    }
+
+    /// Bytes that a start from the last checkpoint would have to read or to store again.
+    pub(in crate::node) fn replay_bytes(&self) -> u64 {
+        self.checkpoints.log_bytes().max(self.unsaved.bytes_to_save())
+    }
+}
+
+impl Unsaved {
+    pub fn new(limits: &Limits) -> Unsaved {
+        Unsaved {
+            bytes_max: limits.unsaved_bytes_max,
+            bytes: 0,
+            saving: 0,
+            retry_from: None,
+            held: Vec::new(),
+            held_bytes: 0,
+            held_until: None,
+        }
+    }
+
+    /// The bytes that call for a checkpoint now. None do soon after a failure, because the next
+    /// checkpoint would fail in the same way.
+    pub fn due_bytes(&self, now: Instant) -> u64 {
+        if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
+    }
+
+    /// The bytes that a member should save before it stops. It does not wait for a checkpoint if
+    /// the last one has failed.
+    fn bytes_to_save(&self) -> u64 {
+        if self.retry_from.is_some() { 0 } else { self.bytes }
+    }
+
+    /// Counts the bytes that an entry has stored.
+    pub fn grow(&mut self, bytes: u64) {
+        self.bytes += bytes;
+    }
+
+    /// A checkpoint of all applied entries begins.
+    pub fn ordered(&mut self) {
+        self.saving = self.bytes;
+    }
+
+    /// That checkpoint is durable.
+    pub fn saved(&mut self) {
+        self.bytes -= std::mem::take(&mut self.saving);
+        self.retry_from = None;
+    }
+
+    /// A snapshot has replaced the state.
+    pub fn state_replaced(&mut self) {
+        self.ordered();
+        self.saved();
+    }
+
+    /// Whether writes that need space must wait.
+    pub fn is_high(&self) -> bool {
+        self.bytes >= self.bytes_max - self.bytes_max / 4
+    }
+
+    /// Whether the next entry must wait.
+    fn is_at_limit(&self) -> bool {
+        self.bytes >= self.bytes_max
+    }
+
+    /// Keeps a write until [`Unsaved::release`].
+    ///
+    /// # Errors
+    /// It is larger than a request may be, or too many bytes wait already.
+    pub fn hold(&mut self, command: Command, limits: &Limits) -> Result<(), Rejection> {
+        let bytes = codec::encoded_len(&command);
+        if bytes > limits.command_bytes_max() {
+            return Err(Rejection::RequestTooLarge);
+        }
+        if self.held_bytes + bytes > limits.queued_bytes_max {
+            return Err(Rejection::TooManyRequests);
+        }
+        self.held_bytes += bytes;
+        self.held.push((command, bytes));
+        Ok(())
+    }
+
+    /// Takes out the writes that wait, if they need not wait any longer. Called in every turn.
+    pub fn release(&mut self, now: Instant, is_disk_full: bool, limits: &Limits) -> Vec<Command> {
+        let until = *self.held_until.get_or_insert(now + limits.request_timeout / 4);
+        let must_wait = self.is_at_limit() || (self.is_high() && now < until);
+        if must_wait && !is_disk_full && !self.held.is_empty() {
+            return Vec::new();
+        }
+        (self.held_bytes, self.held_until) = (0, None);
+        self.held.drain(..).map(|(command, _)| command).collect()
+    }
+
+    /// Drops the writes whose requests have timed out.
+    pub fn drop_late(&mut self, requests: &Requests) {
+        self.held.retain(|(command, _)| requests.is_open(command.id.sequence));
+        self.held_bytes = self.held.iter().map(|(_, bytes)| bytes).sum();
+    }
+}

@@ -1,0 +1,215 @@
+//! Events inside a node, for logs, metrics, golden scripts and checkers.
+
+use std::fmt;
+
+use crate::api::membership::MemberChange;
+use crate::api::response::AlarmKind;
+use crate::api::status::Role;
+use crate::id::{Index, LeaseId, MemberId, Position, Revision, Term};
+use crate::message::{HashAnswer, HashAsk};
+
+/// One event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fact {
+    /// The role changed.
+    BecameRole {
+        /// The new role.
+        role: Role,
+        /// The term.
+        term: Term,
+    },
+    /// The known leader changed.
+    LeaderChanged {
+        /// The new leader; `None` if it was lost.
+        leader: Option<MemberId>,
+        /// The term.
+        term: Term,
+    },
+    /// Entries up to here are committed.
+    Committed {
+        /// The highest committed index.
+        index: Index,
+    },
+    /// An entry was applied.
+    Applied {
+        /// The entry's position.
+        at: Position,
+        /// CRC-32 of its data, for the checker of committed entries.
+        digest: u32,
+        /// Store revision after it.
+        revision: Revision,
+    },
+    /// The leader found a lease expired and proposes its revocation.
+    LeaseExpired {
+        /// The lease.
+        id: LeaseId,
+    },
+    /// The leader renewed a lease.
+    LeaseRenewed {
+        /// The lease.
+        id: LeaseId,
+        /// Seconds.
+        ttl: i64,
+    },
+    /// An alarm was raised, through the log.
+    AlarmRaised {
+        /// The member that it concerns.
+        member: MemberId,
+        /// Its kind.
+        kind: AlarmKind,
+        /// The index of the entry.
+        at: Index,
+    },
+    /// An alarm was cleared, through the log.
+    AlarmCleared {
+        /// The member that it concerned.
+        member: MemberId,
+        /// Its kind.
+        kind: AlarmKind,
+        /// The index of the entry.
+        at: Index,
+    },
+    /// This member's state differs from another's, though both have applied the same entries.
+    Parted {
+        /// The other member.
+        from: MemberId,
+        /// The first entry after which the states differ.
+        at: Index,
+    },
+    /// A peer asks for this member's hash.
+    HashAsked {
+        /// The peer.
+        by: MemberId,
+        /// Its question.
+        ask: HashAsk,
+    },
+    /// A peer has sent its hash.
+    HashTold {
+        /// The peer.
+        by: MemberId,
+        /// Its answer.
+        answer: HashAnswer,
+    },
+    /// A compaction was decided, and is published in this turn.
+    Compacted {
+        /// The new compacted revision.
+        revision: Revision,
+        /// The compacted revision before.
+        before: Revision,
+    },
+    /// A compaction has removed everything it could.
+    CompactionFinished {
+        /// The compacted revision.
+        revision: Revision,
+    },
+    /// A checkpoint is durable.
+    CheckpointSaved {
+        /// Its last entry.
+        at: Position,
+    },
+    /// A checkpoint has freed the space of records that nobody could read any more.
+    Reclaimed {
+        /// The freed bytes, counted as by [`stored_bytes`](crate::machine::stored_bytes).
+        bytes: u64,
+    },
+    /// A snapshot from a peer became this member's state.
+    SnapshotInstalled {
+        /// Its last entry.
+        at: Position,
+    },
+    /// Commands of this member's clients were not applied before their deadlines. They were
+    /// answered with a timeout, and may still take effect.
+    ProposalsFailed {
+        /// Number of commands.
+        commands: usize,
+    },
+    /// The leader's disk is slow, and a peer's is not. So the leader has offered that peer the
+    /// leadership.
+    LeadershipOffered {
+        /// The peer.
+        to: MemberId,
+        /// The term.
+        term: Term,
+    },
+    /// A change of the set of members was applied.
+    MembersChanged {
+        /// The position of the entry.
+        at: Position,
+        /// The change.
+        change: MemberChange,
+    },
+    /// A change of the set of members was refused before it was proposed.
+    ChangeRefused {
+        /// The change.
+        change: MemberChange,
+        /// The reason in numbers, for the operator; clients get etcd's text.
+        reason: String,
+    },
+    /// This member was removed; it stops.
+    Removed,
+    /// A peer came back without entries that it had acknowledged to this leader.
+    MatchedLowered {
+        /// The peer.
+        peer: MemberId,
+        /// The end of its log.
+        last: Position,
+    },
+    /// The leader says that this member lacks entries which it had acknowledged.
+    EntriesLost {
+        /// The last committed one of these entries.
+        upto: Position,
+    },
+}
+
+impl fmt::Display for Fact {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fact::BecameRole { role, term } => write!(f, "became {role:?} at {term}"),
+            Fact::LeaderChanged { leader: Some(leader), term } => {
+                write!(f, "leader is {leader} at {term}")
+            }
+            Fact::LeaderChanged { leader: None, term } => write!(f, "no leader at {term}"),
+            Fact::Committed { index } => write!(f, "committed {index}"),
+            Fact::Applied { at, revision, .. } => write!(f, "applied {at} → {revision}"),
+            Fact::LeaseExpired { id } => write!(f, "lease {id} expired"),
+            Fact::LeaseRenewed { id, ttl } => write!(f, "lease {id} renewed for {ttl}s"),
+            Fact::AlarmRaised { member, kind, at } => {
+                write!(f, "alarm {} of {member} raised at {at}", kind.name())
+            }
+            Fact::AlarmCleared { member, kind, at } => {
+                write!(f, "alarm {} of {member} cleared at {at}", kind.name())
+            }
+            Fact::Parted { from, at } => {
+                write!(f, "the data differ from {from}'s since entry {at}")
+            }
+            Fact::HashAsked { by, ask } => write!(f, "{by} asks for the hash at {}", ask.revision),
+            Fact::HashTold { by, answer } => write!(f, "{by} tells its hash: {:?}", answer.outcome),
+            Fact::Compacted { revision, before } => {
+                write!(f, "decided to compact from {before} to {revision}")
+            }
+            Fact::CompactionFinished { revision } => write!(f, "compacted to {revision}"),
+            Fact::CheckpointSaved { at } => write!(f, "checkpoint at {at}"),
+            Fact::Reclaimed { bytes } => write!(f, "gave back {bytes} bytes"),
+            Fact::SnapshotInstalled { at } => write!(f, "snapshot installed at {at}"),
+            Fact::ProposalsFailed { commands } => write!(f, "proposals that timed out: {commands}"),
+            Fact::LeadershipOffered { to, term } => {
+                write!(f, "slow disk: offered leadership of {term} to {to}")
+            }
+            Fact::MembersChanged { at, change } => write!(f, "members changed at {at}: {change}"),
+            Fact::ChangeRefused { change, reason } => write!(f, "refused to {change}: {reason}"),
+            Fact::Removed => write!(f, "removed from the cluster"),
+            Fact::MatchedLowered { peer, last } => {
+                write!(
+                    f,
+                    "{peer} has lost entries that it had acknowledged: its log ends at {last}"
+                )
+            }
+            Fact::EntriesLost { upto } => write!(
+                f,
+                "this member lacks entries up to {upto} that it had acknowledged: its disk is an older \
+                 copy of itself, or loses writes. Until it has them again it is no candidate, and votes \
+                 only for members that have them. If that disk cannot be trusted, replace the member"
+            ),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The inputs of a node: requests, messages, and reports from the disk and the driver.
+//!
+//! An effect that takes time is answered by an input: `Append` by `Synced`, `Checkpoint` by
+//! `Checkpointed`, `Ship` by `Shipped`, `Install` by `Installed`, `Fetch` by `Fetched`.
+
+use crate::api::membership::PeerRefusal;
+use crate::api::request::Request;
+use crate::entry::Entry;
+use crate::history::Introduction;
+use crate::id::{Index, MemberId, Position, Term, WalSeq};
+use crate::message::{Message, PeerHello, SnapshotMeta};
+
+/// One input.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// Changes nothing. Fuzz targets use it to let time pass.
+    Wake,
+    /// A request from an edge of this member.
+    Request(Request),
+    /// A message from a peer. The handshake of its connection was checked.
+    Message {
+        /// The sender.
+        from: MemberId,
+        /// The message.
+        message: Message,
+    },
+    /// A connection to a peer opened.
+    Connected {
+        /// Which peer.
+        peer: MemberId,
+        /// The peer's part of the handshake.
+        hello: PeerHello,
+    },
+    /// The connection to a peer is gone.
+    Disconnected {
+        /// Which peer.
+        peer: MemberId,
+    },
+    /// A peer's process has ended: its connections are closed, and its address refuses new ones.
+    Ended {
+        /// Which peer.
+        peer: MemberId,
+    },
+    /// A peer has introduced itself, whether this member has accepted it or not.
+    Met(Introduction),
+    /// A peer has refused this member. The node weighs that against the other peers.
+    Refused {
+        /// Which peer.
+        peer: MemberId,
+        /// Its reason.
+        why: PeerRefusal,
+    },
+    /// This member was removed, and the caller is certain of that.
+    Removed,
+    /// Every [`Append`](crate::entry::Append) up to this one is durable.
+    Synced {
+        /// The number of that append. The log numbers its batches separately.
+        seq: WalSeq,
+    },
+    /// The checkpoint of `Effect::Checkpoint` is durable.
+    Checkpointed {
+        /// The last entry it includes.
+        at: Position,
+    },
+    /// The checkpoint of `Effect::Checkpoint` failed. The one before it stays valid.
+    CheckpointFailed,
+    /// The engine could not begin the checkpoint of `Effect::Checkpoint`. It can begin one now.
+    CheckpointPostponed,
+    /// A peer needs a snapshot, and cannot read the formats of the durable checkpoint.
+    CheckpointUnusable,
+    /// The entries of `Effect::Fetch` were read from the log.
+    Fetched {
+        /// The number of that effect.
+        number: u64,
+        /// The entries, or as many of them as the log still has; empty if it has none.
+        entries: Vec<Entry>,
+    },
+    /// The entries of `Effect::Fetch` are on the disk, but cannot be read.
+    Unreadable {
+        /// The number of that effect.
+        number: u64,
+        /// The last of these entries.
+        upto: Index,
+    },
+    /// A snapshot from a peer is complete on this member's disk, not yet in use.
+    Staged {
+        /// The sender.
+        from: MemberId,
+        /// The sender's term when it sent the snapshot.
+        term: Term,
+        /// The snapshot's last entry and members.
+        meta: SnapshotMeta,
+    },
+    /// The snapshot of `Effect::Install` is this member's state now. Store and log continue after
+    /// it.
+    Installed {
+        /// The snapshot's last entry and members.
+        meta: SnapshotMeta,
+    },
+    /// The transfer of `Effect::Ship` has ended.
+    Shipped {
+        /// The receiver.
+        to: MemberId,
+        /// Whether the receiver has the whole snapshot.
+        complete: bool,
+    },
+    /// The disk has no more room for the log to grow, or has room again.
+    Space {
+        /// Whether there is no room.
+        full: bool,
+    },
+    /// The archive needs a read index. [`Output::is_confirmed`](crate::node::output::Output) answers it,
+    /// however long that takes.
+    Confirm,
+    /// The inbox is empty: propose, persist, apply and answer now. This is the last input of each
+    /// turn.
+    Drained,
+    /// The turn's effects are under way, and the driver would wait. The node may do a small piece
+    /// of later work now. The driver repeats this between two turns while
+    /// [`Node::looks_ahead`](crate::node::Node::looks_ahead) is true.
+    Idle,
+}

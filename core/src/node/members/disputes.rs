@@ -1,0 +1,415 @@
+//! Decides when a member stops because of what its peers say.
+//!
+//! A peer can be wrong: it may come from before a restore, or from a cluster that an operator has
+//! given up. So a member weighs all peers that have contacted it lately.
+//!
+//! Leaves out which peers this member accepts ([`Admission`](crate::history::Admission)).
+//!
+//! Laws:
+//!  1. A member that leads, or hears a leader, has a majority on its side. No refusal stops it.
+//!  2. A member stops if a majority of its voters has another history. If exactly half of them were
+//!     restored and this member was not, it stops, too.
+//!  3. A member stops as removed if so many voters say so that the rest is no majority. It believes
+//!     fewer peers only if they share its past, and only after some time without a leader.
+//!  4. A member that began without data stops at once if a peer knows it by another birth, unless
+//!     its own log has its present birth. It must not vote before a majority has answered.
+//!  5. The only voter stops at once if a peer has a later configuration of its own history. That
+//!     cannot happen without the only voter, so its disk is an old copy.
+//!
+//! Laws 4 and 5 also hold for a member that leads alone.
+//!
+//! Worked example: n1 and n2 were restored, and n3 returns with its old data. n1 counts one voter
+//! of another history, and goes on. n3 counts two, and stops.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::membership::{MemberChange, Membership, PeerRefusal};
+use crate::api::request::Op;
+use crate::api::status::Role;
+use crate::entry::{EntryKind, codec};
+use crate::history::{History, Introduction, ListedMember, LogFacts, OwnView};
+use crate::id::{Index, MemberId, Revision};
+use crate::machine;
+use crate::message::{Message, RaftKind};
+use crate::node::{NodeConfig, NodeContext};
+use crate::raft::{Boot, Raft};
+use crate::store::{Fault, Mark, View};
+use crate::time::Instant;
+
+/// Election timeouts for which the word of a peer counts. Peers that refuse each other dial again
+/// all the time.
+const RECENT_TIMEOUTS: u32 = 4;
+
+/// Election timeouts for which a member looks for a leader before it believes a minority that it
+/// was removed.
+const DOUBT_TIMEOUTS: u32 = 3;
+
+/// Maximum number of remembered peers that the state does not list.
+const STRANGERS_MAX: usize = 64;
+
+/// What a peer has said last.
+#[derive(Debug, Default)]
+struct Contact {
+    told: Option<Introduction>,
+    told_at: Instant,
+    refusal: Option<(PeerRefusal, Instant)>,
+    /// It has sent a message that only voters send, while this member had the only vote.
+    acts_as_voter: bool,
+}
+
+/// What a peer holds against this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dispute {
+    /// It has another history.
+    Foreign { is_restored: bool },
+    /// It says that this member was removed.
+    Removed { is_trusted: bool },
+}
+
+/// The end of a member.
+pub(in crate::node) enum Verdict {
+    /// It halts now.
+    Halt(Fault),
+    /// It was removed, and halts after it has lingered.
+    Leave,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(in crate::node) struct Disputes {
+    own: OwnView,
+    contacts: BTreeMap<MemberId, Contact>,
+    /// Peers that were forced to go on without this member, while a majority went on with it.
+    overruled: BTreeSet<MemberId>,
+    /// A contact is new, or a heartbeat has passed.
+    is_due: bool,
+    /// When the last message of a leader has arrived.
+    led_at: Option<Instant>,
+    /// Since when a trusted peer says that this member was removed, and no leader is heard.
+    doubted_since: Option<Instant>,
+    /// The checkpoint and the commit index at the start.
+    checkpoint: Index,
+    committed: Index,
+    /// The last entry of a forced start of this member in the log, or 0.
+    forced: Index,
+    /// The newest revision that the data directory had at the start.
+    found: Revision,
+}
+
+impl Disputes {
+    /// Reads the state and the log of a starting member.
+    pub fn load(config: &NodeConfig, boot: &Boot, view: &dyn View) -> Disputes {
+        let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
+        let (member, committed) = (config.member, boot.hard_state.commit);
+        let (mut births, mut forced) = (BTreeMap::new(), Index(0));
+        for entry in boot.entries.iter().filter(|entry| entry.at.index > checkpoint) {
+            // An entry that cannot be decoded halts the member when it is applied.
+            let commands = match entry.kind {
+                EntryKind::Normal => codec::decode_entry(&entry.data),
+                _ => codec::decode_change(&entry.data).map(|command| vec![command]),
+            };
+            for command in commands.unwrap_or_default() {
+                match command.op {
+                    Op::Started { member, started } => {
+                        births.entry(member).or_insert(started.birth);
+                    }
+                    Op::Member(MemberChange::ForceNew { id })
+                        if id == member && entry.at.index <= committed =>
+                    {
+                        forced = entry.at.index;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let log = LogFacts {
+            births,
+            is_imported: checkpoint > Index(0) && known.births.is_empty(),
+            has_entries: boot.last().index > checkpoint,
+            is_forcing: forced > checkpoint,
+        };
+        let birth = config.started.map_or(0, |started| started.birth);
+        Disputes {
+            own: OwnView { member, birth, known, log },
+            contacts: BTreeMap::new(),
+            overruled: BTreeSet::new(),
+            is_due: false,
+            led_at: None,
+            doubted_since: None,
+            checkpoint,
+            committed,
+            forced,
+            found: view.mark().revision,
+        }
+    }
+
+    pub fn log_facts(&self) -> &LogFacts {
+        &self.own.log
+    }
+
+    /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
+    /// sent it that checkpoint, so it was restored.
+    pub fn log_began_late(&mut self) {
+        self.own.log.is_imported |= self.own.is_only_voter() && self.own.known.removed.is_empty();
+    }
+
+    /// The table of members has changed.
+    pub fn set_membership(&mut self, known: Membership) {
+        self.contacts.retain(|peer, _| !known.removed.contains(peer));
+        self.own.known = known;
+    }
+
+    /// An entry was applied that the log had at the start.
+    pub fn replayed(&mut self, revision: Revision) {
+        self.found = revision;
+    }
+
+    pub fn tick(&mut self) {
+        self.is_due = true;
+    }
+
+    /// A peer has introduced itself, whether this member has accepted it or not.
+    pub fn met(&mut self, now: Instant, told: Introduction) {
+        let Some(contact) = self.contact(told.peer) else { return };
+        if contact.told.as_ref().is_some_and(|before| before.birth != told.birth) {
+            *contact = Contact::default();
+        }
+        (contact.told, contact.told_at) = (Some(told), now);
+    }
+
+    /// A peer has refused this member.
+    pub fn refused(&mut self, now: Instant, peer: MemberId, why: PeerRefusal) {
+        if let Some(contact) = self.contact(peer).filter(|_| why != PeerRefusal::Unknown) {
+            contact.refusal = Some((why, now));
+        }
+    }
+
+    /// Notes a message of a peer. Returns whether the node may act on it. The only voter follows
+    /// nobody, because that could mix what it has written alone with another log.
+    pub fn heard(&mut self, now: Instant, from: MemberId, message: &Message) -> bool {
+        use RaftKind::{Append, Heartbeat, RequestPreVote, RequestVote, TimeoutNow};
+        let Message::Raft(raft) = message else { return true };
+        if !matches!(raft.kind, Append | Heartbeat | RequestVote | RequestPreVote | TimeoutNow) {
+            return true;
+        }
+        if self.own.log.is_forcing || self.own.known.removed.contains(&from) {
+            return false;
+        }
+        if self.own.is_only_voter() {
+            self.contact(from).into_iter().for_each(|contact| contact.acts_as_voter = true);
+            return false;
+        }
+        if matches!(raft.kind, Append | Heartbeat) {
+            self.led_at = Some(now);
+        }
+        true
+    }
+
+    /// The record of a peer, unless the peer was removed.
+    fn contact(&mut self, peer: MemberId) -> Option<&mut Contact> {
+        if self.own.known.removed.contains(&peer) {
+            return None;
+        }
+        if self.contacts.len() >= self.own.known.members.len() + STRANGERS_MAX {
+            self.contacts.retain(|peer, _| self.own.lists(*peer));
+        }
+        self.is_due = true;
+        Some(self.contacts.entry(peer).or_default())
+    }
+
+    /// Applies the laws. `state` is the applied state, and `durable` the end of the durable log.
+    pub fn judge(
+        &mut self,
+        node: &NodeContext<'_>,
+        raft: &Raft,
+        (state, durable): (Mark, Index),
+    ) -> Option<Verdict> {
+        self.own.log.has_entries = durable > self.checkpoint;
+        self.own.log.is_forcing = state.applied.index < self.forced;
+        if self.own.log.is_forcing || !std::mem::take(&mut self.is_due) {
+            return None;
+        }
+        let is_alone = self.own.is_only_voter();
+        // Before that, the member's own log may still have a change of the members.
+        let leads_alone = is_alone && node.role == Role::Leader && !raft.change_pending();
+        if self.has_lost_its_data(leads_alone) {
+            let has_keys = leads_alone && state.revision > Revision(1);
+            let fault = if has_keys { founded_twice } else { super::reborn };
+            return Some(Verdict::Halt(fault(node.member)));
+        }
+        if is_alone {
+            self.is_due = !leads_alone;
+            let mut contacts = self.contacts.iter().filter(|_| leads_alone);
+            let (peer, _) = contacts.find(|(peer, contact)| self.is_later(**peer, contact))?;
+            return Some(Verdict::Halt(outgrown(node.member, *peer, self.found, state.revision)));
+        }
+        if state.applied.index < self.committed {
+            return None; // the voters may still be those of the past
+        }
+        self.weigh(node)
+    }
+
+    /// Law 4. A member that founded its cluster alone has only its own word for its birth.
+    fn has_lost_its_data(&self, leads_alone: bool) -> bool {
+        let own = &self.own;
+        let began_empty = !own.log.is_imported && History::of(&own.known) == History::default();
+        let is_founder = leads_alone && own.known.removed.is_empty();
+        let is_unconfirmed = own.birth != 0 && own.birth_of(own.member) != Some(own.birth);
+        let objects = |contact: &Contact| {
+            matches!(contact.refusal, Some((PeerRefusal::Reborn, _)))
+                || contact.told.as_ref().is_some_and(|told| own.is_mistaken_by(told))
+        };
+        began_empty && (is_founder || is_unconfirmed) && self.contacts.values().any(objects)
+    }
+
+    /// Law 5: whether a peer has a later configuration of this member's own history.
+    fn is_later(&self, peer: MemberId, contact: &Contact) -> bool {
+        let own = &self.own;
+        // Earlier releases show no history. If such a peer is not listed, it could be from a
+        // cluster that was given up.
+        let has_no_past = own.known.removed.is_empty() && !own.log.is_imported;
+        if contact.acts_as_voter && (own.lists(peer) || has_no_past) {
+            return true;
+        }
+        let Some(told) = contact.told.as_ref().filter(|told| !own.is_mistaken_by(told)) else {
+            return false;
+        };
+        let (history, Some(other)) = (History::of(&own.known), told.history()) else {
+            return false;
+        };
+        // A forced cluster that knows this member's birth was forced from a later state of it.
+        let is_forced_later = history.forced == 0 && told.birth_of(own.member) == Some(own.birth);
+        let is_own = (history.restored == other.restored || own.is_related(told))
+            && (history.forced == other.forced || is_forced_later)
+            && told.members().iter().all(|listed| !own.known.removed.contains(&listed.id));
+        let is_news = |listed: &ListedMember| {
+            let known = own.known.members.get(&listed.id);
+            known.is_none_or(|known| known.is_learner && !listed.is_learner)
+        };
+        is_own && told.members().iter().any(is_news)
+    }
+
+    /// Laws 1 to 3.
+    fn weigh(&mut self, node: &NodeContext<'_>) -> Option<Verdict> {
+        let timeout = node.limits.election_timeout;
+        let dispute = |peer: &MemberId| Some((*peer, self.dispute(node, peer)?));
+        let disputes: BTreeMap<MemberId, Dispute> =
+            self.contacts.keys().filter_map(dispute).collect();
+        let history = History::of(&self.own.known);
+        let is_led = self.led_at.is_some_and(|at| node.now.since(at) < timeout);
+        if is_led || node.role == Role::Leader {
+            let is_forced = |peer: &&MemberId| {
+                let other = self.contacts[*peer].told.as_ref().and_then(Introduction::history);
+                self.own.lists(**peer) && other.is_some_and(|other| other.forced != history.forced)
+            };
+            self.overruled.extend(disputes.keys().filter(is_forced));
+            self.doubted_since = None;
+            return None;
+        }
+        let voters = self.own.known.voters().count();
+        let (majority, half) = (voters / 2 + 1, voters.div_ceil(2).max(1));
+        let count = |is_wanted: fn(&Dispute) -> bool| {
+            let said = self.own.known.voters().filter_map(|voter| disputes.get(&voter.id));
+            said.filter(|dispute| is_wanted(dispute)).count()
+        };
+        let restored = count(|said| *said == Dispute::Foreign { is_restored: true });
+        if count(|said| matches!(said, Dispute::Foreign { .. })) >= majority
+            || (history.restored == 0 && restored >= half)
+        {
+            return Some(Verdict::Halt(left_behind(node.member)));
+        }
+        const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
+        if count(|said| matches!(said, Dispute::Removed { .. })) >= majority
+            || count(|said| *said == TRUSTED) >= half
+        {
+            return Some(Verdict::Leave);
+        }
+        let is_doubted = disputes.values().any(|said| *said == TRUSTED);
+        self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(node.now));
+        let has_waited = node.now.since(self.doubted_since?) >= timeout * DOUBT_TIMEOUTS;
+        has_waited.then(|| Verdict::Halt(super::removed(node.member)))
+    }
+
+    /// What a peer has held against this member lately.
+    fn dispute(&self, node: &NodeContext<'_>, peer: &MemberId) -> Option<Dispute> {
+        let (own, contact) = (&self.own, self.contacts.get(peer)?);
+        let is_recent = |at| node.now.since(at) < node.limits.election_timeout * RECENT_TIMEOUTS;
+        let refusal = contact.refusal.filter(|(_, at)| is_recent(*at)).map(|(why, _)| why);
+        let told = contact.told.as_ref().filter(|_| is_recent(contact.told_at));
+        let other = told.and_then(Introduction::history);
+        let is_restored = other.is_some_and(|other| other.restored != 0);
+        let has_known_birth =
+            told.zip(own.birth_of(*peer)).map(|(told, birth)| told.birth == birth);
+        // A peer with another birth may only have lost its data. It has a history of its own if it
+        // was restored, or if its own log has that birth.
+        let is_established =
+            is_restored || told.is_some_and(|told| told.birth_of(*peer) == Some(told.birth));
+        let is_foreign = told.is_some_and(|told| own.is_foreign(told) || own.is_mistaken_by(told))
+            || (has_known_birth == Some(false) && is_established)
+            || matches!(refusal, Some(PeerRefusal::Reborn | PeerRefusal::OtherHistory));
+        if is_foreign {
+            return Some(Dispute::Foreign { is_restored });
+        }
+        // After a restore, a peer whose birth is unknown may be from before the restore.
+        let began_empty = History::of(&own.known).restored == 0 && !own.log.is_imported;
+        let is_trusted = has_known_birth.unwrap_or(began_empty) && !self.overruled.contains(peer);
+        (refusal == Some(PeerRefusal::Removed)).then_some(Dispute::Removed { is_trusted })
+    }
+}
+
+const OLD_COPY: &str = "this member's data directory is an old copy: its cluster has gone on";
+
+/// Whether a fault means that the only voter has met a later configuration of its own history. It
+/// must not serve from its present data again.
+pub fn is_old_copy(fault: &Fault) -> bool {
+    fault.what == OLD_COPY
+}
+
+/// The fault for which [`is_old_copy`] holds.
+pub fn old_copy(place: String, cause: String) -> Fault {
+    Fault::new(OLD_COPY, place, cause)
+}
+
+/// The fault with which the only voter halts when `peer` has a later configuration. It has started
+/// with the revision `found`, and has reached `newest`.
+fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision) -> Fault {
+    let written = match newest > found {
+        true => format!("revisions {} to {}", found.0 + 1, newest.0),
+        false => "nothing".to_owned(),
+    };
+    let cause = format!(
+        "the data say that this member has the only vote, but member {peer} has a later list of members. \
+         This member has started at revision {}, and has written {written} alone since. The cluster never \
+         gets these writes, nor those of earlier starts from this copy. Start the member with its newest \
+         data directory, or remove it from the cluster and add a new one. --force-new-cluster goes on with \
+         the copy as a separate cluster",
+        found.0
+    );
+    old_copy(member.to_string(), cause)
+}
+
+/// The fault with which a lone founder that has keys halts when a peer knows it by another birth.
+/// Only the operator knows which of the two clusters is wanted.
+fn founded_twice(member: MemberId) -> Fault {
+    Fault::new(
+        "a peer belongs to an earlier cluster that this member has founded",
+        member.to_string(),
+        "the peer knows this member with another data directory. Nothing was changed. If the cluster was \
+         founded anew on purpose, stop the members of the earlier one, and start this member again. If \
+         this member has lost its data, the earlier cluster lacks all that was written here: do not start \
+         this member again, but remove it from that cluster and add a new one",
+    )
+}
+
+/// The fault with which a member halts whose voters have another history.
+pub fn left_behind(member: MemberId) -> Fault {
+    Fault::new(
+        "the other members have another history than this one",
+        member.to_string(),
+        "either they were restored or founded anew without this member, or only this member was restored. \
+         Nothing was changed, and the others go on. To join them after their restore, move this data \
+         directory aside and restore the same snapshot here; or remove this member from their cluster \
+         and add a new one. If this member has the restored data, stop the others, restore them from the \
+         same snapshot, and start this member again",
+    )
+}

@@ -1,0 +1,100 @@
+//! Decides when a leader writes its next log batch, and keeps forwarded proposals until then.
+//!
+//! A batch costs every member a write, a flush and some messages. One more command in it costs next
+//! to nothing. So under load one batch follows the other: the next one leaves when the last one is
+//! committed and seven tenths as many new commands have arrived. After a small batch, the next one
+//! leaves as soon as the leader's own disk is free. Neither wait is longer than
+//! [`Limits::batch_spacing`], unless the maximum number of batches is on its way to the disk. So if
+//! the disk or the network takes longer, several batches are under way at a time.
+//!
+//! Laws:
+//!  1. Forwarded commands wait like the leader's own, and leave before them. Only the limit on
+//!     batches on their way to the leader's disk does not hold them back (`plan.rs`).
+//!  2. Forwarded commands are lost if the others depose this leader. The members that have forwarded
+//!     them propose them again ([`super::in_flight`]).
+//!
+//! Worked example: a batch of 40 commands leaves. 15 more commands arrive while it is written. It
+//! is committed, and its clients get their answers. When 13 of them have sent their next commands,
+//! 28 commands wait, and the next batch leaves.
+
+use crate::id::Index;
+use crate::limits::Limits;
+use crate::message::RaftMessage;
+use crate::time::Instant;
+
+/// Tenths of the size of a large batch that must have gathered before the next one leaves. With 64
+/// clients, 0 and 9 both gave fewer puts a second.
+const NEXT_BATCH_TENTHS: usize = 7;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Gathering {
+    forwarded: Vec<RaftMessage>,
+    /// Number of commands in `forwarded`, and their bytes.
+    commands: usize,
+    bytes: usize,
+    /// Commands that were proposed since the last batch left.
+    proposed: usize,
+    before: Batch,
+}
+
+/// The batch that left last.
+#[derive(Debug, Default)]
+struct Batch {
+    last: Index,
+    since: Instant,
+    commands: usize,
+}
+
+impl Gathering {
+    /// Keeps a follower's proposal, which has this number of commands.
+    pub fn keep(&mut self, proposal: RaftMessage, commands: usize) {
+        self.commands += commands;
+        self.bytes += proposal.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        self.forwarded.push(proposal);
+    }
+
+    /// Bytes of the forwarded proposals.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether there are no forwarded proposals.
+    pub fn is_empty(&self) -> bool {
+        self.forwarded.is_empty()
+    }
+
+    /// Removes and returns the forwarded proposals, which are then proposed.
+    pub fn take(&mut self) -> Vec<RaftMessage> {
+        self.bytes = 0;
+        self.proposed += std::mem::take(&mut self.commands);
+        std::mem::take(&mut self.forwarded)
+    }
+
+    /// Counts commands of the leader's own that were proposed.
+    pub fn proposed(&mut self, commands: usize) {
+        self.proposed += commands;
+    }
+
+    /// All proposed commands leave as one batch, which ends at `last`.
+    pub fn leaves(&mut self, now: Instant, last: Index) {
+        self.before = Batch { last, since: now, commands: std::mem::take(&mut self.proposed) };
+    }
+
+    /// The earliest time for the next batch. The leader's own log is durable up to `durable`, and
+    /// committed up to `commit`. `queued` is the number of the leader's own commands that wait.
+    pub fn next_from(
+        &self,
+        durable: Index,
+        commit: Index,
+        queued: usize,
+        limits: &Limits,
+    ) -> Instant {
+        let Batch { last, since, commands } = self.before;
+        let is_due = match commands < limits.large_batch_commands {
+            true => last <= durable,
+            false => last <= commit && self.commands + queued >= commands * NEXT_BATCH_TENTHS / 10,
+        };
+        if is_due { Instant(0) } else { since + limits.batch_spacing }
+    }
+}

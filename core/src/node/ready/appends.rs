@@ -1,0 +1,91 @@
+//! Tracks the log batches on their way to the disk, and the end of the durable log.
+//!
+//! Leaves out the consequences of a durable batch.
+//!
+//! Laws:
+//!  1. Batches are numbered without gaps, and are durable in that order.
+//!  2. A batch without entries ends where the one before it does.
+//!
+//! Worked example: batches 4 and 5 are under way, up to 90@2 and 94@2. Once 4 is durable, so is the
+//! log up to 90@2.
+
+use std::collections::VecDeque;
+
+use crate::entry::{Append, Entry, HardState};
+use crate::id::{Position, WalSeq};
+use crate::time::Instant;
+
+/// A batch on its way to the disk.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct Appended {
+    seq: WalSeq,
+    /// The end of the log after this batch.
+    pub last: Position,
+    /// When it was ordered.
+    pub since: Instant,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(in crate::node) struct Appends {
+    next: WalSeq,
+    synced: WalSeq,
+    durable: Position,
+    under_way: VecDeque<Appended>,
+}
+
+impl Appends {
+    /// For a start: the last batch in the log, and the end of the log.
+    pub fn new(last: WalSeq, durable: Position) -> Appends {
+        Appends { next: last.next(), synced: last, durable, under_way: VecDeque::new() }
+    }
+
+    /// Makes the next batch.
+    pub fn order(&mut self, now: Instant, hard_state: HardState, entries: Vec<Entry>) -> Append {
+        let seq = self.next;
+        let before = self.under_way.back().map_or(self.durable, |appended| appended.last);
+        let last = entries.last().map_or(before, |entry| entry.at);
+        self.under_way.push_back(Appended { seq, last, since: now });
+        self.next = seq.next();
+        Append { seq, hard_state, entries }
+    }
+
+    /// All batches up to this one are durable.
+    pub fn synced(&mut self, seq: WalSeq) {
+        self.synced = seq;
+        while let Some(appended) = self.under_way.pop_front_if(|appended| appended.seq <= seq) {
+            self.durable = appended.last;
+        }
+    }
+
+    /// A snapshot has replaced the log, which begins after it.
+    pub fn restart(&mut self, at: Position) {
+        self.durable = at;
+        self.under_way.clear();
+    }
+
+    /// The last batch that was ordered.
+    pub fn newest(&self) -> WalSeq {
+        WalSeq(self.next.0 - 1)
+    }
+
+    /// The last batch that is durable.
+    pub fn newest_synced(&self) -> WalSeq {
+        self.synced
+    }
+
+    /// Number of batches that are not durable yet.
+    pub fn in_flight(&self) -> u64 {
+        self.newest().0 - self.synced.0
+    }
+
+    /// The oldest batch that is not durable yet.
+    pub fn oldest(&self) -> Option<&Appended> {
+        self.under_way.front()
+    }
+
+    /// The end of the durable log.
+    pub fn durable(&self) -> Position {
+        self.durable
+    }
+}

@@ -1,0 +1,168 @@
+//! Takes the requests of clients, proposes their commands, and answers requests whose deadline has
+//! passed.
+
+use std::collections::BTreeSet;
+
+use super::by_sequence::OpenRequest;
+use crate::api::rejection::Rejection;
+use crate::api::request::{Ask, Op, Request};
+use crate::api::response::{Body, Response};
+use crate::api::status::REPLAYED_BYTES;
+use crate::entry::command::Command;
+use crate::id::{Index, RequestId, Revision};
+use crate::node::fact::Fact;
+use crate::node::leases::LeaseQuestion;
+use crate::node::output::Output;
+use crate::node::{IndexWaiter, Node, NodeContext};
+use crate::time::Instant;
+
+impl Node {
+    /// Takes a client's request. A refused request is answered at the end of the turn.
+    pub(in crate::node) fn admit(&mut self, now: Instant, request: Request) {
+        let Request { id, identity, ask, deadline } = request;
+        let is_proposal = matches!(ask, Ask::Propose(_));
+        self.requests.add(id.sequence, OpenRequest { deadline, is_proposal });
+        if self.requests.len() > self.config.limits.pending_commands_max {
+            return self.requests.answer(id, Err(Rejection::TooManyRequests));
+        }
+        match ask {
+            Ask::Propose(op @ Op::Member(_)) => {
+                self.members.admit_change(deadline, Command { id, identity, op });
+            }
+            Ask::Propose(op) => self.admit_command(Command { id, identity, op }),
+            Ask::ReadIndex => self.reads.join(IndexWaiter::Request(id)),
+            Ask::LeaseKeepAlive { id: lease } => {
+                self.ask_lease(now, id, LeaseQuestion { lease, renew: true });
+            }
+            Ask::LeaseTimeToLive { id: lease } => {
+                self.ask_lease(now, id, LeaseQuestion { lease, renew: false });
+            }
+            Ask::LeasesByTimeLeft => {
+                let list = self.leases.list();
+                let response = self.response(Body::LeasesByTimeLeft(list));
+                self.requests.answer(id, Ok(response));
+            }
+            Ask::TransferLeadership | Ask::MoveLeader { .. } => {
+                self.hand_over(&ask);
+                // The answer does not depend on the state, so its header has revision 0.
+                let (revision, term) = (Revision(0), self.raft.term());
+                let response = Response { revision, term, body: Body::TransferLeadership };
+                self.requests.answer(id, Ok(response));
+            }
+        }
+    }
+
+    fn ask_lease(&mut self, now: Instant, id: RequestId, question: LeaseQuestion) {
+        let context = NodeContext::new(now, &self.config, &self.raft);
+        self.leases.take_question(&context, id, question, &mut self.reads);
+    }
+
+    fn admit_command(&mut self, command: Command) {
+        let id = command.id;
+        if self.space.has_no_room_for(&command.op, &self.machine) {
+            return self.space.refuse(id, &self.machine, &mut self.requests);
+        }
+        let admitted = match self.unsaved.is_high() && command.op.needs_space() {
+            true => self.unsaved.hold(command, &self.config.limits),
+            false => self.proposer.admit(&command, &self.config.limits),
+        };
+        if let Err(rejection) = admitted {
+            self.requests.answer(id, Err(rejection));
+        }
+    }
+
+    /// Queues the writes that have waited for a checkpoint long enough. If there is no space for
+    /// them any more, they are refused.
+    pub(in crate::node) fn release_writes(&mut self, now: Instant) {
+        for command in self.unsaved.release(now, self.space.is_disk_full(), &self.config.limits) {
+            if self.space.has_no_room_for(&command.op, &self.machine) {
+                self.space.refuse(command.id, &self.machine, &mut self.requests);
+            } else if let Err(rejection) = self.proposer.admit(&command, &self.config.limits) {
+                self.requests.answer(command.id, Err(rejection));
+            }
+        }
+    }
+
+    /// Gives the leadership to the member that `ask` names, or to one that is up to date. A member
+    /// that is about to stop also saves its state if a restart would otherwise replay much.
+    fn hand_over(&mut self, ask: &Ask) {
+        self.proposer.propose_gathered(&mut self.raft);
+        if let Ask::MoveLeader { to } = ask {
+            return self.raft.move_leader(*to);
+        }
+        self.raft.transfer_leadership(Index(0));
+        if self.replay_bytes() >= REPLAYED_BYTES {
+            self.checkpoints.want();
+        }
+    }
+
+    /// Proposes the commands that followers have forwarded, then those in the queue, in as few
+    /// entries as the limits allow. Commands stay queued if raft drops the proposal, or if the turn
+    /// has proposed enough bytes.
+    pub(in crate::node) fn propose(&mut self, now: Instant) {
+        self.proposer.drop_unless_leader(self.raft.role());
+        let limits = &self.config.limits;
+        // Forwarded proposals wait only until they are as many bytes as one turn may propose, unless
+        // this member cannot apply them.
+        let is_full = self.proposer.is_gathering_full(limits) && !self.has_too_many_entries();
+        if is_full || self.plan(None).proposes_from <= now {
+            self.proposer.propose_gathered(&mut self.raft);
+        }
+        let if_lost = self.members.if_lost(&self.raft);
+        let mut bytes = 0;
+        while bytes < self.config.limits.turn_bytes_max
+            && !self.proposer.is_queue_empty()
+            && self.plan(None).proposes_from <= now
+        {
+            let audit =
+                self.auditor.take_unpublished().map(|audit| self.proposer.own(Op::Audit(audit)));
+            let (limits, raft) = (&self.config.limits, &mut self.raft);
+            let Some(next) = self.proposer.propose_next(audit.as_ref(), if_lost, limits, raft)
+            else {
+                return;
+            };
+            bytes += next;
+        }
+    }
+
+    /// Answers the requests whose deadline has passed. Their commands may still take effect.
+    pub(in crate::node) fn expire_requests(&mut self, now: Instant, out: &mut Output) {
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        let is_cut_off = |leader| leader != node.member && !self.members.is_connected(leader);
+        let late = if self.leadership.has_lost_leader_lately(&node) {
+            Rejection::TimeoutLeaderFail
+        } else if node.leader.is_some_and(is_cut_off) {
+            Rejection::TimeoutConnectionLost
+        } else {
+            Rejection::Timeout
+        };
+        // Lease questions that found no leader time out as `NoLeader`, as in etcd.
+        let without_leader = match node.leader {
+            None => self.leases.forwarded_requests(),
+            Some(_) => BTreeSet::new(),
+        };
+        let mut failed = 0;
+        while let Some((id, first)) = self.requests.first_late(now) {
+            failed += usize::from(first.is_proposal);
+            let late = match self.space.forget(id.sequence) {
+                true => Rejection::NoSpace,
+                false if without_leader.contains(&id) => Rejection::NoLeader,
+                false => late,
+            };
+            self.requests.answer(id, Err(late));
+        }
+        if failed > 0 {
+            out.facts.push(Fact::ProposalsFailed { commands: failed });
+        }
+        let requests = &self.requests;
+        self.members.drop_late(now, requests);
+        self.proposer.drop_late(requests);
+        self.unsaved.drop_late(requests);
+        self.reads.retain(|reader| match reader {
+            IndexWaiter::Request(id) => requests.is_open(id.sequence),
+            IndexWaiter::Archive => true,
+            IndexWaiter::Lease(work) => work.deadline > now,
+        });
+        self.leases.drop_late(now, requests);
+    }
+}

@@ -1,0 +1,70 @@
+//! Chooses value segments that a checkpoint writes again as one, with all their records.
+//!
+//! A member with few writes makes a small segment at each checkpoint. Eight neighbours become one
+//! when they are small and of similar size. So the number of files follows the size of the data.
+//!
+//! Law: a merged segment is at least four times as large as each of its parts. So a record is
+//! merged only a few times.
+//!
+//! Worked example, in MiB: of the segments 64, 8, 1, 1, 1, 1, 1, 1, 1, none are merged. After the
+//! next one of 1 MiB, the last eight become one.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::data_files::Formats;
+use crate::values::sealed::Sealed;
+
+/// The number of segments that become one.
+const TOGETHER: usize = 8;
+
+/// The segments to write again, if there are any. Their records have at most `bytes_max` bytes,
+/// unless it is a single segment that other members cannot read.
+pub(crate) fn choose(
+    segments: &[Arc<Sealed>],
+    bytes_max: u64,
+    formats: Formats,
+) -> Option<Range<usize>> {
+    let sizes: Vec<u64> = segments.iter().map(|segment| segment.footer.kv_bytes).collect();
+    let is_unreadable =
+        |at: &usize| formats == Formats::First && segments[*at].footer.is_compressed;
+    let Some(first) = (0..segments.len()).find(is_unreadable) else {
+        return small_group(&sizes, bytes_max / (2 * TOGETHER as u64));
+    };
+    let mut bytes = sizes[first];
+    let more = (first + 1..segments.len()).take_while(|at| {
+        bytes += sizes[*at];
+        is_unreadable(at) && bytes <= bytes_max
+    });
+    Some(first..first + 1 + more.count())
+}
+
+/// The newest neighbours that have fewer than `small_bytes` each, and together at least four times
+/// as many as the largest.
+fn small_group(sizes: &[u64], small_bytes: u64) -> Option<Range<usize>> {
+    let start = sizes.windows(TOGETHER).rposition(|group| {
+        let largest = *group.iter().max().expect("a window is not empty");
+        largest < small_bytes && largest * 4 <= group.iter().sum()
+    })?;
+    Some(start..start + TOGETHER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_segments_stay_few_and_are_seldom_written_again() {
+        let (mut sizes, mut written) = (vec![5000], 0);
+        for _ in 0..10_000 {
+            sizes.push(1);
+            if let Some(group) = small_group(&sizes, 1000) {
+                let bytes: u64 = sizes[group.clone()].iter().sum();
+                sizes.splice(group, [bytes]);
+                written += bytes;
+            }
+            assert!(sizes.len() < 40 && sizes[0] == 5000, "{sizes:?}");
+        }
+        assert!(written <= 5 * 10_000, "{written}");
+    }
+}

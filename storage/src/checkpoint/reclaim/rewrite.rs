@@ -1,0 +1,79 @@
+//! Writes the readable records of some segments to one new segment.
+//!
+//! Worked example: there are `r2.0`, `r3.0`, `r5.0` and `r6.0`. The bound is `r6.0`, and `r3.0` can
+//! be read, too. Then `r3.0` and `r6.0` are written.
+
+use std::ops::ControlFlow;
+
+use holdfast_core::id::RevSub;
+use holdfast_core::store::Fault;
+
+use super::Readable;
+use crate::disk::{Buffer, FileName};
+use crate::sizes::Sizes;
+use crate::values::Values;
+use crate::values::sealed::Sealed;
+use crate::values::writer::SegmentWriter;
+
+/// A segment that is being rewritten.
+pub(crate) struct Rewriting {
+    /// The position of the new segment among those that stay.
+    pub(crate) position: usize,
+    old: Values,
+    readable: Readable,
+    next: RevSub,
+    sizes: Sizes,
+    writer: SegmentWriter,
+}
+
+impl Rewriting {
+    /// Begins a segment that will be at `position`. At least one record of `old` must be readable.
+    pub(crate) fn new(
+        writer: SegmentWriter,
+        position: usize,
+        old: Values,
+        readable: Readable,
+        sizes: Sizes,
+    ) -> Rewriting {
+        Rewriting { position, old, readable, next: RevSub::default(), sizes, writer }
+    }
+
+    /// Appends the next bytes to `out`, which must be empty. Returns whether they are the last.
+    /// Appends nothing if many records were read and few of them are readable.
+    pub(crate) fn next(&mut self, out: &mut Buffer) -> Result<bool, Fault> {
+        let Rewriting { old, readable, next, sizes, writer, .. } = self;
+        let Sizes { piece_bytes, step_bytes, .. } = *sizes;
+        let (mut bytes, mut paused, mut found) = (0, false, Ok(true));
+        writer.resume(out);
+        old.scan(*next, &mut |record| {
+            *next = record.at;
+            paused = out.len() >= piece_bytes || bytes >= step_bytes;
+            if paused {
+                return ControlFlow::Break(());
+            }
+            bytes += record.kv.len();
+            found = readable.has(record.at);
+            match found {
+                Ok(true) => {
+                    if let Some(block) = writer.push(record, out) {
+                        old.source.written(block, false);
+                    }
+                }
+                Ok(false) => {}
+                Err(_) => return ControlFlow::Break(()),
+            }
+            ControlFlow::Continue(())
+        })?;
+        found?;
+        if !paused {
+            readable.end()?;
+            old.source.written(writer.close(out), false);
+        }
+        Ok(writer.pause(out))
+    }
+
+    /// The segment that was written.
+    pub(crate) fn finish(self, name: FileName) -> Sealed {
+        self.writer.finish(name)
+    }
+}

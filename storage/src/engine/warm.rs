@@ -1,0 +1,100 @@
+//! Fills the cache with the newest value of every key, when readers keep missing it.
+//!
+//! A member begins with an empty cache. Reading the files from front to back fills it with a
+//! fraction of the work of reading them block by block. So a pass over all files begins when
+//! readers have missed a share of the blocks, if the newest values fit into the cache. Left out:
+//! faults. They end the pass, and a reader that needs the block reports them.
+//!
+//! Laws:
+//!  1. A pass pushes nothing out of the cache.
+//!  2. The first pass needs misses of 1/64 of all blocks. Each later one needs new misses of 1/4,
+//!     which cost about as much as the pass.
+//!
+//! Worked example: the files have 160,000 blocks. A list of all keys misses 2,500 of them, and a
+//! pass begins beside it. The list finds more and more values in the cache.
+
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::id::RevSub;
+use holdfast_core::store::View;
+
+use crate::disk::{DiskOp, Job};
+use crate::sizes::Sizes;
+use crate::snapshot::Snapshot;
+use crate::values::block::RawRecord;
+use crate::values::cache::ITEM_OVERHEAD;
+
+/// The pieces that one disk operation reads.
+const PIECES_PER_STEP: usize = 16;
+
+/// The state of the passes.
+#[derive(Debug, Default)]
+pub(crate) struct Warming {
+    /// The cache's count of disk reads at the end of the last pass.
+    reads: Option<u64>,
+    /// The running disk operation. It sends where the pass continues, if it does.
+    step: Option<(u64, Receiver<RevSub>)>,
+}
+
+impl Warming {
+    /// Whether a pass should begin now.
+    pub(crate) fn is_due(&self, state: &Snapshot, sizes: Sizes) -> bool {
+        if self.step.is_some() {
+            return false;
+        }
+        let (values, cache) = (state.values(), &state.values().source.cache);
+        let misses = cache.disk_reads() - self.reads.unwrap_or(0);
+        if misses < sizes.warming_misses.max(1) {
+            return false;
+        }
+        let footers = || values.sealed.iter().map(|segment| &segment.footer);
+        let blocks: u64 = footers().map(|footer| footer.blocks.len() as u64).sum();
+        let records: u64 = footers().map(|footer| footer.records).sum();
+        let bytes: u64 = footers().map(|footer| footer.kv_bytes).sum();
+        // Small records are cached in blocks, with little overhead each.
+        let each = bytes / records.max(1);
+        let newest = state.root().stats().live * (each + (ITEM_OVERHEAD as u64).min(each / 8));
+        let share = if self.reads.is_none() { 64 } else { 4 };
+        misses >= blocks / share && newest <= cache.limit() as u64
+    }
+
+    /// The operation that continues a pass at `from`. It gets this number.
+    pub(crate) fn step(&mut self, number: u64, state: Snapshot, from: RevSub) -> DiskOp {
+        let (sender, next) = sync_channel(1);
+        self.step = Some((number, next));
+        DiskOp::Compute(Job::new(move || {
+            if let Some(next) = (0..PIECES_PER_STEP).try_fold(from, |from, _| piece(&state, from)) {
+                // Nobody takes the result if the engine is gone.
+                let _ = sender.send(next);
+            }
+            DiskOp::Finished(Ok(()))
+        }))
+    }
+
+    /// Handles a completed operation. Returns where the pass continues, if it was a step of one that
+    /// does.
+    pub(crate) fn completed(&mut self, number: u64, state: &Snapshot) -> Option<RevSub> {
+        let (_, next) = self.step.take_if(|(running, _)| *running == number)?;
+        self.reads = Some(state.values().source.cache.disk_reads());
+        next.try_recv().ok()
+    }
+}
+
+/// Reads a piece of the files, from the block of `from` on. Returns where the next piece begins,
+/// unless the pass is over.
+fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
+    let (values, source) = (state.values(), &state.values().source);
+    let segment = values.sealed.get(values.segment_at(from))?;
+    let first = segment.footer.block_of(from).unwrap_or(0);
+    let blocks = segment.blocks(source, first, source.piece_bytes).ok()?;
+    let is_newest = |record: &RawRecord<'_>| {
+        let row = KeyValue::decode(record.kv).and_then(|pair| state.row(pair.key));
+        !record.tombstone && row.is_some_and(|row| row.modified == record.at)
+    };
+    for (number, block) in (first..).zip(&blocks) {
+        source.cache.insert_ahead(source.history, segment.block_id(number), block, &is_newest);
+    }
+    let behind = RevSub { sub: segment.last().sub.checked_add(1)?, ..segment.last() };
+    Some(segment.footer.blocks.get(first + blocks.len()).map_or(behind, |block| block.first))
+}

@@ -1,0 +1,178 @@
+//! Reads the files of a state from the disk, and checks that they are whole and belong together.
+//!
+//! The engine loads its own state this way when it is opened, and the snapshots that other members
+//! send. All functions block.
+//!
+//! Left out: the blocks of value segments. They are verified when they are read.
+//!
+//! Worked example: a manifest says that its page file has the checksum 7. [`load_tree`] reads the
+//! file to its end, and refuses the tree if the checksum is 8.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use holdfast_core::store::Fault;
+
+use crate::data_files::{DataFile, Kind};
+use crate::disk::{BLOCK, Disk};
+use crate::row;
+use crate::state_files::changes;
+use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
+use crate::tree::{Tree, TreeLoader};
+use crate::values::sealed::Sealed;
+
+/// The first part of the message when a member cannot use its data.
+pub(crate) const OPENING: &str = "cannot open the data of this member; restore it from a snapshot, \
+                                  or remove the member and add it again";
+
+/// Reads a manifest, and its checksum.
+pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {
+    let damaged = |cause: String| Fault::new(OPENING, file.name.to_string(), cause);
+    if file.len > MANIFEST_BYTES_MAX {
+        return Err(damaged(format!("a manifest of {} bytes is not ours", file.len)));
+    }
+    let mut bytes = vec![0; file.len as usize];
+    disk.read(&file.name, 0, &mut bytes).map_err(|error| damaged(error.to_string()))?;
+    Manifest::decode(&bytes).map_err(damaged)
+}
+
+/// Loads a key tree at once.
+pub(crate) fn load_tree(
+    disk: &dyn Disk,
+    files: &IndexFiles,
+    piece_bytes: usize,
+) -> Result<Tree, Fault> {
+    let mut loader = IndexLoader::new(files, piece_bytes)?;
+    loop {
+        if let Some(tree) = loader.step(disk)? {
+            return Ok(tree);
+        }
+    }
+}
+
+/// Loads a key tree in steps. Verifies the checksum of each file, and that this program can decode
+/// every row.
+pub(crate) struct IndexLoader {
+    files: IndexFiles,
+    piece_bytes: usize,
+    /// The memory for the bytes that a step reads.
+    bytes: Vec<u8>,
+    /// `None` after the last step.
+    stage: Option<Stage>,
+}
+
+enum Stage {
+    /// Reading the page file from this offset on, with the checksum of the bytes before.
+    Pages(TreeLoader, u64, crc32fast::Hasher),
+    /// Checking the rows from this key on.
+    Rows(Tree, Vec<u8>),
+    /// Applying the change file with this number.
+    Changes(Tree, usize),
+}
+
+impl IndexLoader {
+    /// A step will read `piece_bytes` of pages, or one change file.
+    pub(crate) fn new(files: &IndexFiles, piece_bytes: usize) -> Result<IndexLoader, Fault> {
+        let pages = TreeLoader::new(files.root, &Kind::Pages.file(files.pages.id).0)?;
+        let stage = Some(Stage::Pages(pages, 0, crc32fast::Hasher::new()));
+        Ok(IndexLoader { files: files.clone(), piece_bytes, bytes: Vec::new(), stage })
+    }
+
+    /// Does the next step. Returns the tree after the last one. Do not call it again then, or after
+    /// a fault.
+    pub(crate) fn step(&mut self, disk: &dyn Disk) -> Result<Option<Tree>, Fault> {
+        self.stage = Some(match self.stage.take().expect("the last step was not the end") {
+            Stage::Pages(pages, offset, crc) => self.read_pages(disk, pages, offset, crc)?,
+            Stage::Rows(tree, from) => match self.check_rows(&tree, &from)? {
+                Some(next) => Stage::Rows(tree, next),
+                None => Stage::Changes(tree, 0),
+            },
+            Stage::Changes(mut tree, number) => {
+                let Some(file) = self.files.changes.get(number) else { return Ok(Some(tree)) };
+                self.apply(disk, *file, &mut tree)?;
+                Stage::Changes(tree, number + 1)
+            }
+        });
+        Ok(None)
+    }
+
+    fn read_pages(
+        &mut self,
+        disk: &dyn Disk,
+        mut pages: TreeLoader,
+        offset: u64,
+        mut crc: crc32fast::Hasher,
+    ) -> Result<Stage, Fault> {
+        let len = (self.files.pages.len - offset).min(self.piece_bytes as u64) as usize;
+        if len < BLOCK {
+            let tree = pages.into_tree()?;
+            return match crc.finalize() == self.files.pages.crc {
+                true => Ok(Stage::Rows(tree, Vec::new())),
+                false => Err(self.damaged_pages("the checksum of the pages does not match")),
+            };
+        }
+        self.bytes.resize(len / BLOCK * BLOCK, 0);
+        let read = disk.read(&Kind::Pages.file(self.files.pages.id), offset, &mut self.bytes);
+        read.map_err(|error| self.damaged_pages(error))?;
+        crc.update(&self.bytes);
+        for page in self.bytes.as_chunks_mut().0 {
+            if !pages.is_complete() {
+                pages.push(page)?;
+            }
+        }
+        Ok(Stage::Pages(pages, offset + self.bytes.len() as u64, crc))
+    }
+
+    /// Checks some rows. Returns the key of the next one, if there is one.
+    fn check_rows(&self, tree: &Tree, from: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let (mut bytes, mut next, mut is_valid) = (0, None, true);
+        tree.scan(from, None, &mut |key, value| {
+            if bytes >= self.piece_bytes {
+                next = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            (bytes, is_valid) = (bytes + key.len() + value.len(), row::is_valid(key, value));
+            if is_valid { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        match is_valid {
+            true => Ok(next),
+            false => Err(self.damaged_pages(row::UNKNOWN)),
+        }
+    }
+
+    fn apply(&mut self, disk: &dyn Disk, file: FileRef, tree: &mut Tree) -> Result<(), Fault> {
+        let name = Kind::Changes.file(file.id);
+        let damaged = |cause: &dyn std::fmt::Display| Fault::new(OPENING, name.to_string(), cause);
+        if file.len > changes::FILE_BYTES_MAX {
+            return Err(damaged(&format!("a change file of {} bytes is not ours", file.len)));
+        }
+        self.bytes.resize(file.len as usize, 0);
+        disk.read(&name, 0, &mut self.bytes).map_err(|error| damaged(&error))?;
+        if crc32fast::hash(&self.bytes) != file.crc {
+            return Err(damaged(&"the checksum of the changes does not match"));
+        }
+        changes::apply(&self.bytes, tree).map_err(|cause| damaged(&cause))
+    }
+
+    fn damaged_pages(&self, cause: impl std::fmt::Display) -> Fault {
+        Fault::new(OPENING, Kind::Pages.file(self.files.pages.id).to_string(), cause)
+    }
+}
+
+/// Opens a segment of a manifest. `before` is the segment before it.
+pub(crate) fn open_segment(
+    disk: &dyn Disk,
+    reference: FileRef,
+    file: Arc<DataFile>,
+    before: Option<&Sealed>,
+) -> Result<Sealed, Fault> {
+    let damaged = |cause| Fault::new(OPENING, Kind::Values.file(reference.id).to_string(), cause);
+    let segment = Sealed::open(disk, file)?;
+    if FileRef::of(&segment) != reference {
+        return Err(damaged("it is another segment than the manifest names"));
+    }
+    match before.is_some_and(|before| before.last() >= segment.first()) {
+        true => Err(damaged("its revisions overlap those of the segment before it")),
+        false => Ok(segment),
+    }
+}

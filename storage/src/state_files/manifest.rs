@@ -1,0 +1,198 @@
+//! The manifest: the file that lists the files of a state.
+//!
+//! ```text
+//! manifest   magic "HFMANIFS" | format u32 | segments u32 | id u64 | cluster u64
+//!            | mark: index u64, term u64, revision i64, compacted i64
+//!            | root: page u64, crc32 u32 | pages: id u64, length u64, crc32 u32
+//!            | per segment: id u64, length u64, footer crc32 u32
+//!            | only in format 2: change files u32, per file: id u64, length u64, crc32 u32
+//!            | zeros | crc32 u32        the length is a multiple of 4096
+//! ```
+//!
+//! The manifest's crc covers everything before it. The crc of the pages and of changes covers their
+//! whole file, and that of a segment covers its footer. So the manifest's crc identifies the whole
+//! state. A manifest without change files has format 1.
+//!
+//! Left out: the superblock, which says whose manifest counts.
+//!
+//! Worked example: a state has one value segment and a page file. Its manifest is one block long,
+//! and lists both with their lengths and checksums.
+
+use holdfast_core::id::{ClusterId, Index, Position, Revision, Term};
+use holdfast_core::store::Mark;
+
+use crate::data_files::{DataFile, Kind};
+use crate::disk::BLOCK;
+use crate::numbers::{Reader, put_i64, put_u32, put_u64};
+use crate::tree::PageRef;
+use crate::values::sealed::Sealed;
+
+/// The largest manifest that is accepted. It has room for three million segments.
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+
+const MAGIC: &[u8; 8] = b"HFMANIFS";
+const FORMAT_PAGES: u32 = 1;
+const FORMAT_CHANGES: u32 = 2;
+
+/// The files of a state, with their checksums.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Manifest {
+    pub(crate) id: u64,
+    pub(crate) cluster: ClusterId,
+    pub(crate) mark: Mark,
+    pub(crate) index: IndexFiles,
+    pub(crate) segments: Vec<FileRef>,
+}
+
+/// The files of a key tree: all pages of an earlier version, and the changes since, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct IndexFiles {
+    pub(crate) root: PageRef,
+    pub(crate) pages: FileRef,
+    pub(crate) changes: Vec<FileRef>,
+}
+
+impl IndexFiles {
+    /// The files, the page file last.
+    pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
+        let changes = self.changes.iter().map(|file| file.file(Kind::Changes));
+        changes.chain([self.pages.file(Kind::Pages)])
+    }
+}
+
+/// Identifies a manifest and its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ManifestRef {
+    pub(crate) id: u64,
+    pub(crate) len: u64,
+    pub(crate) crc: u32,
+}
+
+/// A file, and the crc that identifies its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileRef {
+    pub(crate) id: u64,
+    pub(crate) len: u64,
+    pub(crate) crc: u32,
+}
+
+impl FileRef {
+    /// The reference to a sealed segment.
+    pub(crate) fn of(segment: &Sealed) -> FileRef {
+        FileRef { id: segment.footer.segment, len: segment.file.len, crc: segment.crc }
+    }
+
+    /// The file that it refers to.
+    pub(crate) fn file(self, kind: Kind) -> DataFile {
+        DataFile::new(kind, self.id, self.len)
+    }
+
+    fn put(self, out: &mut Vec<u8>) {
+        put_u64(out, self.id);
+        put_u64(out, self.len);
+        put_u32(out, self.crc);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Option<FileRef> {
+        Some(FileRef { id: reader.u64()?, len: reader.u64()?, crc: reader.u32()? })
+    }
+}
+
+impl Manifest {
+    /// Its bytes, and the reference to it for the superblock.
+    pub(crate) fn encode(&self) -> (Vec<u8>, ManifestRef) {
+        let mut out = Vec::with_capacity(BLOCK);
+        out.extend_from_slice(MAGIC);
+        let changes = &self.index.changes;
+        put_u32(&mut out, if changes.is_empty() { FORMAT_PAGES } else { FORMAT_CHANGES });
+        put_u32(&mut out, self.segments.len() as u32);
+        put_u64(&mut out, self.id);
+        put_u64(&mut out, self.cluster.0);
+        put_mark(&mut out, &self.mark);
+        put_page(&mut out, self.index.root);
+        self.index.pages.put(&mut out);
+        self.segments.iter().for_each(|segment| segment.put(&mut out));
+        if !changes.is_empty() {
+            put_u32(&mut out, changes.len() as u32);
+            changes.iter().for_each(|file| file.put(&mut out));
+        }
+        out.resize((out.len() + 4).next_multiple_of(BLOCK) - 4, 0);
+        let crc = crc32fast::hash(&out);
+        put_u32(&mut out, crc);
+        let len = out.len() as u64;
+        (out, ManifestRef { id: self.id, len, crc })
+    }
+
+    /// Decodes a manifest. Also returns its crc.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Manifest, u32), String> {
+        let (covered, stated) = bytes.split_last_chunk::<4>().ok_or("it is too short")?;
+        let mut reader = Reader::new(covered);
+        if reader.take(8) != Some(MAGIC) {
+            return Err("it is not a manifest".into());
+        }
+        let crc = crc32fast::hash(covered);
+        if crc != u32::from_le_bytes(*stated) {
+            return Err("its checksum does not match".into());
+        }
+        let format = reader.u32().ok_or("it is too short")?;
+        if !(FORMAT_PAGES..=FORMAT_CHANGES).contains(&format) {
+            return Err(format!("its format is {format}; this program reads formats 1 and 2"));
+        }
+        let manifest = Manifest::fields(&mut reader, format).ok_or("it is too short")?;
+        Ok((manifest, crc))
+    }
+
+    fn fields(reader: &mut Reader<'_>, format: u32) -> Option<Manifest> {
+        let segments = reader.u32()?;
+        let (id, cluster) = (reader.u64()?, ClusterId(reader.u64()?));
+        let mark = take_mark(reader)?;
+        let root = take_page(reader)?;
+        let pages = FileRef::take(reader)?;
+        let segments = (0..segments).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
+        let changes = if format == FORMAT_CHANGES { reader.u32()? } else { 0 };
+        let changes = (0..changes).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
+        Some(Manifest { id, cluster, mark, index: IndexFiles { root, pages, changes }, segments })
+    }
+
+    /// All files of the state except the manifest itself, in the order in which they are sent.
+    pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
+        self.segments.iter().map(|file| file.file(Kind::Values)).chain(self.index.files())
+    }
+}
+
+/// Appends a mark.
+pub(crate) fn put_mark(out: &mut Vec<u8>, mark: &Mark) {
+    put_position(out, mark.applied);
+    put_i64(out, mark.revision.0);
+    put_i64(out, mark.compacted.0);
+}
+
+/// Reads a mark.
+pub(crate) fn take_mark(reader: &mut Reader<'_>) -> Option<Mark> {
+    let applied = take_position(reader)?;
+    let revision = Revision(reader.i64()?);
+    Some(Mark { applied, revision, compacted: Revision(reader.i64()?) })
+}
+
+/// Appends the address of a page.
+pub(crate) fn put_page(out: &mut Vec<u8>, page: PageRef) {
+    put_u64(out, page.page);
+    put_u32(out, page.crc);
+}
+
+/// Reads the address of a page.
+pub(crate) fn take_page(reader: &mut Reader<'_>) -> Option<PageRef> {
+    Some(PageRef { page: reader.u64()?, crc: reader.u32()? })
+}
+
+/// Appends a log position.
+pub(crate) fn put_position(out: &mut Vec<u8>, at: Position) {
+    put_u64(out, at.index.0);
+    put_u64(out, at.term.0);
+}
+
+/// Reads a log position.
+pub(crate) fn take_position(reader: &mut Reader<'_>) -> Option<Position> {
+    let index = Index(reader.u64()?);
+    Some(Position { index, term: Term(reader.u64()?) })
+}

@@ -1,0 +1,355 @@
+//! A cache of verified values, which all snapshots of an engine share.
+//!
+//! Large records are cached one by one, under their revisions. So a replaced value does not stay in
+//! memory because its neighbour is read, and a record stays cached when it moves to another file.
+//! Small records are cached as whole blocks, because an entry for each would double their size.
+//!
+//! Items that probably nobody reads are *spare*: blocks that a checkpoint has written, and records
+//! whose key has changed since. They wait in a queue, and are dropped at its end unless they were
+//! used. Among the other items, second chance decides. The cache has shards with a lock each, which
+//! is never held during a read from the disk.
+//!
+//! While nobody reads values, written ones are not cached at all. Otherwise a server that only gets
+//! writes would fill new memory all the time, at the price of a page fault for each page.
+//!
+//! Laws:
+//!  1. All items take at most the limit, and the spare ones at most an eighth of it.
+//!  2. A written item is cached if at most a quarter of the limit was written since somebody read a
+//!     value, in memory or from a file.
+//!  3. Each state that was opened or installed has a [`History`] of its own, and finds no item of
+//!     another one. A snapshot may repair this member, and then has other values at the same
+//!     revisions.
+//!
+//! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
+//! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Mutex, MutexGuard};
+
+use holdfast_core::id::RevSub;
+use holdfast_core::store::Record;
+
+use super::block::{Block, RawRecord};
+
+mod shard;
+
+use shard::{Admission, Key, Shard};
+pub(crate) use shard::{ITEM_OVERHEAD, Item};
+
+/// The bytes for which a cache gets one more shard, and the most shards.
+const SHARD_BYTES: usize = 16 << 20;
+const SHARDS_MAX: usize = 256;
+
+/// Identifies a block of a value segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BlockId {
+    /// The id of the segment.
+    pub(crate) segment: u64,
+    /// The number of the block in it.
+    pub(crate) number: u32,
+}
+
+/// Identifies the states that follow each other by applied entries (law 3).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct History(u32);
+
+impl History {
+    fn block(self, id: BlockId) -> Key {
+        Key(id.segment, id.number, self.0 << 1)
+    }
+
+    fn record(self, at: RevSub) -> Key {
+        Key(at.main.0 as u64, at.sub, self.0 << 1 | 1)
+    }
+}
+
+/// The cache for values from files. Its limit can change while it is used.
+pub struct ValueCache {
+    limit: AtomicUsize,
+    /// The bytes of written items that may still be cached before the next read of a value (law 2).
+    wanted: AtomicUsize,
+    histories: AtomicU32,
+    /// Whether a single record was ever cached. A store of small values never looks for one.
+    has_records: AtomicBool,
+    disk_reads: AtomicU64,
+    shards: Box<[Mutex<Shard>]>,
+}
+
+/// The size of a [`ValueCache`], and how well it has served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheCounts {
+    /// The bytes in use.
+    pub bytes: usize,
+    /// The most bytes that it may use now.
+    pub limit: usize,
+    /// Look-ups that have found their value.
+    pub hits: u64,
+    /// Blocks that were read because a value was not cached.
+    pub disk_reads: u64,
+    /// An estimate of the reads among these that a cache of twice the size would have avoided.
+    pub avoidable_reads: u64,
+}
+
+impl std::fmt::Debug for ValueCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ValueCache({} bytes)", self.limit.load(Relaxed))
+    }
+}
+
+impl ValueCache {
+    /// A cache that holds at most `limit` bytes.
+    pub fn new(limit: usize) -> ValueCache {
+        let shards = (limit / SHARD_BYTES).clamp(1, SHARDS_MAX);
+        ValueCache {
+            limit: AtomicUsize::new(limit),
+            wanted: AtomicUsize::new(0),
+            histories: AtomicU32::new(0),
+            has_records: AtomicBool::new(false),
+            disk_reads: AtomicU64::new(0),
+            shards: (0..shards).map(|_| Mutex::default()).collect(),
+        }
+    }
+
+    /// Changes the limit. The calling thread frees the items that exceed it.
+    pub fn set_limit(&self, limit: usize) {
+        if self.limit.swap(limit, Relaxed) > limit {
+            self.shards.iter().for_each(|shard| lock(shard).trim(self.shard_limit()));
+        }
+    }
+
+    /// The present counts.
+    pub fn counts(&self) -> CacheCounts {
+        let (limit, disk_reads) = (self.limit(), self.disk_reads());
+        let mut counts = CacheCounts { limit, disk_reads, ..CacheCounts::default() };
+        for shard in self.shards.iter().map(lock) {
+            counts.bytes += shard.bytes;
+            counts.hits += shard.hits;
+            counts.avoidable_reads += shard.avoidable_reads;
+        }
+        counts
+    }
+
+    /// The most bytes that it may use now.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
+    /// The blocks that were read because a value was not cached.
+    pub(crate) fn disk_reads(&self) -> u64 {
+        self.disk_reads.load(Relaxed)
+    }
+
+    /// A history without items.
+    pub(crate) fn new_history(&self) -> History {
+        History(self.histories.fetch_add(1, Relaxed))
+    }
+
+    /// Call this when a value is read (law 2).
+    pub(crate) fn note_reader(&self) {
+        self.wanted.store(self.limit.load(Relaxed) / 4, Relaxed);
+    }
+
+    /// The record at a revision, if the cache has an entry for this record apart from its block.
+    pub(crate) fn record(&self, history: History, at: RevSub) -> Option<Item> {
+        self.has_records.load(Relaxed).then(|| self.get(history.record(at)))?
+    }
+
+    /// A block, if it is cached as a whole.
+    pub(crate) fn block(&self, history: History, id: BlockId) -> Option<Block> {
+        match self.get(history.block(id))? {
+            Item::Block(block) => Some(block),
+            Item::Record(_) => None,
+        }
+    }
+
+    /// Caches a block that was read from the disk for the record at `wanted`. Large records beside
+    /// that one are cached only if there is room: then nobody has to read the block again.
+    pub(crate) fn insert_read(&self, history: History, id: BlockId, block: &Block, wanted: RevSub) {
+        self.disk_reads.fetch_add(1, Relaxed);
+        if !block.has_large_records() {
+            let make = || Item::Block(block.clone());
+            return self.insert(history.block(id), block.len(), Admission::Missed, make);
+        }
+        for raw in block.raw_records() {
+            let admission = if raw.at == wanted { Admission::Missed } else { Admission::IfRoom };
+            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+        }
+    }
+
+    /// Caches one more large record of a block that was just read, because it is wanted, too.
+    pub(crate) fn insert_neighbour(&self, history: History, block: &Block, wanted: RevSub) {
+        let raw =
+            block.has_large_records().then(|| block.raw_records().find(|raw| raw.at == wanted));
+        if let Some(raw) = raw.flatten() {
+            self.insert_record(history.record(wanted), raw.kv.len(), Admission::Likely, || {
+                raw.copy()
+            });
+        }
+    }
+
+    /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
+    pub(crate) fn insert_ahead(
+        &self,
+        history: History,
+        id: BlockId,
+        block: &Block,
+        is_wanted: &dyn Fn(&RawRecord<'_>) -> bool,
+    ) {
+        let mut wanted = block.raw_records().filter(is_wanted);
+        if block.has_large_records() {
+            for raw in wanted {
+                self.insert_record(history.record(raw.at), raw.kv.len(), Admission::IfRoom, || {
+                    raw.copy()
+                });
+            }
+        } else if wanted.next().is_some() {
+            self.insert(history.block(id), block.len(), Admission::IfRoom, || {
+                Item::Block(block.clone())
+            });
+        }
+    }
+
+    /// Caches a block that was written, if values are being read. Large records are cached only if
+    /// they are new. Those that were moved from another file are cached already if they are read.
+    pub(crate) fn insert_written(
+        &self,
+        history: History,
+        id: BlockId,
+        block: &Block,
+        is_new: bool,
+    ) {
+        if block.has_large_records() && !is_new {
+            return;
+        }
+        let Some(wanted) = self.wanted.load(Relaxed).checked_sub(block.len()) else { return };
+        self.wanted.store(wanted, Relaxed);
+        if !block.has_large_records() {
+            let make = || Item::Block(block.clone());
+            return self.insert(history.block(id), block.len(), Admission::Spare, make);
+        }
+        for raw in block.raw_records() {
+            if let Some(prev) = raw.prev.map(|prev| history.record(prev)) {
+                self.shard(prev).make_spare(prev, self.shard_limit());
+            }
+            let admission = if raw.tombstone { Admission::Spare } else { Admission::Likely };
+            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+        }
+    }
+
+    fn get(&self, key: Key) -> Option<Item> {
+        self.shard(key).get(key).cloned()
+    }
+
+    fn insert_record(&self, key: Key, len: usize, how: Admission, make: impl FnOnce() -> Record) {
+        if !self.has_records.load(Relaxed) {
+            self.has_records.store(true, Relaxed);
+        }
+        self.insert(key, len, how, || Item::Record(make()));
+    }
+
+    /// Makes the item outside of the lock, because copying into new memory takes microseconds.
+    fn insert(&self, key: Key, len: usize, admission: Admission, make: impl FnOnce() -> Item) {
+        let limit = self.shard_limit();
+        if self.shard(key).admits(key, len, admission, limit) {
+            let item = make();
+            self.shard(key).insert(key, item, admission, limit);
+        }
+    }
+
+    fn shard(&self, key: Key) -> MutexGuard<'_, Shard> {
+        // The shard's table uses the highest and the lowest bits of the hash.
+        let part = (key.mixed() >> 32) as u16;
+        lock(&self.shards[(usize::from(part) * self.shards.len()) >> 16])
+    }
+
+    fn shard_limit(&self) -> usize {
+        self.limit.load(Relaxed) / self.shards.len()
+    }
+}
+
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().expect("no code that holds the cache can panic")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::values::block::BlockBuilder;
+
+    /// A block with a record of `len` bytes for each revision and its previous one.
+    fn block(changes: &[(i64, Option<i64>)], len: usize) -> Block {
+        let mut builder = BlockBuilder::new(16 << 10);
+        for (main, prev) in changes {
+            let (at, prev) = (RevSub::new(*main, 0), prev.map(|prev| RevSub::new(prev, 0)));
+            assert!(builder.push(&Record { at, prev, tombstone: false, kv: vec![7; len].into() }));
+        }
+        builder.finish(1, 0)
+    }
+
+    fn id(number: i64) -> BlockId {
+        BlockId { segment: 1, number: number as u32 }
+    }
+
+    fn has(cache: &ValueCache, history: History, main: i64) -> bool {
+        cache.record(history, RevSub::new(main, 0)).is_some()
+    }
+
+    #[test]
+    fn written_values_are_cached_only_while_somebody_reads() {
+        let cache = ValueCache::new(1 << 20);
+        let history = cache.new_history();
+        let write =
+            |main| cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+        write(1);
+        assert_eq!(cache.counts().bytes, 0);
+        cache.note_reader();
+        (2..200).for_each(write);
+        assert!(has(&cache, history, 60) && !has(&cache, history, 70), "a quarter of the limit");
+        assert!(!has(&cache, cache.new_history(), 60), "law 3");
+    }
+
+    #[test]
+    fn replaced_values_take_an_eighth_and_present_ones_stay() {
+        let cache = ValueCache::new(1 << 20);
+        let history = cache.new_history();
+        for main in 0..5000 {
+            cache.note_reader();
+            let changed = block(&[(main, (main >= 100).then_some(main - 100))], 4000);
+            cache.insert_written(history, id(main), &changed, true);
+        }
+        assert!(cache.counts().bytes < 100 * 4200 + (1 << 17));
+        assert!((4900..5000).all(|main| has(&cache, history, main)));
+    }
+
+    #[test]
+    fn neighbours_are_cached_if_there_is_room_and_small_records_as_a_block() {
+        let cache = ValueCache::new(10_000);
+        let history = cache.new_history();
+        let large = |main| block(&[(main, None), (main + 1, None)], 4000);
+        cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0));
+        assert!(has(&cache, history, 11));
+        cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0));
+        assert!(has(&cache, history, 21) && has(&cache, history, 11) && !has(&cache, history, 20));
+        cache.insert_read(history, id(2), &block(&[(30, None)], 100), RevSub::new(30, 0));
+        assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
+        assert_eq!(cache.counts().disk_reads, 3);
+        cache.set_limit(0);
+        assert_eq!(cache.counts().bytes, 0);
+    }
+
+    #[test]
+    fn reads_that_a_larger_cache_avoids_are_counted() {
+        let avoidable = |records: i64| {
+            let cache = ValueCache::new(1 << 20);
+            let history = cache.new_history();
+            for main in (0..20_000).map(|nth| nth % records) {
+                let block = block(&[(main, None)], 1000);
+                cache.insert_read(history, id(main), &block, RevSub::new(main, 0));
+            }
+            cache.counts().avoidable_reads
+        };
+        assert!(avoidable(1200) > 10_000, "a third more than fits");
+        assert!(avoidable(10_000) < 200, "ten times as many");
+    }
+}

@@ -1,0 +1,99 @@
+//! Compresses blocks of values with LZ4, where that pays.
+//!
+//! A block is stored compressed if that saves a third of it. After a block that does not, the next
+//! ones are stored without an attempt: twice as many after each failure, up to [`SKIPPED_MAX`]. So
+//! encrypted or random values cost almost nothing.
+//!
+//! Law: expanding never takes more memory than [`RECORD_BYTES_MAX`], whatever a file says.
+//!
+//! Worked example: the blocks 0, 2 and 5 are tried and do not shrink. Block 10 does, so block 11 is
+//! tried, too.
+
+/// The most bytes of records in a compressed block.
+const RECORD_BYTES_MAX: usize = 16 << 20;
+
+/// The most blocks that are stored without an attempt.
+const SKIPPED_MAX: u32 = 64;
+
+/// Compresses the blocks of one segment.
+#[derive(Debug, Default)]
+pub(super) struct Compressor {
+    /// The blocks that are still to be skipped, and how many there were after the last failure.
+    left: u32,
+    skipped: u32,
+    compressed: Vec<u8>,
+}
+
+impl Compressor {
+    /// The compressed form of a block's records, if it is to be stored.
+    pub(super) fn compress(&mut self, records: &[u8]) -> Option<&[u8]> {
+        if self.left > 0 || records.len() > RECORD_BYTES_MAX {
+            self.left = self.left.saturating_sub(1);
+            return None;
+        }
+        let room = lz4_flex::block::get_maximum_output_size(records.len());
+        self.compressed.resize(room.max(self.compressed.len()), 0);
+        let len = lz4_flex::block::compress_into(records, &mut self.compressed);
+        let len = len.expect("the buffer has the largest possible size");
+        if len * 3 > records.len() * 2 {
+            self.skipped = (self.skipped * 2).clamp(1, SKIPPED_MAX);
+            self.left = self.skipped;
+            return None;
+        }
+        self.skipped = 0;
+        Some(&self.compressed[..len])
+    }
+}
+
+/// Appends the `len` bytes of records that `compressed` stands for.
+pub(super) fn expand(compressed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    if len > RECORD_BYTES_MAX {
+        return Err("the block is too large to be a compressed one");
+    }
+    let start = out.len();
+    out.reserve_exact(len);
+    out.resize(start + len, 0);
+    match lz4_flex::block::decompress_into(compressed, &mut out[start..]) {
+        Ok(expanded) if expanded == len => Ok(()),
+        _ => Err("the block cannot be decompressed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::support::rng::Rng;
+    use proptest::collection::vec;
+    use proptest::prelude::{any, prop_assert, proptest};
+
+    use super::*;
+
+    #[test]
+    fn attempts_become_rare_while_they_fail() {
+        let mut rng = Rng::new(1);
+        let noise: Vec<u8> = (0..1000).map(|_| rng.next() as u8).collect();
+        let mut compressor = Compressor::default();
+        let mut is_stored = |records: &[u8]| compressor.compress(records).is_some();
+        assert!((0..6).all(|_| !is_stored(&noise)));
+        let stored: Vec<bool> = (0..6).map(|_| is_stored(&[7; 1000])).collect();
+        assert_eq!(stored, [false, false, false, false, true, true]);
+    }
+
+    proptest! {
+        #[test]
+        fn records_come_back_and_other_bytes_do_no_harm(
+            part in vec(any::<u8>(), 1..50),
+            damage in (0..1000usize, any::<u8>(), 0..3000usize),
+        ) {
+            let records = part.repeat(2000 / part.len());
+            let mut compressed = Compressor::default().compress(&records).expect("it repeats").to_vec();
+            let mut out = Vec::new();
+            prop_assert!(expand(&compressed, records.len(), &mut out).is_ok() && out == records);
+            prop_assert!(expand(&compressed, records.len() + 1, &mut Vec::new()).is_err());
+            prop_assert!(expand(&compressed, usize::MAX, &mut Vec::new()).is_err());
+            let at = damage.0 % compressed.len();
+            compressed[at] = damage.1;
+            let mut out = Vec::new();
+            prop_assert!(expand(&compressed, damage.2, &mut out).is_err() || out.len() == damage.2);
+        }
+    }
+}

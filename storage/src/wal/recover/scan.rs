@@ -1,0 +1,323 @@
+//! Reads a segment file for recovery, and lists all batches that it finds.
+//!
+//! It looks at each slot of the directory and at each block of the data area, so that it misses
+//! nothing behind a damaged place. A *survey* reads only the header and the directory. Left out:
+//! which batches belong to the log ([`classify`](super::classify)), and for which files a survey is
+//! enough ([`settled`](super::settled)).
+//!
+//! Laws:
+//!  1. Any content is accepted: no panic, and memory in proportion to the file.
+//!  2. In a file with a header, only batches of its current life count. Other batches are from
+//!     earlier lives.
+//!  3. Batches in a file without a header are evidence, never content. In its data area they may
+//!     also be bytes that a client has sent.
+//!  4. Unreadable blocks count as damaged. But an unreadable header or directory is a fault,
+//!     because without them it is unknown what is lost.
+//!
+//! Worked example: a file was used again. Its new header was written, and its first batch is torn.
+//! `head` is the new header, and `found` has one broken batch, or none.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use holdfast_core::entry::Entry;
+use holdfast_core::id::{Index, Position};
+use holdfast_core::store::Fault;
+
+use super::classify::{Body, Descriptor};
+use crate::disk::{BLOCK, Disk, FileName};
+use crate::wal::batch::{HEADER, Header};
+use crate::wal::segment::{Geometry, LANES, SLOTS, SegmentHeader, Unreadable, sequence_of};
+use crate::wal::{WalIdentity, batch};
+
+const BLOCK_BYTES: u64 = BLOCK as u64;
+
+/// A batch that a header or a descriptor in the file describes.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// From the data area, or else from the directory.
+    pub header: Header,
+    /// Its state in the data area; never `Absent`.
+    pub body: Body,
+    /// Its state in the directory.
+    pub descriptor: Descriptor,
+    /// Its entries above the checkpoint, if the body is whole.
+    pub entries: Vec<Entry>,
+    /// The first position of each term among its entries.
+    pub runs: Vec<Position>,
+}
+
+impl Found {
+    fn new(header: Header, body: Body, descriptor: Descriptor) -> Found {
+        Found { header, body, descriptor, entries: Vec::new(), runs: Vec::new() }
+    }
+
+    fn keep(&mut self, entries: Vec<Entry>, after: Index) {
+        for entry in entries {
+            if self.runs.last().is_none_or(|run| run.term != entry.at.term) {
+                self.runs.push(entry.at);
+            }
+            if entry.at.index > after {
+                self.entries.push(entry);
+            }
+        }
+    }
+}
+
+/// The content of a file.
+#[derive(Debug)]
+pub struct Scan {
+    /// The file.
+    pub file: FileName,
+    /// The number in its name.
+    pub sequence: u64,
+    /// The actual size of the file, in bytes.
+    pub len: u64,
+    /// The layout of the file.
+    pub geometry: Geometry,
+    /// Its header, if one of the two copies is whole.
+    pub head: Option<SegmentHeader>,
+    /// The batches by their numbers.
+    pub found: BTreeMap<u64, Found>,
+    /// All valid batch headers at the beginning of a block, of any life.
+    pub headers: Vec<Header>,
+    /// The offsets where a batch of the current life begins whose header is damaged.
+    pub begun: Vec<u64>,
+    /// The bytes of the directory.
+    pub directory: Vec<u8>,
+}
+
+/// Reads a file into `bytes`, a buffer that is reused for each file. Entries at or below `after`
+/// are verified, but not kept.
+pub fn scan(
+    disk: &dyn Disk,
+    (file, len): (FileName, u64),
+    identity: &WalIdentity,
+    after: Index,
+    bytes: &mut Vec<u8>,
+) -> Result<Scan, Fault> {
+    let geometry = Geometry::of(len - len % BLOCK_BYTES).ok_or_else(|| {
+        let cause = format!(
+            "it has been truncated to {len} bytes, and with its header everything in it is lost. \
+             Restore this member from the others: remove its data and add it again as a new member"
+        );
+        Fault::new("read the log", file.to_string(), cause)
+    })?;
+    bytes.resize(usize::try_from(len).expect("a file read whole fits the memory"), 0);
+    let read = read_whole(disk, &file, geometry.data, bytes);
+    read.map_err(|error| Fault::new("read the log", file.to_string(), error))?;
+    let mut scan = begin((file, len), geometry, identity, bytes)?;
+    scan.read_batches(bytes, after);
+    scan.read_directory();
+    Ok(scan)
+}
+
+/// Reads a whole file. Unreadable blocks of the data area become zeros (law 4). `data` is the
+/// offset of the data area.
+fn read_whole(disk: &dyn Disk, file: &FileName, data: u64, bytes: &mut [u8]) -> io::Result<()> {
+    if disk.read(file, 0, bytes).is_ok() {
+        return Ok(());
+    }
+    for (nth, block) in bytes.chunks_mut(BLOCK).enumerate() {
+        let at = (nth * BLOCK) as u64;
+        match disk.read(file, at, block) {
+            Err(error) if at < data => return Err(error),
+            Err(_) => block.fill(0),
+            Ok(()) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Reads only the header and the directory of a file. Lists the batches in the directory without
+/// verifying them in the data area. `None` if these parts cannot be read, or if there is no header.
+pub fn survey(
+    disk: &dyn Disk,
+    (file, len): (FileName, u64),
+    identity: &WalIdentity,
+) -> Result<Option<Scan>, Fault> {
+    let Some(geometry) = Geometry::of(len).filter(|geometry| geometry.len == len) else {
+        return Ok(None);
+    };
+    let mut bytes = vec![0; usize::try_from(geometry.data).expect("a directory fits the memory")];
+    if disk.read(&file, 0, &mut bytes).is_err() {
+        return Ok(None);
+    }
+    let mut scan = begin((file, len), geometry, identity, &bytes)?;
+    scan.read_directory();
+    let is_one = scan.geometry == geometry && scan.head.is_some();
+    Ok(is_one.then_some(scan))
+}
+
+/// Reads the header of a file. `bytes` is the beginning of the file, at least up to the end of the
+/// directory.
+fn begin(
+    (file, len): (FileName, u64),
+    geometry: Geometry,
+    identity: &WalIdentity,
+    bytes: &[u8],
+) -> Result<Scan, Fault> {
+    let sequence = sequence_of(&file).expect("only segments are read");
+    let head = read_head(bytes, &file, sequence)?;
+    if let Some(head) = &head {
+        check_identity(head, identity, &file)?;
+    }
+    let geometry = head.as_ref().and_then(|head| Geometry::of(head.len)).unwrap_or(geometry);
+    let end = usize::try_from(geometry.data).unwrap_or(usize::MAX).min(bytes.len());
+    let directory = bytes[2 * BLOCK..end].to_vec();
+    let (found, headers, begun) = (BTreeMap::new(), Vec::new(), Vec::new());
+    Ok(Scan { file, sequence, len, geometry, head, found, headers, begun, directory })
+}
+
+fn read_head(bytes: &[u8], file: &FileName, sequence: u64) -> Result<Option<SegmentHeader>, Fault> {
+    let mut best: Option<SegmentHeader> = None;
+    for copy in [0, BLOCK] {
+        match SegmentHeader::decode(&bytes[copy..]) {
+            Ok(head) if head.sequence != sequence || Geometry::of(head.len).is_none() => {}
+            // Two different copies belong to the old and the new life of a file that was used
+            // again. The new one counts.
+            Ok(head) => {
+                if best.as_ref().is_none_or(|best| best.first_number < head.first_number) {
+                    best = Some(head);
+                }
+            }
+            Err(Unreadable::Nothing) => {}
+            Err(Unreadable::Version(version)) => {
+                let cause = format!(
+                    "it is of format {version}, this program reads format {}: use the version that \
+                     wrote it",
+                    batch::FORMAT
+                );
+                return Err(Fault::new("read the log", file.to_string(), cause));
+            }
+        }
+    }
+    Ok(best)
+}
+
+fn check_identity(
+    head: &SegmentHeader,
+    identity: &WalIdentity,
+    file: &FileName,
+) -> Result<(), Fault> {
+    if (head.cluster, head.member) == (identity.cluster, identity.member) {
+        return Ok(());
+    }
+    let cause = format!(
+        "it belongs to member {} of cluster {}, and this is member {} of cluster {}: the \
+         directory is another member's, or the member's name or URLs have changed",
+        head.member, head.cluster, identity.member, identity.cluster
+    );
+    Err(Fault::new("read the log", file.to_string(), cause))
+}
+
+impl Scan {
+    /// Whether a header that was found in this file belongs to its current life, and has a possible
+    /// place and number.
+    fn is_own(&self, header: &Header) -> bool {
+        let inside = (self.geometry.data..self.geometry.len).contains(&header.offset);
+        let life = self.head.as_ref().is_none_or(|head| {
+            let nth = header.number.checked_sub(head.first_number);
+            head.uuid == header.uuid && nth.is_some_and(|nth| nth < self.geometry.slots())
+        });
+        inside && life
+    }
+
+    fn read_batches(&mut self, bytes: &[u8], after: Index) {
+        let mut at = self.geometry.data;
+        while let Some(rest) = usize::try_from(at).ok().and_then(|at| bytes.get(at..)) {
+            if rest.len() < HEADER {
+                break;
+            }
+            let mut step = BLOCK_BYTES;
+            if let Some(header) = Header::decode(rest).filter(|header| header.offset == at) {
+                self.headers.push(header.clone());
+                // Without a segment header, batches do not count as content (law 3).
+                let counts = self.head.is_some() && self.is_own(&header);
+                if counts && !self.found.contains_key(&header.number) {
+                    let entries = self.read_body(&header, rest);
+                    // A complete body contains the bytes of entries, which must not be taken for
+                    // headers.
+                    step = if entries.is_some() { header.extent() } else { step };
+                    let body = if entries.is_some() { Body::Whole } else { Body::Broken };
+                    let mut found = Found::new(header, body, Descriptor::Absent);
+                    found.keep(entries.unwrap_or_default(), after);
+                    self.found.insert(found.header.number, found);
+                }
+            } else if self.head.as_ref().is_some_and(|head| Header::is_begun(rest, head.uuid)) {
+                self.begun.push(at);
+            }
+            at += step;
+        }
+    }
+
+    fn read_body(&self, header: &Header, rest: &[u8]) -> Option<Vec<Entry>> {
+        let fits = header.extent() <= self.geometry.len - header.offset;
+        let body = rest.get(HEADER..)?.get(..header.body_len as usize).filter(|_| fits)?;
+        batch::body_is_whole(header, body).then(|| batch::decode_records(header, body)).flatten()
+    }
+
+    fn read_directory(&mut self) {
+        for slot in self.descriptors() {
+            let header = slot.header;
+            let placed = self.head.as_ref().is_none_or(|head| {
+                let nth = header.number.wrapping_sub(head.first_number);
+                nth < self.geometry.slots() && self.slot(nth) == slot.at
+            });
+            if !placed || !self.is_own(&header) {
+                continue;
+            }
+            match self.found.get_mut(&header.number) {
+                Some(found) if found.header == header => found.descriptor = Descriptor::Same,
+                Some(found) => found.descriptor = Descriptor::Other,
+                None => {
+                    let number = header.number;
+                    let found = Found::new(header, Body::Broken, Descriptor::Same);
+                    self.found.insert(number, found);
+                }
+            }
+        }
+    }
+
+    /// Whether the descriptor of a batch was written. That happens with the batch that fills the
+    /// directory block.
+    pub fn has_described(&self, number: u64) -> bool {
+        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let nth = number - first;
+        let last = nth - nth % (LANES * SLOTS) + LANES * (SLOTS - 1) + nth % LANES;
+        self.found.contains_key(&(first + last))
+    }
+
+    /// The number of batches of the current life, and the offset where they end.
+    pub fn extent(&self) -> (u64, u64) {
+        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let last = self.found.values().next_back().map(|found| &found.header);
+        last.map_or((0, self.geometry.data), |last| {
+            (last.number + 1 - first, last.offset + last.extent())
+        })
+    }
+
+    /// All complete descriptors in the directory, of any life.
+    pub fn descriptors(&self) -> Vec<Slot> {
+        let slots = self.directory.chunks_exact(HEADER).enumerate();
+        slots
+            .filter_map(|(nth, bytes)| {
+                Header::decode(bytes).map(|header| Slot { at: nth * HEADER, header })
+            })
+            .collect()
+    }
+
+    /// The offset of the `nth` batch's descriptor in `directory`.
+    pub fn slot(&self, nth: u64) -> usize {
+        let (block, within) = self.geometry.slot(nth);
+        usize::try_from(block).expect("the directory fits the memory") - 2 * BLOCK + within
+    }
+}
+
+/// A descriptor.
+pub struct Slot {
+    /// Its offset in the directory.
+    pub at: usize,
+    /// Its content.
+    pub header: Header,
+}

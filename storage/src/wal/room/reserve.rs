@@ -1,0 +1,143 @@
+//! The log's reserve: a file that the log deletes when the disk has no room for a write.
+//!
+//! On a file system that never overwrites in place, the log needs free space even for blocks that
+//! it has written before ([`NoRoom`](crate::disk::NoRoom)). Without free space a member could
+//! neither delete keys nor be elected, and so could never free space by itself. The space of the
+//! reserve lasts long, because each block that is written again frees its old place. The file
+//! contains noise, because some file systems do not store zeros, and deleting them would free
+//! nothing.
+//!
+//! Left out: the decisions when to make and when to delete it ([`room`](super)).
+//!
+//! Laws:
+//!  1. The file gets its name only when it is complete.
+//!  2. It is made on every disk, because a thin volume cannot be seen below its file system.
+//!
+//! Worked example: `Create reserve.new → Write noise → Rename reserve.new reserve → ready`. When a
+//! write is refused: `Remove reserve → missing`.
+
+use holdfast_core::support::rng::Rng;
+
+use crate::disk::{Buffer, DiskOp, FileName, Job};
+use crate::wal::segment::FOLDER;
+
+/// The size of each part of the write that fills the file, in bytes.
+const PIECE_BYTES: u64 = 256 << 10;
+
+/// The reserve of one log.
+#[derive(Debug)]
+pub struct Reserve {
+    /// The size of the file, in bytes; 0 if there is to be none.
+    bytes: u64,
+    state: State,
+}
+
+/// The state of the file, or the operation that is running on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Missing,
+    /// Missing, and not to be made before [`Reserve::retry`], because the disk is full.
+    Refused,
+    Creating,
+    Filling,
+    Naming,
+    Ready,
+    Removing,
+}
+
+impl Reserve {
+    /// The reserve of a log, with a size of `bytes`. The file does not exist yet.
+    pub fn new(bytes: u64) -> Reserve {
+        Reserve { bytes, state: State::Missing }
+    }
+
+    /// Call this for a file with the reserve's name. Returns whether it is the reserve, which has
+    /// this length.
+    pub fn find(&mut self, len: u64) -> bool {
+        let found = self.bytes > 0 && len == self.bytes;
+        if found {
+            self.state = State::Ready;
+        }
+        found
+    }
+
+    /// The file.
+    pub fn file() -> FileName {
+        FileName::new(FOLDER, "reserve")
+    }
+
+    fn unfinished() -> FileName {
+        FileName::new(FOLDER, "reserve.new")
+    }
+
+    /// Whether the reserve is complete, or not needed.
+    pub fn is_whole(&self) -> bool {
+        self.bytes == 0 || self.state == State::Ready
+    }
+
+    /// Begins to create the reserve file, unless it exists, is being created, or the disk is full.
+    pub fn make(&mut self) -> Option<DiskOp> {
+        if self.bytes == 0 || self.state != State::Missing {
+            return None;
+        }
+        self.state = State::Creating;
+        Some(DiskOp::Create { file: Reserve::unfinished(), len: 0 })
+    }
+
+    /// Handles the end of a step. Returns the next step.
+    pub fn made(&mut self) -> Option<DiskOp> {
+        let (next, op) = match self.state {
+            State::Creating => (State::Filling, Some(noise(self.bytes))),
+            State::Filling => {
+                let (from, to) = (Reserve::unfinished(), Reserve::file());
+                (State::Naming, Some(DiskOp::Rename { from, to }))
+            }
+            _ => (State::Ready, None),
+        };
+        self.state = next;
+        op
+    }
+
+    /// Handles a failure to make the file. Returns the operation that removes the unfinished file.
+    pub fn give_up(&mut self) -> DiskOp {
+        self.state = State::Removing;
+        DiskOp::Remove { file: Reserve::unfinished() }
+    }
+
+    /// Returns the operation that removes the file, if it is complete.
+    pub fn release(&mut self) -> Option<DiskOp> {
+        let ready = self.state == State::Ready;
+        ready.then(|| {
+            self.state = State::Removing;
+            DiskOp::Remove { file: Reserve::file() }
+        })
+    }
+
+    /// Handles the end of the removal.
+    pub fn released(&mut self) {
+        self.state = State::Refused;
+    }
+
+    /// Allows another attempt to make it.
+    pub fn retry(&mut self) {
+        if self.state == State::Refused {
+            self.state = State::Missing;
+        }
+    }
+}
+
+/// Fills the unfinished file. The noise is computed on the disk's thread, because that takes some
+/// milliseconds.
+fn noise(bytes: u64) -> DiskOp {
+    DiskOp::Compute(Job::new(move || {
+        let mut rng = Rng::new(bytes);
+        let mut piece = |at: u64| {
+            let len = PIECE_BYTES.min(bytes - at) as usize;
+            let mut buffer = Buffer::with_capacity(len);
+            (0..len / 8).for_each(|_| buffer.extend(&rng.next().to_le_bytes()));
+            (at, buffer)
+        };
+        let parts = (0..bytes).step_by(PIECE_BYTES as usize).map(&mut piece).collect();
+        DiskOp::Write { file: Reserve::unfinished(), parts, sync: true }
+    }))
+}
