@@ -14,8 +14,8 @@ use holdfast_benches::twin::run::replay;
 use holdfast_benches::twin::schema::Schema;
 use holdfast_benches::twin::side::{Access, ClusterClient};
 use holdfast_benches::twin::table::{Setting, Table};
-use holdfast_server::config::{Command, Config};
-use holdfast_server::launch;
+use holdfast_host::config::{Command, Config};
+use holdfast_host::start;
 
 fn tables() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("twin");
@@ -58,7 +58,7 @@ fn start(name: &str, setting: &Setting) -> (SocketAddr, Access) {
         own.into_iter().chain(usual).chain(secure).chain(setting.flags.clone()).collect();
     let Ok(Command::Run(config)) = Config::parse(&args, &[]) else { panic!("flags: {args:?}") };
     std::thread::spawn(move || {
-        let ended = launch::serve(&config);
+        let ended = start::serve(&config);
         panic!("a member ended: {ended:?}");
     });
     (client, Access { json: setting.json, certificates })

@@ -78,7 +78,7 @@ pub fn json(data: &[u8]) {
 
 /// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
 pub fn s3(data: &[u8]) {
-    holdfast_server::archive::fuzz_s3(data);
+    holdfast_host::archive::fuzz_s3(data);
 }
 
 /// Runs a program of frames, replies and times on one HTTP/2 connection.

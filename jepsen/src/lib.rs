@@ -13,4 +13,4 @@ pub mod member;
 pub mod verdict;
 pub mod worker;
 
-pub use holdfast_sim::net::proto;
+pub use holdfast_net::proto;

@@ -5,14 +5,15 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
+use holdfast_cli::dispatch::{Program, chosen};
+use holdfast_cli::proxy::command;
+use holdfast_cli::proxy::command::{Parsed, Proxy};
+use holdfast_cli::{ctl, etcdutl, proxy};
 use holdfast_core::store::Fault;
-use holdfast_server::config::{self, Command, Config, ConfigError};
-use holdfast_server::launch;
-use holdfast_server::logging::{self, FLUSH, LogOptions, Logging};
-use holdfast_server::process::Ended;
-use holdfast_server::program::{Program, chosen};
-use holdfast_server::proxy::command::{self, Parsed, Proxy};
-use holdfast_server::{ctl, proxy, util};
+use holdfast_host::config::{Command, Config, ConfigError};
+use holdfast_host::logging::{FLUSH, LogOptions, Logging};
+use holdfast_host::start::supervisor::Ended;
+use holdfast_host::{config, logging, start};
 
 /// Often one thread frees the memory that another one has allocated, and the sizes change with each
 /// batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes
@@ -30,7 +31,7 @@ fn main() -> ExitCode {
     match chosen(&name, &args) {
         Program::Server => serve(),
         Program::Ctl(args) => std::process::exit(ctl::main(args, std::env::vars_os().collect())),
-        Program::Util(args) => std::process::exit(util::main(&args)),
+        Program::Util(args) => std::process::exit(etcdutl::main(&args)),
         Program::Proxy(proxy, args) => run_proxy(proxy, &args),
     }
 }
@@ -52,7 +53,7 @@ fn serve() -> ExitCode {
 
 fn run(config: &Config) -> ExitCode {
     match open_log(&config.log) {
-        Ok(log) => end(launch::serve(config), &log),
+        Ok(log) => end(start::serve(config), &log),
         Err(code) => code,
     }
 }
@@ -94,7 +95,7 @@ fn end(ended: Result<Ended, Fault>, log: &Logging) -> ExitCode {
             log.flush(FLUSH);
             die_by(signal)
         }
-        Ok(Ended::Fault(fault)) | Err(fault) => launch::report(&fault, log),
+        Ok(Ended::Fault(fault)) | Err(fault) => start::report(&fault, log),
     };
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

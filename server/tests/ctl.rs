@@ -25,25 +25,29 @@ use std::ffi::{OsStr, OsString};
 use std::io::Cursor;
 use std::time::Duration;
 
+use holdfast_cli::ctl;
+use holdfast_cli::ctl::command_line::{Action, Invocation, Parsed};
+use holdfast_cli::ctl::commands::watch::{Plan, Preset};
+use holdfast_cli::ctl::commands::{check, compare, kv, lease, txn};
+use holdfast_cli::ctl::json::Json;
+use holdfast_cli::ctl::print::{Answer, Change, Format, NewMember};
+use holdfast_cli::ctl::{Variable, command_line, env, lookup};
+use holdfast_client::client::Next;
+use holdfast_client::exit::Exit;
+use holdfast_client::link::Fault;
+use holdfast_client::target::Target;
+use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
-use holdfast_server::ctl::client::Next;
-use holdfast_server::ctl::command::{self, Action, Invocation, Parsed};
-use holdfast_server::ctl::json::Json;
-use holdfast_server::ctl::link::Fault;
-use holdfast_server::ctl::print::{Answer, Change, Format, NewMember};
-use holdfast_server::ctl::target::Target;
-use holdfast_server::ctl::watch::{Plan, Preset};
 use tonic::Status;
 
 use forms::{header, pair, shown};
-use holdfast_server::ctl::{self, Exit, Variable, check, compare, env, go, kv, lease, lookup, txn};
 
 fn bytes(args: &[&str]) -> Vec<Vec<u8>> {
     args.iter().map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
 fn parse(args: &[&str]) -> Result<Invocation, Exit> {
-    match command::parse(&bytes(args))? {
+    match command_line::parse(&bytes(args))? {
         Parsed::Run(invocation) => Ok(invocation),
         Parsed::Help(page) => panic!("{args:?} asks for a page: {page}"),
     }
@@ -169,8 +173,8 @@ fn ranges_are_what_the_flags_say() {
     assert_eq!(ends(&["get", "/a", "--prefix"]), (b"/a".to_vec(), b"/b".to_vec()));
     assert_eq!(ends(&["get", "", "--prefix"]), (vec![0], vec![0]));
     assert_eq!(ends(&["get", "a", "--from-key"]), (b"a".to_vec(), vec![0]));
-    assert_eq!(kv::prefix_end(b"a\xff\xff"), b"b");
-    assert_eq!(kv::prefix_end(b"\xff"), [0]);
+    assert_eq!(holdfast_client::prefix_end(b"a\xff\xff"), b"b");
+    assert_eq!(holdfast_client::prefix_end(b"\xff"), [0]);
 
     let request = range(&["get", "a", "--order=descend", "--sort-by", "MODIFY", "--rev=7"]);
     let request = request.expect("a range");
@@ -318,7 +322,7 @@ fn a_watch_splits_keys_from_the_command() {
 
 #[test]
 fn gos_notations() {
-    let span = |text: &str| go::parse_duration(text);
+    let span = |text: &str| go_notation::parse_duration(text);
     assert_eq!(span("1m30s"), Ok(Duration::from_secs(90)));
     assert_eq!(span("1.5h"), Ok(Duration::from_secs(5400)));
     assert_eq!(span("5x"), Err(r#"time: unknown unit "x" in duration "5x""#.to_owned()));
@@ -331,13 +335,13 @@ fn gos_notations() {
         (61_000_000_000, "1m1s"),
         (3_600_000_000_000, "1h0m0s"),
     ] {
-        assert_eq!(go::duration(Duration::from_nanos(nanos)), text);
+        assert_eq!(go_notation::duration(Duration::from_nanos(nanos)), text);
     }
     for (size, text) in [(0, "0 B"), (999, "999 B"), (1_000, "1.0 kB"), (82_854_982, "83 MB")] {
-        assert_eq!(go::size(size), text);
+        assert_eq!(go_notation::size(size), text);
     }
-    assert_eq!(go::quote_bytes(b"a\"\n\xff\x01"), r#""a\"\n\xff\x01""#);
-    let words = go::words(br#"put "a b" 'c "d' e"f g"#).expect("words");
+    assert_eq!(go_notation::quote_bytes(b"a\"\n\xff\x01"), r#""a\"\n\xff\x01""#);
+    let words = go_notation::words(br#"put "a b" 'c "d' e"f g"#).expect("words");
     assert_eq!(words, bytes(&["put", "a b", "c \"d", "e\"f", "g"]));
     assert_eq!(Json::from("<a&\u{2028}\"\n>").to_string(), r#""\u003ca\u0026\u2028\"\n\u003e""#);
 }
@@ -353,7 +357,7 @@ fn the_client_is_asked_for_by_word_or_by_name() {
 
 #[test]
 fn changes_of_members_say_what_etcdctl_says() {
-    use holdfast_server::ctl::member;
+    use holdfast_cli::ctl::commands::member;
     assert_eq!(member::name_of(&bytes(&["b"])), Ok(b"b".to_vec()));
     let why = refusal(member::name_of(&bytes(&["b", "http://h:2"])));
     let sentence = "Error: too many arguments, did you mean --peer-urls=http://h:2";

@@ -12,19 +12,25 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &[&str]); 12] = [
-    ("core", &[]),
-    ("storage", &["core"]),
-    ("net", &["core"]),
-    ("server", &["core", "storage", "net", "bolt", "etcdfile", "archive"]),
-    ("sim", &["core", "storage", "net", "server", "archive"]),
-    ("fuzz", &["archive", "bolt", "etcdfile", "core", "storage", "net", "server", "sim"]),
-    ("benches", &["core", "storage", "net", "server"]),
-    ("jepsen", &["core", "sim"]),
-    ("storage/bolt", &[]),
-    ("storage/etcdfile", &["bolt"]),
-    ("storage/archive", &["core"]),
-    ("sim/planted", &[]),
+const EDGES: [(&str, &str); 17] = [
+    ("core", ""),
+    ("storage", "core"),
+    ("storage/archive", "core"),
+    ("storage/bolt", ""),
+    ("storage/etcdfile", "bolt"),
+    // Tests that cannot run on a machine report that through `storage`.
+    ("net", "core storage"),
+    ("net/tls", "core net storage"),
+    ("net/client", "core net tls"),
+    ("server/member", "archive bolt core etcdfile net storage tls"),
+    ("server/host", "archive bolt client core etcdfile member net storage tls"),
+    ("server/cli", "archive bolt client core etcdfile host member net storage tls"),
+    ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
+    ("sim", "archive core member net storage tls"),
+    ("sim/planted", ""),
+    ("fuzz", "archive bolt core etcdfile host member net sim storage"),
+    ("jepsen", "core net"),
+    ("benches", "core host jepsen member net storage"),
 ];
 
 /// Imports that close a circle between the top-level modules of a package. None may be added.
@@ -37,7 +43,7 @@ const CIRCULAR_IMPORTS: [(&str, &str, &str); 5] = [
 ];
 
 /// Packages with too many such imports to list them.
-const CIRCULAR_PACKAGES: [&str; 2] = ["server", "sim"];
+const CIRCULAR_PACKAGES: [&str; 1] = ["sim"];
 
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
@@ -95,7 +101,7 @@ fn crates_know_only_whom_they_may() {
         let manifest = fs::read_to_string(root().join(package).join("Cargo.toml"));
         let manifest = manifest.unwrap_or_else(|cause| panic!("{package}/Cargo.toml: {cause}"));
         for edge in edges(&manifest) {
-            if !allowed.contains(&edge.as_str()) {
+            if !allowed.split(' ').any(|name| name == edge) {
                 offenders.push(format!("{package} names {edge}"));
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use holdfast_core::limits::Limits;
 use holdfast_core::support::rng::Rng;
-use holdfast_server::edge::HashChecks;
+use holdfast_member::edge::HashChecks;
 use holdfast_storage::engine::Sizes;
 
 use crate::clock::RATE_TRUE;

@@ -33,7 +33,7 @@ use holdfast_core::id::{ClusterId, Index, MemberId};
 use holdfast_core::message::PeerHello;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::{WatchRequest, WatchResponse};
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 use holdfast_storage::disk::Token;
 
 use crate::checker::k1b_register_search::search_all;

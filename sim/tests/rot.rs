@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use holdfast_core::api::response::{Alarm, AlarmKind};
-use holdfast_server::edge::HashChecks;
+use holdfast_member::edge::HashChecks;
 use holdfast_sim::world::rot::{compared, compared_at_start};
 
 /// The data of each member are corrupted in two seeds. In the second one, the member then becomes

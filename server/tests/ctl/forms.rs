@@ -3,12 +3,13 @@
 //! Each expected text was printed by etcdctl 3.7.1 for such an answer. Only the ids of its member
 //! and cluster are replaced. Commands such as `etcdctl get a -w fields` print it again.
 
+use holdfast_cli::ctl::commands::cluster;
+use holdfast_cli::ctl::commands::cluster::{Health, Status};
+use holdfast_cli::ctl::commands::maintenance::Hash;
+use holdfast_cli::ctl::print::{Answer, Format, Printer, simple};
 use holdfast_net::proto::authpb::Permission;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
-use holdfast_server::ctl::cluster::{self, Health, Status};
-use holdfast_server::ctl::maintenance::Hash;
-use holdfast_server::ctl::print::{Answer, Format, Printer, simple};
 
 pub fn header() -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { cluster_id: u64::MAX, member_id: 8, revision: 3, raft_term: 2 })

@@ -1,7 +1,8 @@
 //! Tests of `make-mirror` between two clusters. The member of each is stopped for a while.
 
-use holdfast_server::ctl::command::{self, Parsed};
-use holdfast_server::ctl::mirror::Names;
+use holdfast_cli::ctl::command_line;
+use holdfast_cli::ctl::command_line::Parsed;
+use holdfast_cli::ctl::commands::mirror::Names;
 use rustix::process::Signal;
 
 use crate::member::Member;
@@ -79,7 +80,7 @@ fn names_change_only_at_their_beginning() {
     let names = |flags: &[&str]| {
         let args = [&["make-mirror", "d"], flags].concat();
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();
-        let Ok(Parsed::Run(run)) = command::parse(&args) else { panic!("{flags:?}") };
+        let Ok(Parsed::Run(run)) = command_line::parse(&args) else { panic!("{flags:?}") };
         Names::of(&run.flags)
     };
     let there = |flags: &[&str], key: &[u8]| {

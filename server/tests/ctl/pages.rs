@@ -4,14 +4,15 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
-use holdfast_server::ctl::command::{self, Parsed, completion};
+use holdfast_cli::ctl::command_line;
+use holdfast_cli::ctl::command_line::{Parsed, completion};
 use holdfast_storage::disk::skipped;
 
 use crate::world::ctl;
 
 fn page(words: &str) -> String {
     let args: Vec<Vec<u8>> = words.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-    match command::parse(&args) {
+    match command_line::parse(&args) {
         Ok(Parsed::Help(page)) => page,
         other => panic!("{words}: {other:?}"),
     }

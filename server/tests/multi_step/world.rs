@@ -18,11 +18,11 @@ use holdfast_core::mvcc::resolve::resolve;
 use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::store::View;
 use holdfast_core::watch::{WatchEvent, WatchResponse};
+use holdfast_member::services::multi_step::{MultiStepCall, Step};
 use holdfast_net::call::Method;
 use holdfast_net::proto::etcdserverpb::range_request::SortTarget;
 use holdfast_net::proto::{etcdserverpb, v3electionpb as election, v3lockpb as lock};
 use holdfast_net::wire::{Origin, WireLimits};
-use holdfast_server::multi_step::{MultiStepCall, Step};
 use prost::Message;
 
 use crate::multi_step::show;

@@ -1,7 +1,7 @@
 //! Tests the environment variables for an archive in a bucket, with servers that stand in for S3
 //! and for a proxy.
 
-#[path = "../../src/archive/bucket/mock.rs"]
+#[path = "../../host/src/archive/bucket/mock.rs"]
 pub mod mock;
 
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
 
-use holdfast_server::tls::suites::Protocol;
+use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 

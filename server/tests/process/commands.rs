@@ -4,15 +4,16 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use holdfast_server::ctl::command::{self, Parsed};
-use holdfast_server::ctl::settings::Settings;
-use holdfast_server::ctl::{Session, check};
-use holdfast_server::discovery::dns::NAME_SERVER;
+use holdfast_cli::ctl::command_line::Parsed;
+use holdfast_cli::ctl::commands::check;
+use holdfast_cli::ctl::settings::Settings;
+use holdfast_cli::ctl::{Session, command_line};
+use holdfast_host::discovery::dns::NAME_SERVER;
+use pb::MaintenanceClient;
 
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Server, binary, get, range};
-use pb::MaintenanceClient;
 
 /// The exit code, and what was printed to standard output and to standard error.
 fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, String) {
@@ -308,7 +309,7 @@ async fn ctl_checks_at_a_rate() {
     let server = Server::start("ctl-rate", &[]).await;
     let line = ["--endpoints", &server.layout.client_url(0), "check", "perf"];
     let line = line.map(|word| word.as_bytes().to_vec());
-    let Ok(Parsed::Run(invocation)) = command::parse(&line) else { panic!("check perf") };
+    let Ok(Parsed::Run(invocation)) = command_line::parse(&line) else { panic!("check perf") };
     let mut session = Session { invocation, env: Vec::new() };
     let settings = Settings::of(&mut session).await.expect("flags in order");
     let clients = [settings.connect().await, settings.connect().await].map(|one| one.expect("up"));

@@ -4,15 +4,15 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_server::discovery::clients::endpoints;
-use holdfast_server::discovery::dns::{NAME_SERVER, Resolver};
+use holdfast_host::discovery::clients::endpoints;
+use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
+use pb::{ClusterClient, KvClient};
 
 use crate::client;
 use crate::member::{Layout, Member};
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, has_all, layout_of, put, says};
-use pb::{ClusterClient, KvClient};
 
 #[tokio::test]
 async fn a_domain_names_its_clients_endpoints() {

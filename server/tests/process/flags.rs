@@ -1,6 +1,6 @@
 //! Tests of etcd's flags with the real binary: their effects, their variables and their refusals.
 //!
-//! Leaves out the table of all spellings and refusals (`server/src/config/tests.rs`). The size of a
+//! Leaves out the table of all spellings and refusals (`server/host/src/config/tests.rs`). The size of a
 //! compaction's slices cannot be seen from outside: `core/tests/scripts/compaction/physical` tests
 //! it.
 
@@ -8,6 +8,9 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use pb::request_op::Request;
+use pb::watch_request::RequestUnion;
+use pb::{KvClient, LeaseClient, WatchClient};
 use tokio::sync::mpsc;
 use tonic::Code;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
@@ -16,9 +19,6 @@ use crate::client;
 use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, http_get, put, refused, says};
-use pb::request_op::Request;
-use pb::watch_request::RequestUnion;
-use pb::{KvClient, LeaseClient, WatchClient};
 
 /// Elections and leases at five times their default pace.
 const FAST: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];

@@ -3,14 +3,14 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_server::discovery::dns::NAME_SERVER;
+use holdfast_host::discovery::dns::NAME_SERVER;
+use pb::KvClient;
 
 use crate::client;
 use crate::member::{Layout, Member};
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
-use pb::KvClient;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -1,7 +1,7 @@
 //! Tests of a configuration file, a separate log directory, unix sockets and the log's formats,
 //! with the real binary.
 //!
-//! Leaves out the content of configuration files (`server/src/config/file/tests.rs`).
+//! Leaves out the content of configuration files (`server/host/src/config/file/tests.rs`).
 
 use std::fs;
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_storage::disk::{rename_file, skipped};
 use hyper_util::rt::TokioIo;
+use pb::KvClient;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
@@ -17,7 +18,6 @@ use crate::client;
 use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
-use pb::KvClient;
 
 /// The file lies in the data directory, as with RKE2. The directory contains nothing else.
 #[tokio::test]

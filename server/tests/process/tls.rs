@@ -10,9 +10,11 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_server::ctl::command::{self, Parsed};
-use holdfast_server::ctl::secure::{Route, Secure};
+use holdfast_cli::ctl::command_line;
+use holdfast_cli::ctl::command_line::Parsed;
+use holdfast_client::secure::{Route, Secure};
 use hyper_util::rt::TokioIo;
+use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
@@ -23,7 +25,6 @@ use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
 use crate::rig::{Scratch, has_all, http_get, layout_of, put, says, says_after};
 use crate::streams::Watching;
-use pb::KvClient;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
@@ -387,7 +388,7 @@ impl Cluster {
     fn target(&self, at: usize, tls: &[String], page: bool) -> Route {
         let mut args: Vec<Vec<u8>> = vec![b"get".to_vec(), b"a".to_vec()];
         args.extend(tls.iter().map(|flag| flag.clone().into_bytes()));
-        let Ok(Parsed::Run(run)) = command::parse(&args) else { panic!("{tls:?} are flags") };
+        let Ok(Parsed::Run(run)) = command_line::parse(&args) else { panic!("{tls:?} are flags") };
         let secure = Secure::of(&run.flags, "");
         let target = if page { secure.page(&self.url(at)) } else { secure.route(&self.url(at)) };
         target.expect("the files are good")

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use pb::watch_request::RequestUnion;
+use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -10,8 +12,6 @@ use crate::client;
 use crate::member::Member;
 use crate::proto::{authpb, etcdserverpb as pb};
 use crate::rig::{Scratch, Server, get, http_get, layout_of, put, refused};
-use pb::watch_request::RequestUnion;
-use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 
 /// The cheapest password hashes.
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
@@ -262,7 +262,7 @@ async fn a_token_holds_on_every_member_and_ends_with_the_process() {
 
 #[tokio::test]
 async fn signed_tokens_end_with_a_change_of_users() {
-    let key = concat!(env!("CARGO_MANIFEST_DIR"), "/src/auth/jwt/testdata/p256.pem");
+    let key = concat!(env!("CARGO_MANIFEST_DIR"), "/member/src/auth/jwt/testdata/p256.pem");
     let flag = format!("--auth-token=jwt,sign-method=ES256,priv-key={key},ttl=1h");
     let server = Server::start("users_jwt", &[&flag, "--bcrypt-cost=4"]).await;
     let channel = server.channel().await;

@@ -14,7 +14,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 
 use crate::history::{OpId, Outcome};
 use crate::world::member_id;

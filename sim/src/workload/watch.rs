@@ -20,7 +20,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchResponse};
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 
 use super::{kv, lease};
 use crate::history::OpId;

@@ -37,10 +37,11 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_server::archive::{Archive, ArchiveConfig, ArchiveStore};
-use holdfast_server::backup::making::Making;
-use holdfast_server::restore::past::Until;
-use holdfast_server::restore::{self, Logs, check, copy, take_base};
+use holdfast_member::archive::{Archive, ArchiveConfig, ArchiveStore};
+use holdfast_member::backup::making::Making;
+use holdfast_member::restore;
+use holdfast_member::restore::past::Until;
+use holdfast_member::restore::{Logs, check, copy, take_base};
 use holdfast_storage::snapshot::Snapshot;
 
 use super::member::Life;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use holdfast_core::api::auth::AuthQuery;
 use holdfast_core::api::query::{Answer, AnswerBody, Answered, OpAnswer, Query, TxnAnswer, Write};
 use holdfast_core::mvcc::Pairs;
-use holdfast_server::auth::Credential;
-use holdfast_server::session::learner::may_answer;
+use holdfast_member::auth::Credential;
+use holdfast_member::services::learner::may_answer;
 use holdfast_storage::snapshot::Snapshot;
 
 use super::front::Front;

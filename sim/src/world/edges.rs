@@ -23,9 +23,9 @@ use holdfast_core::id::{Index, Term};
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_server::driver::DriverInput;
-use holdfast_server::edge::Edge;
-use holdfast_server::router::{
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::Edge;
+use holdfast_member::router::{
     Mailbox, MailboxAccess, MailboxBounds, MailboxContent, Router, SharedMailbox, least_loaded,
 };
 use holdfast_storage::disk::FileName;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::api::query::Query;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
+use holdfast_member::auth::Credential;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::{CallQuery, Edge};
 use holdfast_net::call::StreamId;
-use holdfast_server::auth::Credential;
-use holdfast_server::driver::DriverInput;
-use holdfast_server::edge::{CallQuery, Edge};
 
 use super::served::Served;
 use crate::checker::Requests;

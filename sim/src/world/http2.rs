@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::watch::WatchRequest;
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 
 use super::doing::ConnectionEvent;
 use super::front::Front;

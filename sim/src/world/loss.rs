@@ -68,7 +68,7 @@ impl World {
         let lives = self.members[member].life.is_some();
         // A member that founded its cluster alone would found it again with an empty disk, because
         // its flags name no other member. It would serve clients until another member contacts it
-        // (`server/src/join.rs` waits for that).
+        // (`server/host/src/start/join.rs` waits for that).
         let founded_alone = self.genesis.len() == 1 && self.genesis[0].id == id;
         let idle = self.operator.is_idle() && spare && lives && !recovers;
         is_voter && !founded_alone && voters.count() >= 3 && known && agreed && complete && idle

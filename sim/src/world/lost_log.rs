@@ -19,7 +19,7 @@ use holdfast_core::id::Index;
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_server::boot::boot;
+use holdfast_member::driver::recovery::boot;
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, FileName};
 
 use super::World;

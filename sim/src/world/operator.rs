@@ -13,7 +13,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 
 use super::{Happening, Phase, World, member_id};
 use crate::checker::Seen;

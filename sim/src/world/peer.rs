@@ -7,9 +7,9 @@ use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
+use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
 use holdfast_net::peer::frame::FrameReader;
-use holdfast_server::driver::DriverInput;
 
 use super::member::Armed;
 use super::{Happening, World, member_id, place_of};

@@ -25,9 +25,9 @@ use holdfast_core::id::{LeaseId, MemberId, RevSub};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
 use holdfast_core::time::Instant;
-use holdfast_server::auth::Credential;
-use holdfast_server::driver::DriverInput;
-use holdfast_server::edge::{CallQuery, Edge, HashChecks};
+use holdfast_member::auth::Credential;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::{CallQuery, Edge, HashChecks};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 

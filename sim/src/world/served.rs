@@ -25,14 +25,14 @@ use bytes::Bytes;
 use holdfast_core::id::RequestId;
 use holdfast_core::limits::Limits;
 use holdfast_core::time::Instant;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::Edge;
+use holdfast_member::services::{Sessions, SessionsConfig};
+use holdfast_member::telemetry::slow_log::SlowOptions;
 use holdfast_net::call::{FromClient, StreamId};
 use holdfast_net::grpc::{GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve};
 use holdfast_net::tls::TlsStream;
 use holdfast_net::wire::{Origin, WireLimits};
-use holdfast_server::driver::DriverInput;
-use holdfast_server::edge::Edge;
-use holdfast_server::session::{Sessions, SessionsConfig};
-use holdfast_server::slow::SlowOptions;
 
 use super::edges::SimMailbox;
 use crate::checker::Requests;

@@ -13,8 +13,8 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
+use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::link::{Link, LinkEvent, LocalPeer, Role};
-use holdfast_server::driver::DriverInput;
 
 use super::{CLUSTER, World, member_id};
 

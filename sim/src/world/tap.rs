@@ -12,7 +12,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::node::fact::Fact;
-use holdfast_server::driver::Driver;
+use holdfast_member::driver::Driver;
 
 use super::member::Life;
 use super::{World, log_place, place_of};

@@ -26,7 +26,7 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Store, View};
 use holdfast_core::{machine, node};
-use holdfast_server::restore::{Target, copy};
+use holdfast_member::restore::{Target, copy};
 
 use super::member::OWN;
 use super::rot::quiet;

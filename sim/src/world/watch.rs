@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
-
-use holdfast_server::auth::Credential;
+use holdfast_member::auth::Credential;
 
 use super::front::{Direct, Front};
 use super::{Happening, Phase, World};

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use holdfast_server::runtime::Runtime;
+use holdfast_net::runtime::Runtime;
 use http::{HeaderMap, Request};
 use madsim::task::AbortHandle;
 use madsim::time::timeout;

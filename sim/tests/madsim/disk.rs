@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_server::worker::DiskQueue;
+use holdfast_member::driver_loop::DiskQueue;
 use holdfast_sim::disk::SimDisk;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use tokio::sync::Notify;

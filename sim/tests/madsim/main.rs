@@ -1,6 +1,6 @@
 //! A second simulator, based on madsim: it tests whole members with real gRPC clients.
 //!
-//! Three nodes run the shipped [`Member`](holdfast_server::member::Member) with its driver,
+//! Three nodes run the shipped [`Member`](holdfast_member::member::Member) with its driver,
 //! sessions, peer links and gRPC transport. Disks, network and clocks are simulated, and the clocks
 //! drift. Again and again the leader fails while a watch is open on it, a lease is being renewed,
 //! and puts are running. `world.rs` contains these rounds, and `history.rs` the laws.

@@ -20,7 +20,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use holdfast_core::time::Instant;
-use holdfast_server::runtime::Runtime;
+use holdfast_net::runtime::Runtime;
 use holdfast_sim::clock::{Clock, Moment};
 use madsim::net::{TcpListener, TcpStream};
 use madsim::time::TimeHandle;

@@ -1,0 +1,517 @@
+//! Makes calls to a cluster, over a connection to one of its members at a time.
+//!
+//! `method.rs` has the methods, and `link.rs` a single connection. Laws: 1. the endpoints are tried
+//! in order, the next one when the last has failed or has been silent for a moment; 2. when a
+//! connection is lost, or its member cannot serve, the next call goes to the endpoint after it; 3.
+//! a failed call that may have changed data is not repeated, unless the repetition does no harm; 4.
+//! a call has no time limit, unless the client has a deadline ([`Client::until`]).
+//!
+//! Worked example: with `--endpoints a:2379,b:2379`, the member `a` accepts connections, but never
+//! answers. `b` answers a `get` a quarter of a second later.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::stub::Rpc;
+use prost::Message;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::codegen::tokio_stream::{Stream, StreamExt};
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::transport::Endpoint;
+use tonic::{Code, Status};
+
+use crate::exit::Exit;
+use crate::link::{Fault, Link};
+use crate::options::{Caller, Options};
+use crate::secure::Route;
+use crate::{API_VERSION, method};
+
+/// Calls one cluster. Clones share the connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    options: Arc<Options>,
+    targets: Arc<[Route]>,
+    line: Arc<Mutex<Line>>,
+    /// When all calls end with a timeout.
+    deadline: Option<Instant>,
+}
+
+/// The connection in use.
+#[derive(Debug, Default)]
+struct Line {
+    link: Option<Link>,
+    /// The index of the endpoint in use, or of the one to try first.
+    at: usize,
+    /// The token of the caller; `None` before the first login.
+    token: Option<Token>,
+}
+
+/// The token of a caller. `None` for a caller without a user, or if authentication is off.
+type Token = Option<MetadataValue<Ascii>>;
+
+/// Why a call failed.
+#[derive(Debug)]
+pub struct Failure {
+    /// The status that the server or the connection has returned.
+    pub status: Status,
+    /// Whether the login has failed.
+    pub is_login: bool,
+}
+
+impl Failure {
+    /// The exit of a command that has its own exit code and message for a failure. A failed login
+    /// has the same exit in all commands.
+    pub fn exit(self, code: i32, words: impl FnOnce(&str) -> String) -> Exit {
+        match self.is_login {
+            true => self.into(),
+            false => Exit::new(code, words(&error_text(&self.status))),
+        }
+    }
+
+    /// Whether a member has refused the login. Other endpoints would refuse it, too.
+    pub fn is_refusal(&self) -> bool {
+        self.is_login && self.status.code() != Code::DeadlineExceeded
+    }
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Failure {
+        Failure { status, is_login: false }
+    }
+}
+
+impl From<Status> for Exit {
+    fn from(status: Status) -> Exit {
+        Failure::from(status).into()
+    }
+}
+
+impl From<Failure> for Exit {
+    fn from(failure: Failure) -> Exit {
+        let code = if failure.is_login { Exit::BAD_CONNECTION } else { Exit::ERROR };
+        Exit::new(code, error_text(&failure.status))
+    }
+}
+
+/// What to do after a call has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Report the failure.
+    GiveUp,
+    /// Log in again, then call again.
+    LogIn,
+    /// Call another member.
+    MoveOn,
+}
+
+impl Next {
+    /// The rule of etcd's client. `has_others` tells whether there is more than one endpoint.
+    pub fn after(fault: &Fault, is_repeatable: bool, has_others: bool) -> Next {
+        let text = fault.status.message();
+        match fault.status.code() {
+            _ if fault.is_unsent => Next::MoveOn,
+            _ if LOGIN_ENDED.contains(&text) => Next::LogIn,
+            _ if text == FOR_VOTERS && has_others => Next::MoveOn,
+            Code::Unavailable if is_repeatable => Next::MoveOn,
+            _ => Next::GiveUp,
+        }
+    }
+}
+
+impl Client {
+    /// A client that connects when it is first needed. Its calls have no time limit.
+    ///
+    /// # Errors
+    /// An endpoint is no address, or a file for TLS cannot be used.
+    pub fn new(options: Options) -> Result<Client, Exit> {
+        if options.endpoints.is_empty() {
+            return Err(Exit::new(Exit::BAD_CONNECTION, "etcdclient: no available endpoints"));
+        }
+        let targets = options.endpoints.iter().map(|endpoint| options.secure.route(endpoint));
+        let targets = targets.collect::<Result<_, Exit>>()?;
+        let (options, line) = (Arc::new(options), Arc::default());
+        Ok(Client { options, targets, line, deadline: None })
+    }
+
+    /// The same client without a time limit for its calls.
+    pub fn patient(&self) -> Client {
+        Client { deadline: None, ..self.clone() }
+    }
+
+    /// The same client, whose calls end with a timeout at `deadline`.
+    pub fn until(&self, deadline: Instant) -> Client {
+        Client { deadline: Some(deadline), ..self.clone() }
+    }
+
+    /// Connects, unless there is a connection.
+    ///
+    /// # Errors
+    /// No member answers in time, or the login fails.
+    pub async fn connect(&self) -> Result<(), Failure> {
+        self.in_time(self.link()).await.map(drop)
+    }
+
+    /// Makes a call.
+    ///
+    /// # Errors
+    /// See the laws at the head of this file.
+    pub async fn ask<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: &Q,
+    ) -> Result<A, Failure> {
+        self.call(method, request, method::is_repeatable(method.path)).await
+    }
+
+    /// Like [`Client::ask`], for a request that may be repeated although its method may not.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub async fn ask_idempotent<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: &Q,
+    ) -> Result<A, Failure> {
+        self.call(method, request, true).await
+    }
+
+    async fn call<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: &Q,
+        is_repeatable: bool,
+    ) -> Result<A, Failure> {
+        let answer = self.exchange(method.path, is_repeatable, request.encode_to_vec().into());
+        decode(self.in_time(answer).await?).map_err(Failure::from)
+    }
+
+    /// Repeats `attempt` until it succeeds or fails permanently. Repeating it must do no harm.
+    ///
+    /// # Errors
+    /// The failure of the last attempt.
+    pub async fn persist<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, Failure> {
+        let attempts = async {
+            for _ in 1..ATTEMPTS_MAX {
+                match attempt().await {
+                    Err(failure) if self.is_passing(&failure) => sleep(BETWEEN_ATTEMPTS).await,
+                    result => return result,
+                }
+            }
+            attempt().await
+        };
+        self.in_time(attempts).await
+    }
+
+    /// Whether the call may succeed at another member, or after a new login.
+    pub fn is_passing(&self, failure: &Failure) -> bool {
+        let is_user = matches!(self.options.caller, Caller::User(..));
+        let is_logged_out = is_user && LOGIN_ENDED.contains(&failure.status.message());
+        !failure.is_login && (is_logged_out || failure.status.code() == Code::Unavailable)
+    }
+
+    /// Opens a stream. It belongs to one connection and is not opened again.
+    ///
+    /// # Errors
+    /// As [`Client::ask`]; a call that failed is not repeated.
+    pub async fn converse<Q: Message + 'static, A>(
+        &self,
+        method: &Rpc<Q, A>,
+        requests: impl Stream<Item = Q> + Send + 'static,
+    ) -> Result<Answers<A>, Failure> {
+        let (link, token) = self.link().await?;
+        let mut metadata = metadata(&token);
+        if method::needs_leader(method.path) {
+            metadata.insert("hasleader", MetadataValue::from_static("true"));
+        }
+        let requests = requests.map(|message| Bytes::from(message.encode_to_vec()));
+        match link.converse(method.path, metadata, requests).await {
+            Ok(messages) => Ok(Answers { messages, link, of: std::marker::PhantomData }),
+            Err(fault) => {
+                self.note(&fault, &link).await;
+                Err(fault.status.into())
+            }
+        }
+    }
+
+    /// Gives up a connection, unless another one has replaced it. The next call goes to the next
+    /// endpoint.
+    pub async fn leave(&self, link: &Link) {
+        let mut line = self.line.lock().await;
+        if line.link.as_ref().is_some_and(|current| current.is(link)) {
+            line.link = None;
+            line.at = (line.at + 1) % self.targets.len();
+        }
+    }
+
+    /// Gives up the connection in use, whose member does not answer. Does nothing while a new
+    /// connection is being made.
+    pub fn move_on(&self) {
+        if let Ok(mut line) = self.line.try_lock() {
+            line.link = None;
+            line.at = (line.at + 1) % self.targets.len();
+        }
+    }
+
+    /// Prepares the next call after a failure: it may go to another endpoint, and logs in again. A
+    /// watch that continued with an old token would be refused permanently.
+    async fn note(&self, fault: &Fault, link: &Link) {
+        let next = Next::after(fault, true, self.targets.len() > 1);
+        if next == Next::MoveOn {
+            self.leave(link).await;
+        }
+        if next != Next::GiveUp {
+            self.line.lock().await.token = None;
+        }
+    }
+
+    /// Repeats a call until a member answers, as far as [`Next`] allows it. Messages are bytes
+    /// here, so this function is compiled only once.
+    async fn exchange(
+        &self,
+        path: &'static str,
+        is_repeatable: bool,
+        request: Bytes,
+    ) -> Result<Bytes, Failure> {
+        let (bytes, max) = (request.len(), self.options.send_max);
+        if bytes > max {
+            let text = format!("trying to send message larger than max ({bytes} vs. {max})");
+            return Err(Status::resource_exhausted(text).into());
+        }
+        let has_others = self.targets.len() > 1;
+        let is_user = matches!(self.options.caller, Caller::User(..));
+        let mut attempt = 1;
+        loop {
+            let (link, token) = self.link().await?;
+            let fault = match link.ask(path, metadata(&token), request.clone()).await {
+                Ok(answer) => return Ok(answer),
+                Err(fault) => fault,
+            };
+            let next = Next::after(&fault, is_repeatable, has_others);
+            match next {
+                _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
+                Next::GiveUp => return Err(fault.status.into()),
+                Next::LogIn if !is_user => return Err(fault.status.into()),
+                Next::LogIn | Next::MoveOn => self.note(&fault, &link).await,
+            }
+            attempt += 1;
+            sleep(BETWEEN_ATTEMPTS).await;
+        }
+    }
+
+    /// The connection in use, or a new one, and the caller's token.
+    async fn link(&self) -> Result<(Link, Token), Failure> {
+        let mut line = self.line.lock().await;
+        loop {
+            let link = match line.link.take().filter(Link::is_open) {
+                Some(link) => link,
+                None => {
+                    let (link, at) = self.dial(line.at).await;
+                    line.at = at;
+                    link
+                }
+            };
+            line.link = Some(link.clone());
+            if let Some(token) = &line.token {
+                return Ok((link, token.clone()));
+            }
+            match self.log_in(&link).await {
+                Ok(token) => line.token = Some(token),
+                Err(fault) if Next::after(&fault, true, false) == Next::MoveOn => {
+                    line.link = None;
+                    line.at = (line.at + 1) % self.targets.len();
+                    sleep(BETWEEN_ATTEMPTS).await;
+                }
+                Err(fault) => return Err(Failure { status: fault.status, is_login: true }),
+            }
+        }
+    }
+
+    /// Connects to the first endpoint that answers. The attempts begin with the endpoint `first`.
+    /// Also returns the index of the endpoint.
+    async fn dial(&self, first: usize) -> (Link, usize) {
+        loop {
+            let mut attempts = JoinSet::new();
+            for step in 0..self.targets.len() {
+                let at = (first + step) % self.targets.len();
+                let (target, options) = (self.targets[at].clone(), self.options.clone());
+                attempts.spawn(async move { Some((open(&target, &options).await?, at)) });
+                if let Ok(Some(Ok(Some(found)))) = timeout(PATIENCE, attempts.join_next()).await {
+                    return found;
+                }
+            }
+            while let Some(ended) = attempts.join_next().await {
+                if let Ok(Some(found)) = ended {
+                    return found;
+                }
+            }
+            sleep(BETWEEN_ROUNDS).await;
+        }
+    }
+
+    /// Logs the caller in, and returns the token. If authentication is off, there is no token, and
+    /// the password is not checked.
+    async fn log_in(&self, link: &Link) -> Result<Token, Fault> {
+        let refused = |status| Fault { status, is_unsent: false };
+        let token = match &self.options.caller {
+            Caller::Nobody => return Ok(None),
+            Caller::Token(token) => token.0.clone(),
+            Caller::User(name, password) => {
+                let (name, password) = (text(name), text(&password.0));
+                let (name, password) = (name.map_err(refused)?, password.map_err(refused)?);
+                let request = pb::AuthenticateRequest { name, password }.encode_to_vec();
+                let path = method::AUTHENTICATE.path;
+                match link.ask(path, metadata(&None), request.into()).await {
+                    Ok(answer) => {
+                        decode::<pb::AuthenticateResponse>(answer).map_err(refused)?.token.into()
+                    }
+                    Err(fault) if fault.status.message() == NOT_ENABLED => return Ok(None),
+                    Err(fault) => return Err(fault),
+                }
+            }
+        };
+        let mut value = MetadataValue::try_from(&token[..]).map_err(|_| {
+            refused(Status::invalid_argument("the token has characters that no token has"))
+        })?;
+        value.set_sensitive(true);
+        Ok(Some(value))
+    }
+
+    async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let Some(deadline) = self.deadline else { return work.await };
+        if let Ok(result) = timeout_at(deadline, work).await {
+            return result;
+        }
+        let is_user = matches!(self.options.caller, Caller::User(..));
+        let is_login = is_user && self.line.try_lock().is_ok_and(|line| line.token.is_none());
+        Err(Failure { status: Status::deadline_exceeded(DEADLINE), is_login })
+    }
+}
+
+/// A connection to one endpoint, if it answers in time.
+async fn open(target: &Route, options: &Options) -> Option<Link> {
+    let (time, wait) = options.keepalive;
+    let scheme = if target.tls.is_some() { "https" } else { "http" };
+    let url = format!("{scheme}://{}", target.authority());
+    let endpoint = Endpoint::from_shared(url).ok()?.keep_alive_timeout(wait);
+    let endpoint = match time.is_zero() {
+        true => endpoint,
+        false => endpoint.http2_keep_alive_interval(time.max(KEEPALIVE_MIN)),
+    };
+    let open = async {
+        let stream = target.connect().await;
+        let stream = stream.map_err(|error| options.secure.explain(target, &error)).ok()?;
+        Link::open(stream, &endpoint, options.receive_max).await.ok()
+    };
+    timeout(options.dial_timeout, open).await.ok()?
+}
+
+fn metadata(token: &Token) -> MetadataMap {
+    let mut metadata = MetadataMap::new();
+    metadata.insert("client-api-version", MetadataValue::from_static(API_VERSION));
+    if let Some(token) = token {
+        metadata.insert("token", token.clone());
+    }
+    metadata
+}
+
+fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
+    A::decode(message).map_err(|cause| Status::internal(format!("the answer is broken: {cause}")))
+}
+
+/// Text for a field that must be UTF-8 in Protocol Buffers. Other bytes are refused, not replaced,
+/// with the message of etcd's client.
+///
+/// # Errors
+/// The bytes are not UTF-8.
+pub fn text(bytes: &[u8]) -> Result<String, Status> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| {
+        Status::internal("grpc: error while marshaling: string field contains invalid UTF-8")
+    })
+}
+
+/// The answers of a stream.
+#[derive(Debug)]
+pub struct Answers<A> {
+    messages: tonic::Streaming<Bytes>,
+    /// The connection of the stream.
+    pub link: Link,
+    of: std::marker::PhantomData<fn() -> A>,
+}
+
+impl<A: Message + Default> Answers<A> {
+    /// The next answer; `None` if the call has ended successfully. Dropping the future loses no
+    /// answer.
+    ///
+    /// # Errors
+    /// The call has failed. The client has noted where the next call should go.
+    pub async fn next(&mut self, client: &Client) -> Result<Option<A>, Failure> {
+        match self.messages.message().await {
+            Ok(message) => Ok(message.map(decode).transpose()?),
+            Err(status) => {
+                let fault = Fault::of(status);
+                client.note(&fault, &self.link).await;
+                Err(fault.status.into())
+            }
+        }
+    }
+}
+
+/// A stream of the messages that are sent into a channel.
+pub struct Queue<T>(pub mpsc::Receiver<T>);
+
+impl<T> Stream for Queue<T> {
+    type Item = T;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        self.0.poll_recv(context)
+    }
+}
+
+/// The text of a failed call. etcd's own messages stand alone, others get gRPC's code.
+pub fn error_text(status: &Status) -> String {
+    let text = status.message();
+    match status.code() {
+        _ if text.starts_with("etcdserver: ") => text.to_owned(),
+        Code::DeadlineExceeded => DEADLINE.to_owned(),
+        Code::Cancelled => "context canceled".to_owned(),
+        code => format!("rpc error: code = {code:?} desc = {text}"),
+    }
+}
+
+/// etcd's answer to a login while authentication is off.
+const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+
+/// etcd's answers to a caller whose login has expired.
+const LOGIN_ENDED: [&str; 3] = [
+    "etcdserver: invalid auth token",
+    "etcdserver: revision of auth store is old",
+    "etcdserver: user name is empty",
+];
+
+/// The answer of a learner to a call that only voters serve.
+const FOR_VOTERS: &str = "etcdserver: rpc not supported for learner";
+
+/// Go's message when the time of a context is up.
+pub const DEADLINE: &str = "context deadline exceeded";
+
+/// The most attempts for a call.
+const ATTEMPTS_MAX: u32 = 100;
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
+/// How long an endpoint may be silent before the next one is tried at the same time.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// The pause between two rounds over all endpoints.
+const BETWEEN_ROUNDS: Duration = Duration::from_millis(100);
+/// The shortest interval between pings that gRPC's client library uses.
+const KEEPALIVE_MIN: Duration = Duration::from_secs(10);

@@ -1,0 +1,165 @@
+//! Keeps a lease alive as long as possible.
+//!
+//! Laws: 1. the lease is renewed after a third of the time to live that the server has granted;
+//! this time counts from when the last renewal was sent, because the server cannot count from
+//! earlier; 2. if a member does not answer soon, the next one is asked, while there is time; 3.
+//! only an answer of the server means that the lease is gone; without an answer, this is unknown.
+//!
+//! Worked example: a lease of 10 seconds is renewed every 3.3 seconds. Its member is killed. The
+//! next renewal goes to another member, and the lease always has at least 6 seconds left.
+
+use std::time::Duration;
+
+use holdfast_net::proto::etcdserverpb as pb;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::Status;
+use tonic::codegen::tokio_stream;
+
+use crate::client::{Answers, Client, Failure, Queue};
+use crate::method;
+
+/// Keeps one lease alive.
+#[derive(Debug)]
+pub struct Keeper {
+    client: Client,
+    id: i64,
+    ttl: Duration,
+    stream: Option<Stream>,
+    /// When the next renewal is due.
+    due: Instant,
+    /// The time until which the lease certainly exists.
+    alive_until: Instant,
+}
+
+/// The result of a renewal.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Renewal {
+    /// It was renewed.
+    Done(pb::LeaseKeepAliveResponse),
+    /// It has expired or was revoked.
+    Gone,
+    /// No member has answered during its time to live, so it may be gone.
+    Unknown,
+}
+
+#[derive(Debug)]
+struct Stream {
+    asks: mpsc::Sender<pb::LeaseKeepAliveRequest>,
+    answers: Answers<pb::LeaseKeepAliveResponse>,
+    /// Whether a request has no answer yet. Its late answer would be taken for that of a later
+    /// request, and promise too much time.
+    is_busy: bool,
+}
+
+impl Keeper {
+    /// Keeps a lease alive that has `ttl` left, if this is known.
+    pub fn new(client: &Client, id: i64, ttl: Option<Duration>) -> Keeper {
+        let now = Instant::now();
+        let due = now + ttl.unwrap_or_default() / 3;
+        let ttl = ttl.unwrap_or(TTL_ASSUMED);
+        let client = client.patient();
+        Keeper { client, id, ttl, stream: None, due, alive_until: now + ttl }
+    }
+
+    /// Waits for the next renewal, or for the end of the lease. After [`Renewal::Unknown`], another
+    /// call goes on trying.
+    pub async fn next(&mut self) -> Renewal {
+        sleep_until(self.due).await;
+        while Instant::now() < self.alive_until {
+            let asked = Instant::now();
+            let patience = patience(self.ttl, self.alive_until.saturating_duration_since(asked));
+            match timeout(patience, self.renew()).await {
+                Ok(Ok(answer)) if answer.ttl <= 0 => return Renewal::Gone,
+                Ok(Ok(answer)) => {
+                    self.ttl = Duration::from_secs(answer.ttl.unsigned_abs()).min(TTL_MAX);
+                    self.due = asked + self.ttl / 3;
+                    self.alive_until = asked + self.ttl;
+                    return Renewal::Done(answer);
+                }
+                Ok(Err(_)) => {
+                    self.stream = None;
+                    sleep(BETWEEN_ATTEMPTS).await;
+                }
+                Err(_) => {
+                    self.stream = None;
+                    self.client.move_on();
+                }
+            }
+        }
+        self.alive_until = Instant::now() + self.ttl;
+        Renewal::Unknown
+    }
+
+    /// Sends a request over the open stream, or opens a stream with the request in it.
+    async fn renew(&mut self) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+        let request = pb::LeaseKeepAliveRequest { id: self.id };
+        match &self.stream {
+            Some(stream) if !stream.is_busy && stream.asks.try_send(request).is_ok() => {}
+            _ => {
+                let (asks, queue) = mpsc::channel(1);
+                asks.try_send(request).expect("the queue has room for one and is new");
+                let method = &method::LEASE_KEEP_ALIVE;
+                let answers = self.client.converse(method, Queue(queue)).await?;
+                self.stream = Some(Stream { asks, answers, is_busy: false });
+            }
+        }
+        let stream = self.stream.as_mut().expect("it was there, or has been opened");
+        stream.is_busy = true;
+        let answer = answer(&self.client, &mut stream.answers).await?;
+        stream.is_busy = false;
+        Ok(answer)
+    }
+}
+
+/// The time limit of one attempt. `left` is what remains of the lease's time: no attempt goes on
+/// when the lease may be gone.
+fn patience(ttl: Duration, left: Duration) -> Duration {
+    (ttl / 3).clamp(PATIENCE_MIN, PATIENCE_MAX).min(left)
+}
+
+/// Renews a lease once.
+///
+/// # Errors
+/// The call has failed. A missing lease is no error: the answer says that it is missing.
+pub async fn renew_once(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+    let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+    let mut answers = client.converse(&method::LEASE_KEEP_ALIVE, request).await?;
+    answer(client, &mut answers).await
+}
+
+async fn answer(
+    client: &Client,
+    answers: &mut Answers<pb::LeaseKeepAliveResponse>,
+) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+    let answer = answers.next(client).await?;
+    answer.ok_or_else(|| Status::unavailable("the stream has ended").into())
+}
+
+/// The assumed time to live, until the server has named it.
+const TTL_ASSUMED: Duration = Duration::from_secs(5);
+/// Longer than any lease, but short enough to be added to a clock.
+const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// The least and the most time that a member gets for one renewal.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_attempt_is_longer_than_the_lease() {
+        let seconds = Duration::from_secs;
+        for (ttl, left, expected) in [
+            (seconds(60), seconds(40), PATIENCE_MAX),
+            (seconds(60), seconds(1), seconds(1)),
+            (seconds(9), seconds(6), seconds(3)),
+            (seconds(1), seconds(1), PATIENCE_MIN),
+            (seconds(1), Duration::ZERO, Duration::ZERO),
+        ] {
+            assert_eq!(patience(ttl, left), expected, "{ttl:?} {left:?}");
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! TLS connections to endpoints, as etcdctl makes them.
+//!
+//! Laws, which are etcdctl's: 1. an endpoint with `https://` uses TLS, and one with `http://` does
+//! not, whatever the flags say; 2. an endpoint without a scheme uses TLS if `--cacert`, `--cert` or
+//! `--key` is given, or `--insecure-transport=false`; 3. without `--cacert`, the system's
+//! certificates are trusted; 4. each handshake sends the certificate that the files hold at that
+//! time.
+//!
+//! Worked example: with `--cacert ca.crt --endpoints 10.0.0.1:2379`, the server needs a certificate
+//! for 10.0.0.1 that `ca.crt` has signed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use holdfast_net::runtime::socket::Socket;
+use holdfast_net::runtime::tokio_runtime::prepared;
+use holdfast_net::tls::{MaybeTls, TlsStream};
+use holdfast_tls::dial::name_of;
+use holdfast_tls::files::Identity;
+use holdfast_tls::names::Names;
+use holdfast_tls::suites::Protocol;
+use holdfast_tls::verify::{Trust, Trusted, certified, client};
+use holdfast_tls::{KeyFiles, files};
+use rustix::net::sockopt;
+use rustls::client::ResolvesClientCert;
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ClientConnection, Connection, SignatureScheme};
+use tokio::net::{TcpStream, UnixStream};
+use tracing::warn;
+
+use crate::exit::Exit;
+use crate::target::Target;
+
+/// The TLS settings of a client, under the names of etcdctl's flags. An empty path is not given.
+#[derive(Clone, Debug)]
+pub struct ClientTls {
+    /// The file with the trusted authorities.
+    pub cacert: String,
+    /// The file with the client's certificate.
+    pub cert: String,
+    /// The file with the client's key.
+    pub key: String,
+    /// Whether an endpoint without a scheme is called without TLS, unless a file is given.
+    pub insecure_transport: bool,
+    /// Whether every certificate of a server is accepted.
+    pub skip_verify: bool,
+    /// Tells the user why a handshake has failed.
+    pub report: fn(&str),
+}
+
+/// A command line with TLS flags.
+pub trait TlsFlags {
+    /// The settings from the flags whose names begin with `prefix`.
+    fn tls(&self, prefix: &str) -> ClientTls;
+}
+
+/// Decides which endpoints use TLS, and with which certificates.
+#[derive(Clone, Debug)]
+pub struct Secure {
+    /// The prefix of the flags' names: `dest-` for the destination of a mirror.
+    side: &'static str,
+    cacert: String,
+    cert: String,
+    key: String,
+    /// The name that the server's certificate must have, if it is not that of the endpoint.
+    domain: Option<String>,
+    trusts_all: bool,
+    /// Whether an endpoint without a scheme uses TLS (law 2).
+    preferred: bool,
+    report: fn(&str),
+    /// The failures that were reported.
+    explained: Arc<Mutex<BTreeSet<String>>>,
+}
+
+/// The way to connect to an endpoint.
+#[derive(Clone, Debug)]
+pub struct Route {
+    /// `host:port`, or the path of a unix socket.
+    pub address: String,
+    is_unix: bool,
+    /// The TLS configuration; `None` without TLS.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The name that the server's certificate must have, if it is not the host in the address.
+    domain: Option<String>,
+}
+
+impl Secure {
+    /// Takes the settings. Files are read only when an endpoint needs them.
+    pub fn new(tls: ClientTls) -> Secure {
+        let ClientTls { cacert, cert, key, insecure_transport, skip_verify, report } = tls;
+        let given = [&cacert, &cert, &key].iter().any(|text| !text.is_empty());
+        Secure {
+            side: "",
+            domain: None,
+            cacert,
+            cert,
+            key,
+            trusts_all: skip_verify,
+            preferred: given || !insecure_transport,
+            report,
+            explained: Arc::default(),
+        }
+    }
+
+    /// Reads the flags whose names begin with `side`.
+    pub fn of(flags: &impl TlsFlags, side: &'static str) -> Secure {
+        Secure { side, ..Secure::new(flags.tls(side)) }
+    }
+
+    /// The same, but every server must have a certificate for `domain`.
+    pub fn for_domain(self, domain: &str) -> Secure {
+        Secure { domain: Some(domain.to_owned()), preferred: true, ..self }
+    }
+
+    /// How to connect to an endpoint for a page over HTTP/1.
+    pub fn page(&self, endpoint: &str) -> Result<Route, Exit> {
+        let mut target = self.route(endpoint)?;
+        if let Some(config) = &mut target.tls {
+            Arc::make_mut(config).alpn_protocols = vec![b"http/1.1".to_vec()];
+        }
+        Ok(target)
+    }
+
+    /// How to connect to an endpoint.
+    ///
+    /// # Errors
+    /// The endpoint is no address, or a file for TLS cannot be used.
+    pub fn route(&self, endpoint: &str) -> Result<Route, Exit> {
+        let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
+        let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
+        let tls = is_secure.unwrap_or(self.preferred).then(config).transpose()?;
+        Ok(Route { address, is_unix, tls, domain: self.domain.clone() })
+    }
+
+    /// Reports why a TLS connection has failed, once for each cause, because another attempt does
+    /// not help against a wrong certificate. An endpoint that accepts no connection is not
+    /// mentioned.
+    pub fn explain(&self, route: &Route, error: &io::Error) {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return;
+        }
+        let why = format!("{}: no TLS connection: {error}", route.address);
+        let mut explained = self.explained.lock().unwrap_or_else(PoisonError::into_inner);
+        if explained.insert(why.clone()) {
+            (self.report)(&why);
+        }
+    }
+
+    fn config(&self) -> Result<Arc<ClientConfig>, String> {
+        let Secure { side, cacert, cert, key, trusts_all, .. } = self;
+        let flag = |name: &str| format!("--{side}{name}");
+        let trust = match (trusts_all, cacert.as_str()) {
+            (true, _) => Trust::All,
+            (false, "") => Trust::These(Trusted::by_the_system()?),
+            (false, path) => {
+                let trusted = files::certificates(Path::new(path), &flag("cacert"))?;
+                Trust::These(Trusted::from(&trusted, &format!("{} {path}", flag("cacert")))?)
+            }
+        };
+        let files = KeyFiles { certificate: cert.into(), key: key.into() };
+        let shown = match (cert.is_empty(), key.is_empty()) {
+            (true, true) => None,
+            (false, false) => Some(Identity::read(&files, &flag("cert"), &flag("key"))?),
+            _ => {
+                let key = if key.is_empty() {
+                    "".into()
+                } else {
+                    holdfast_tls::secrets::file(&files.key)
+                };
+                return Err(format!(
+                    "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
+                ));
+            }
+        };
+        let unusable =
+            |error| format!("{} {cert} with its key {key}: cannot be used: {error}", flag("cert"));
+        let mut config = client(trust, None, &Protocol::default()).map_err(unusable)?;
+        if let Some(shown) = shown {
+            let shown = certified(&shown, &Protocol::default().provider()).map_err(unusable)?;
+            let (is_nameless, last) = (name(&shown)?.is_empty(), Mutex::new(Arc::new(shown)));
+            config.client_auth_cert_resolver =
+                Arc::new(ReloadedCertificate { files, is_nameless, last });
+        }
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Arc::new(config))
+    }
+}
+
+impl Route {
+    /// The host and port in requests.
+    pub fn authority(&self) -> &str {
+        if self.is_unix { "localhost" } else { &self.address }
+    }
+
+    /// Connects, and makes the TLS handshake if the endpoint uses TLS.
+    ///
+    /// # Errors
+    /// The endpoint does not answer, or its certificate is not trusted.
+    pub async fn connect(&self) -> io::Result<MaybeTls<Socket>> {
+        let stream = match self.is_unix {
+            true => Socket::Unix(UnixStream::connect(&self.address).await?),
+            false => {
+                let stream = prepared(TcpStream::connect(&self.address).await?)?;
+                sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS_MAX)?;
+                Socket::Tcp(stream)
+            }
+        };
+        let Some(config) = self.tls.clone() else { return Ok(MaybeTls::Plain(stream)) };
+        // For a socket's file, the host name is that of the file, as in etcdctl.
+        let place = self.address.rsplit('/').next().filter(|_| self.is_unix);
+        let host = self.domain.as_deref().or(place).unwrap_or(&self.address);
+        let name = name_of(host).map_err(io::Error::other)?;
+        let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        let session = Box::new(Connection::Client(session));
+        TlsStream::connect(stream, session).await.map(MaybeTls::Tls)
+    }
+}
+
+/// How long a server may take to acknowledge sent bytes. By default, Linux would wait a quarter of
+/// an hour for a server that has lost its power, and the calls would wait, too.
+const UNHEARD_MS_MAX: u32 = 30_000;
+
+/// Sends the certificate that its files hold, as etcd's client does. The files can be renewed while
+/// a proxy or a mirror runs.
+#[derive(Debug)]
+struct ReloadedCertificate {
+    files: KeyFiles,
+    /// Whether the first certificate had no common name. Another one with a common name is refused,
+    /// because members would treat all clients of a proxy as that user.
+    is_nameless: bool,
+    /// The last usable content of the files.
+    last: Mutex<Arc<CertifiedKey>>,
+}
+
+impl ReloadedCertificate {
+    fn read(&self) -> Result<CertifiedKey, String> {
+        let shown = Identity::read(&self.files, "--cert", "--key")?;
+        let shown = certified(&shown, &Protocol::default().provider());
+        let place = self.files.certificate.display();
+        let shown = shown.map_err(|error| format!("--cert {place}: cannot be used: {error}"))?;
+        match name(&shown)? {
+            name if self.is_nameless && !name.is_empty() => Err(format!(
+                "--cert {place}: it has the common name {name}, and the one before had none"
+            )),
+            _ => Ok(shown),
+        }
+    }
+}
+
+/// The common name of a certificate; empty without one.
+fn name(shown: &CertifiedKey) -> Result<String, String> {
+    shown.cert.first().map_or(Ok(String::new()), |first| Ok(Names::of(first)?.common_name))
+}
+
+impl ResolvesClientCert for ReloadedCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.read() {
+            Ok(shown) => *last = Arc::new(shown),
+            Err(error) => warn!(error, "the certificate from before is shown"),
+        }
+        Some(last.clone())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_has_lost_its_power_is_noticed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+        let [cacert, cert, key] = Default::default();
+        let tls = ClientTls {
+            cacert,
+            cert,
+            key,
+            insecure_transport: true,
+            skip_verify: false,
+            report: |_| {},
+        };
+        let route = Secure::new(tls).route(&url).expect("it is an address");
+        let connected = route.connect().await.expect("it listens");
+        let MaybeTls::Plain(Socket::Tcp(stream)) = connected else { panic!("{url} has no TLS") };
+        assert_eq!(sockopt::socket_keepalive(&stream), Ok(true));
+        assert_eq!(sockopt::tcp_user_timeout(&stream), Ok(UNHEARD_MS_MAX));
+    }
+}

@@ -1,0 +1,248 @@
+//! Watches that continue after a lost connection.
+//!
+//! The commands `watch`, `lock` and `elect` use them. Laws: 1. all watches share one stream; when
+//! it breaks, a new one continues after the last revision that was seen, at another member if there
+//! is one, so that no change is lost or repeated; 2. if the server refuses or ends a watch, this is
+//! reported once, with the reason, and the watch is removed; 3. an error of the stream that every
+//! member would repeat ends all its watches.
+//!
+//! Worked example: a watch from revision 5 has seen revision 7 when its member is killed. It
+//! continues at the next member with revision 8.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use holdfast_net::proto::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use crate::client::{Answers, Client, Failure, Queue, error_text};
+use crate::method;
+
+/// The watches of a command.
+#[derive(Debug)]
+pub struct Watches {
+    client: Client,
+    /// The requests, by the id of the watch. The client chooses the ids, so they stay the same
+    /// after a reconnect.
+    wanted: BTreeMap<i64, pb::WatchCreateRequest>,
+    next_id: i64,
+    stream: Option<Stream>,
+    /// Messages that were received and not yet returned.
+    told: VecDeque<WatchMessage>,
+    /// Since when all members report that there is no leader.
+    leaderless: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    asks: mpsc::Sender<pb::WatchRequest>,
+    answers: Answers<pb::WatchResponse>,
+    /// The watches that were requested and not answered yet, in order. A refusal does not name its
+    /// watch.
+    asked: VecDeque<i64>,
+}
+
+/// A message of a watch.
+#[derive(Clone, Debug)]
+pub struct WatchMessage {
+    /// The id of the watch.
+    pub id: i64,
+    /// The server's answer.
+    pub answer: pb::WatchResponse,
+    /// Why the watch has ended; `None` if it continues.
+    pub end: Option<String>,
+}
+
+impl Watches {
+    /// No watches yet.
+    pub fn new(client: &Client) -> Watches {
+        Watches {
+            client: client.patient(),
+            wanted: BTreeMap::new(),
+            next_id: 1,
+            stream: None,
+            told: VecDeque::new(),
+            leaderless: None,
+        }
+    }
+
+    /// Adds a watch, and returns its id.
+    pub fn add(&mut self, mut create: pb::WatchCreateRequest) -> i64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        create.watch_id = id;
+        if let Some(stream) = &mut self.stream {
+            stream.asked.push_back(id);
+            self.send(RequestUnion::CreateRequest(create.clone()));
+        }
+        self.wanted.insert(id, create);
+        id
+    }
+
+    /// Whether no watch and no message is left.
+    pub fn is_empty(&self) -> bool {
+        self.wanted.is_empty() && self.told.is_empty()
+    }
+
+    /// Asks the server for its progress. Each watch reports the answer.
+    pub fn ask_progress(&mut self) {
+        self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    }
+
+    /// Sends a request. If the stream is broken or full, it is dropped. The next stream starts with
+    /// all watches.
+    fn send(&mut self, request: RequestUnion) {
+        let request = pb::WatchRequest { request_union: Some(request) };
+        if self.stream.as_ref().is_some_and(|stream| stream.asks.try_send(request).is_err()) {
+            self.stream = None;
+        }
+    }
+
+    /// The next message of any watch. Waits for ever if there is no watch. Dropping the future
+    /// loses no message.
+    pub async fn next(&mut self) -> WatchMessage {
+        loop {
+            if let Some(told) = self.told.pop_front() {
+                return told;
+            }
+            if self.wanted.is_empty() {
+                std::future::pending::<()>().await;
+            }
+            if let Err(failure) = self.advance().await {
+                self.stream = None;
+                match self.is_final(&failure) {
+                    true => self.end_all(&error_text(&failure.status)),
+                    false => sleep(BETWEEN_STREAMS).await,
+                }
+            }
+        }
+    }
+
+    /// Opens the stream, or receives its next message.
+    async fn advance(&mut self) -> Result<(), Failure> {
+        let Some(stream) = &mut self.stream else {
+            self.stream = Some(Stream::open(&self.client, &self.wanted).await?);
+            return Ok(());
+        };
+        let message = stream.answers.next(&self.client).await?;
+        let message = message.ok_or_else(|| Status::unavailable("the stream has ended"))?;
+        self.leaderless = None;
+        self.take(message);
+        Ok(())
+    }
+
+    fn take(&mut self, answer: pb::WatchResponse) {
+        let mut id = answer.watch_id;
+        if answer.created
+            && let Some(stream) = &mut self.stream
+        {
+            id = answered(&mut stream.asked, id);
+        }
+        if answer.compact_revision != 0 {
+            self.wanted.remove(&id);
+            return self.told.push_back(WatchMessage {
+                id,
+                answer,
+                end: Some(COMPACTED.to_owned()),
+            });
+        }
+        if answer.canceled {
+            self.wanted.remove(&id);
+            return self.end(id, &answer.cancel_reason);
+        }
+        // The answer to a question for progress concerns all watches.
+        let ids = if id == -1 { self.wanted.keys().copied().collect() } else { vec![id] };
+        for id in ids {
+            let Some(create) = self.wanted.get_mut(&id) else { continue };
+            create.start_revision = resume(create.start_revision, &answer);
+            if !answer.created {
+                self.told.push_back(WatchMessage { id, answer: answer.clone(), end: None });
+            }
+        }
+    }
+
+    /// Whether a new stream would fail, too. During an election, a cluster has no leader for a
+    /// while.
+    fn is_final(&mut self, failure: &Failure) -> bool {
+        if failure.status.message() == NO_LEADER {
+            return self.leaderless.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX;
+        }
+        !self.client.is_passing(failure) && failure.status.code() != Code::Internal
+    }
+
+    fn end_all(&mut self, reason: &str) {
+        for id in std::mem::take(&mut self.wanted).into_keys() {
+            self.end(id, reason);
+        }
+    }
+
+    /// Reports the end of a watch, with the message of etcd's client.
+    fn end(&mut self, id: i64, reason: &str) {
+        let header = Some(pb::ResponseHeader::default());
+        let answer = pb::WatchResponse { header, canceled: true, ..Default::default() };
+        self.told.push_back(WatchMessage { id, answer, end: Some(reason.to_owned()) });
+    }
+}
+
+impl Stream {
+    /// Opens a stream with all watches in it.
+    async fn open(
+        client: &Client,
+        wanted: &BTreeMap<i64, pb::WatchCreateRequest>,
+    ) -> Result<Stream, Failure> {
+        let (asks, queue) = mpsc::channel(wanted.len() + ASKS_MAX);
+        // The server answers a new stream only together with its first message, so the messages are
+        // queued first.
+        for create in wanted.values() {
+            let request = Some(RequestUnion::CreateRequest(create.clone()));
+            let sent = asks.try_send(pb::WatchRequest { request_union: request });
+            sent.expect("the queue is new, and has room for all of them");
+        }
+        let answers = client.converse(&method::WATCH, Queue(queue)).await?;
+        Ok(Stream { asks, answers, asked: wanted.keys().copied().collect() })
+    }
+}
+
+/// The watch to which an answer with this id belongs. A refusal has none of the ids, and belongs to
+/// the oldest request. A proxy may answer the others in any order.
+fn answered(asked: &mut VecDeque<i64>, id: i64) -> i64 {
+    let at = asked.iter().position(|asked| *asked == id).unwrap_or(0);
+    asked.remove(at).unwrap_or(id)
+}
+
+/// The revision at which a watch continues after this answer.
+fn resume(start: i64, answer: &pb::WatchResponse) -> i64 {
+    let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+    let seen = answer.events.iter().filter_map(|event| event.kv.as_ref());
+    match seen.map(|kv| kv.mod_revision).max() {
+        Some(seen) => start.max(seen + 1),
+        // A watch for new changes starts after the revision at which the server has created it.
+        None if revision == 0 || (answer.created && start != 0) => start,
+        None => start.max(revision + 1),
+    }
+}
+
+/// The reason if the requested changes were compacted.
+pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+/// The reason if no member has had a leader for some time.
+pub const NO_LEADER: &str = "etcdserver: no leader";
+/// How long a cluster may be without a leader before its watches end.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+/// How many further messages may wait to be sent.
+const ASKS_MAX: usize = 64;
+const BETWEEN_STREAMS: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_find_their_watches_in_any_order() {
+        let mut asked = VecDeque::from([1, 2, 3, 4]);
+        assert_eq!([2, -1, 4, -1].map(|id| answered(&mut asked, id)), [2, 1, 4, 3]);
+        assert_eq!(answered(&mut asked, 5), 5, "nobody has asked");
+    }
+}

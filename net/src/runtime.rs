@@ -1,0 +1,78 @@
+//! The interface to network, tasks and clock, implemented by tokio and by a simulation. Everything
+//! runs on one thread, so nothing here needs to be `Send`.
+
+pub mod address;
+pub mod socket;
+pub mod tokio_runtime;
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use holdfast_core::time::Instant;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::grpc::{Sleep, Timer};
+
+/// Network, tasks and clock.
+#[expect(async_fn_in_trait, reason = "every implementation runs on one thread")]
+pub trait Runtime: Clone + 'static {
+    /// A connection.
+    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
+    /// Accepts connections.
+    type Listener: 'static;
+
+    /// The monotonic clock.
+    fn now(&self) -> Instant;
+
+    /// Opens a listener on `host:port`.
+    ///
+    /// # Errors
+    /// Those of the system: the address is in use, or does not belong to this machine.
+    async fn listen(&self, address: &str) -> io::Result<Self::Listener>;
+
+    /// The next connection.
+    ///
+    /// # Errors
+    /// Those of the system. Most concern only one connection, and the next call may succeed.
+    async fn accept(&self, listener: &mut Self::Listener) -> io::Result<Self::Stream>;
+
+    /// Opens a connection to `host:port`.
+    ///
+    /// # Errors
+    /// Those of the system: nobody listens there, or nobody answers.
+    async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
+
+    /// The address of the other end, if it is known.
+    fn remote(&self, _: &Self::Stream) -> Option<SocketAddr> {
+        None
+    }
+
+    /// Does `work` that takes long or reads files, on another thread if there are any.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        async move { work() }
+    }
+
+    /// Starts a task on this thread.
+    fn spawn(&self, task: impl Future<Output = ()> + 'static);
+
+    /// Waits.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
+}
+
+/// The clock of client connections, taken from a [`Runtime`].
+pub struct RuntimeTimer<R>(pub R);
+
+impl<R: Runtime> Timer for RuntimeTimer<R> {
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        Box::pin(self.0.sleep(duration))
+    }
+}

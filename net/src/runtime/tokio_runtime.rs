@@ -1,0 +1,209 @@
+//! [`Runtime`] on tokio: a current-thread runtime and its local tasks.
+
+use std::future::Future;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use holdfast_core::time::Instant;
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
+
+use crate::runtime::address::preferred_address;
+use crate::runtime::socket::{Listener, Socket, file_of};
+use crate::runtime::{Runtime, socket};
+
+/// Maximum number of connections that wait to be accepted: as many as Linux allows by default.
+/// Further clients dial again a second later.
+const BACKLOG: u32 = 4096;
+
+/// The idle time after which a connection is probed, and the pause between probes. Linux closes the
+/// connection after nine probes without an answer.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+
+/// The real clock and network. Instants count from the creation of this value.
+#[derive(Clone, Copy, Debug)]
+pub struct TokioRuntime {
+    origin: std::time::Instant,
+    reuse_port: bool,
+}
+
+impl TokioRuntime {
+    /// A runtime whose clock starts now.
+    pub fn new() -> TokioRuntime {
+        TokioRuntime { origin: std::time::Instant::now(), reuse_port: false }
+    }
+
+    /// The same runtime. With `reuse_port`, other processes may listen on its ports at the same
+    /// time (`--socket-reuse-port`).
+    pub fn reusing_ports(self, reuse_port: bool) -> TokioRuntime {
+        TokioRuntime { reuse_port, ..self }
+    }
+}
+
+impl Default for TokioRuntime {
+    fn default() -> TokioRuntime {
+        TokioRuntime::new()
+    }
+}
+
+impl Runtime for TokioRuntime {
+    type Stream = Socket;
+    type Listener = Listener;
+
+    fn now(&self) -> Instant {
+        Instant(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    async fn listen(&self, address: &str) -> io::Result<Listener> {
+        if let Some(file) = file_of(address) {
+            return socket::listen(file);
+        }
+        let places: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
+        let place = preferred_address(&places).ok_or(io::ErrorKind::AddrNotAvailable)?;
+        if place.ip() == Ipv4Addr::UNSPECIFIED {
+            let both = listen_on((Ipv6Addr::UNSPECIFIED, place.port()).into(), self.reuse_port);
+            if !both.as_ref().is_err_and(has_no_ipv6) {
+                return both.map(Listener::Tcp);
+            }
+        }
+        listen_on(place, self.reuse_port).map(Listener::Tcp)
+    }
+
+    async fn accept(&self, listener: &mut Listener) -> io::Result<Socket> {
+        match listener.accept().await? {
+            Socket::Tcp(stream) => prepared(stream).map(Socket::Tcp),
+            unix => Ok(unix),
+        }
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Socket> {
+        if let Some(file) = file_of(address) {
+            return UnixStream::connect(file).await.map(Socket::Unix);
+        }
+        let mut failure = None;
+        for place in tokio::net::lookup_host(address).await? {
+            match TcpStream::connect(place).await {
+                Ok(stream) => return prepared(stream).map(Socket::Tcp),
+                // An address that this machine cannot use says nothing about the other end.
+                Err(error) if failure.is_some() && is_unusable(&error) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into()))
+    }
+
+    fn remote(&self, stream: &Socket) -> Option<SocketAddr> {
+        stream.peer()
+    }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        match tokio::task::spawn_blocking(work).await {
+            Ok(done) => done,
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        tokio::task::spawn_local(task);
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
+        tokio::time::sleep(duration)
+    }
+}
+
+/// Whether this machine has no route to an address, such as one of IPv6.
+fn is_unusable(error: &io::Error) -> bool {
+    use io::ErrorKind::{AddrNotAvailable, HostUnreachable, NetworkUnreachable};
+    matches!(error.kind(), AddrNotAvailable | HostUnreachable | NetworkUnreachable)
+}
+
+/// Listens on an address. An unspecified IPv6 address also accepts IPv4, whatever the system's
+/// default is.
+fn listen_on(place: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+    let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if place.ip() == Ipv6Addr::UNSPECIFIED {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
+    socket.set_reuseaddr(true)?;
+    if reuse_port {
+        socket.set_reuseport(true)?;
+    }
+    socket.bind(place)?;
+    socket.listen(BACKLOG)
+}
+
+/// Whether the error says that the machine has no IPv6.
+fn has_no_ipv6(error: &io::Error) -> bool {
+    let code = error.raw_os_error().map(rustix::io::Errno::from_raw_os_error);
+    matches!(code, Some(rustix::io::Errno::AFNOSUPPORT | rustix::io::Errno::ADDRNOTAVAIL))
+}
+
+/// Sets the options of a new connection. It sends without delay, and probes an idle client. On a
+/// connection within the machine Reno replaces BBR, if that is the system's default. No packet is
+/// lost or queued there, but BBR waits for a timer after each 64 KiB, which takes a fifth of the
+/// CPU of a range of 10,000 keys, and two fifths for a megabyte of pods. Other connections keep the
+/// system's choice.
+///
+/// # Errors
+/// Those of the system.
+pub fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
+    stream.set_nodelay(true)?;
+    // Go's periods. Without probes, a quiet watch over HTTP/1 would never end if its client loses
+    // power.
+    sockopt::set_socket_keepalive(&stream, true)?;
+    sockopt::set_tcp_keepidle(&stream, KEEPALIVE)?;
+    sockopt::set_tcp_keepintvl(&stream, KEEPALIVE)?;
+    let is_local = stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+    if is_local && sockopt::tcp_congestion(&stream).is_ok_and(|name| name.starts_with("bbr")) {
+        // The connection also works if the system forbids the change.
+        let _ = sockopt::set_tcp_congestion(&stream, "reno");
+    }
+    Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn port_of(listener: &Listener) -> u16 {
+        let Listener::Tcp(listener) = listener else { panic!("it has no port: {listener:?}") };
+        listener.local_addr().expect("it listens").port()
+    }
+
+    #[tokio::test]
+    async fn a_port_is_shared_if_both_want_that() {
+        let [alone, shared] = [false, true].map(|reuse| TokioRuntime::new().reusing_ports(reuse));
+        let first = shared.listen("127.0.0.1:0").await.expect("a port is free");
+        let address = format!("127.0.0.1:{}", port_of(&first));
+        shared.listen(&address).await.expect("it is shared");
+        assert!(alone.listen(&address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn connections_are_probed() {
+        let runtime = TokioRuntime::new();
+        let mut listener = runtime.listen("127.0.0.1:0").await.expect("a port is free");
+        let address = format!("127.0.0.1:{}", port_of(&listener));
+        let dialled = runtime.connect(&address).await.expect("it listens");
+        let accepted = runtime.accept(&mut listener).await.expect("somebody has dialled");
+        for stream in [dialled, accepted] {
+            let Socket::Tcp(stream) = stream else { panic!("{address} is no file") };
+            assert_eq!(sockopt::socket_keepalive(&stream), Ok(true));
+            assert_eq!(sockopt::tcp_keepidle(&stream), Ok(KEEPALIVE));
+        }
+    }
+
+    #[tokio::test]
+    async fn an_open_ipv4_address_is_one_of_both_kinds() {
+        let listener = TokioRuntime::new().listen("0.0.0.0:0").await.expect("a port is free");
+        let port = port_of(&listener);
+        TcpStream::connect(("127.0.0.1", port)).await.expect("by IPv4");
+        if TcpListener::bind("[::1]:0").await.is_ok() {
+            TcpStream::connect(("::1", port)).await.expect("by IPv6");
+        } else {
+            holdfast_storage::disk::skipped("there is no IPv6 here, so only IPv4 was tried");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Reads the certificate and key files that the TLS flags name, and detects changes of them.
+//!
+//! Laws: (1) at most [`FILE_BYTES_MAX`] of a file are read into memory; (2) each error names the
+//! file, its flag, and what the file must hold; (3) no error contains a part of a file.
+//!
+//! Worked example: a file `a.pem` with a key in place of a certificate gives the error
+//! `--cert-file a.pem: no certificate is in it: …`.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+
+use crate::{KeyFiles, TlsOptions, secrets};
+
+/// Larger than any list of revoked certificates.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// A file can change twice within one tick of the file system's clock. So a file that changed this
+/// short a time ago is read again.
+const SETTLED: Duration = Duration::from_secs(1);
+
+/// Detects that a file was replaced or rewritten.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    file: Option<(u64, u64, u64)>,
+    changed: (i64, i64),
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Stamp {
+        match fs::metadata(path) {
+            Ok(file) => Stamp {
+                file: Some((file.dev(), file.ino(), file.size())),
+                changed: (file.ctime(), file.ctime_nsec()),
+            },
+            Err(_) => Stamp { file: None, changed: (0, 0) },
+        }
+    }
+
+    /// Whether the file may change again without its stamp showing it.
+    pub fn is_fresh(&self) -> bool {
+        let changed = Duration::from_secs(u64::try_from(self.changed.0).unwrap_or(0));
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.file.is_some() && now.saturating_sub(changed) <= SETTLED
+    }
+}
+
+/// The stamps of all files that the options name, in a fixed order.
+pub fn stamps(options: &TlsOptions) -> Vec<Stamp> {
+    let pairs = options.own.iter().chain(&options.outgoing);
+    let pairs = pairs.flat_map(|pair| [&pair.certificate, &pair.key]);
+    pairs.chain(&options.trusted_ca).chain(&options.revoked).map(|path| Stamp::of(path)).collect()
+}
+
+/// The contents of the files.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Material {
+    /// The certificate for connections that this member accepts, and its key.
+    pub own: Option<Identity>,
+    /// The certificate for connections that this member makes, if it is another one.
+    pub outgoing: Option<Identity>,
+    /// Authorities that may sign others' certificates; `None` for those that the system trusts.
+    pub trusted: Option<Vec<CertificateDer<'static>>>,
+    /// The lists of revoked certificates, in DER.
+    pub revoked: Option<Vec<Vec<u8>>>,
+}
+
+/// A certificate with its chain, and its key.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The member's own first.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// In PKCS#1, SEC1 or PKCS#8.
+    pub key: PrivateKeyDer<'static>,
+}
+
+impl Material {
+    /// Reads all files of the options.
+    ///
+    /// # Errors
+    /// Law 2.
+    pub fn read(options: &TlsOptions) -> Result<Material, String> {
+        let flag = |name: &str| options.side.flag(name);
+        let own = options.own.as_ref();
+        let own = own.map(|files| Identity::read(files, &flag("cert-file"), &flag("key-file")));
+        let outgoing = options.outgoing.as_ref().map(|files| {
+            Identity::read(files, &flag("client-cert-file"), &flag("client-key-file"))
+        });
+        let trusted = options.trusted_ca.as_ref();
+        let trusted = trusted.map(|path| certificates(path, &flag("trusted-ca-file")));
+        let crl = format!("--{}-crl-file", options.side.name());
+        let revoked = options.revoked.as_ref().map(|path| lists(path, &crl));
+        Ok(Material {
+            own: own.transpose()?,
+            outgoing: outgoing.transpose()?,
+            trusted: trusted.transpose()?,
+            revoked: revoked.transpose()?,
+        })
+    }
+}
+
+impl Identity {
+    /// Reads both files. The names of the flags are for error messages.
+    ///
+    /// # Errors
+    /// Law 2.
+    pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
+        let chain = certificates(&files.certificate, cert_flag)?;
+        let place = format!("{key_flag} {}", secrets::file(&files.key));
+        let key = PrivateKeyDer::from_pem_slice(&bytes_at(&files.key, &place)?);
+        let key = key.map_err(|error| {
+            let error = flaw(&error);
+            format!(
+                "{place}: no private key is in it: {error}; it must be PEM with PRIVATE KEY, RSA PRIVATE KEY or EC \
+                 PRIVATE KEY, without a password"
+            )
+        })?;
+        Ok(Identity { chain, key })
+    }
+}
+
+/// The certificates of a PEM file, at least one.
+///
+/// # Errors
+/// Law 2.
+pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let bytes = bytes_of(path, flag)?;
+    let read = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    let cause = match read {
+        Ok(certificates) if !certificates.is_empty() => return Ok(certificates),
+        Ok(_) => "it has no such part".to_owned(),
+        Err(error) => flaw(&error).to_owned(),
+    };
+    let place = place(path, flag);
+    Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
+}
+
+/// The lists of revoked certificates in a file: all lists of a PEM file, or the only one of a DER
+/// file.
+fn lists(path: &Path, flag: &str) -> Result<Vec<Vec<u8>>, String> {
+    let bytes = bytes_of(path, flag)?;
+    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
+    match lists.map(|list| list.map(|list| list.to_vec())).collect::<Result<Vec<_>, _>>() {
+        Ok(lists) if !lists.is_empty() => Ok(lists),
+        Ok(_) => Ok(vec![bytes]),
+        Err(error) => {
+            Err(format!("{}: a list in it cannot be read: {}", place(path, flag), flaw(&error)))
+        }
+    }
+}
+
+/// What is wrong with a PEM file. The parser's own text quotes the file, which can hold a key.
+fn flaw(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::NoItemsFound => "no items found",
+        pem::Error::IllegalSectionStart { .. } | pem::Error::MissingSectionEnd { .. } => {
+            "a BEGIN or END line is damaged or missing, or the line ends were lost"
+        }
+        pem::Error::Base64Decode(_) => "a part is not base64",
+        _ => "it is damaged",
+    }
+}
+
+fn place(path: &Path, flag: &str) -> String {
+    format!("{flag} {}", path.display())
+}
+
+fn bytes_of(path: &Path, flag: &str) -> Result<Vec<u8>, String> {
+    bytes_at(path, &place(path, flag))
+}
+
+fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    Ok(bytes)
+}
+
+/// The certificates that the system trusts: those of the file in `SSL_CERT_FILE` or of the usual
+/// file of a Linux distribution, and those of all files in the folders of `SSL_CERT_DIR`.
+///
+/// # Errors
+/// None is found.
+pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, String> {
+    // Damaged certificates are skipped.
+    let read = |path: PathBuf| -> Vec<_> {
+        let bytes = bytes_of(&path, "").unwrap_or_default();
+        CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok).collect()
+    };
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let files = named.into_iter().chain(SYSTEM_FILES.map(PathBuf::from));
+    let mut found = files.map(read).find(|found| !found.is_empty()).unwrap_or_default();
+    let folders = std::env::var_os("SSL_CERT_DIR").unwrap_or_default();
+    let entries = std::env::split_paths(&folders).flat_map(fs::read_dir).flatten().flatten();
+    found.extend(entries.map(|entry| entry.path()).filter(|path| path.is_file()).flat_map(read));
+    found.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
+    found.dedup();
+    match found.is_empty() {
+        true => {
+            Err("the system has no certificates that it trusts: name a file of your own".into())
+        }
+        false => Ok(found),
+    }
+}
+
+const SYSTEM_FILES: [&str; 5] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];

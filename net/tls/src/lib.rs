@@ -1,0 +1,400 @@
+//! TLS configuration of a member: its certificates, the authorities that it trusts, and their
+//! reload at run time.
+//!
+//! ```text
+//!  flags → TlsOptions → Credentials ──► accept: a client's or a peer's handshake
+//!              files ──────┘    └─────► dial: a connection to a peer
+//! ```
+//!
+//! Each handshake checks the files for changes and reads changed ones. A thread does the same every
+//! [`WATCH_EVERY`], so that the log reports bad files early. Neither runs on the driver's thread.
+//!
+//! TLS records and sockets are in [`holdfast_net::tls`].
+//!
+//! Laws: (1) unusable files never replace usable ones; the log and a metric report them; (2) a
+//! change of files does not affect existing connections; (3) TLS sessions are never resumed, so
+//! each new connection is checked against the current files.
+//!
+//! Worked example: a rotation writes the new certificate, then its key. A handshake in between
+//! finds a certificate and a key that do not belong together. It uses the old ones, and the log
+//! reports the problem once. The next handshake uses the new ones.
+
+pub mod accept;
+pub mod dial;
+pub mod files;
+mod handshake;
+mod leaf;
+pub mod names;
+mod p521;
+pub mod remote;
+pub mod selfsigned;
+pub mod suites;
+pub mod verify;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use holdfast_core::store::Fault;
+use rustls::{ClientConfig, ServerConfig};
+use tokio::sync::Semaphore;
+use tracing::{info, warn};
+
+use files::{Material, Stamp};
+use names::{Allowed, Names};
+use suites::Protocol;
+
+/// How often a thread checks the files, whether or not anybody connects.
+pub const WATCH_EVERY: Duration = Duration::from_secs(10);
+
+/// The two kinds of TLS connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// Connections of clients.
+    Clients,
+    /// Connections between members.
+    Peers,
+}
+
+impl Side {
+    /// The name in etcd's log lines.
+    pub fn name(self) -> &'static str {
+        match self {
+            Side::Clients => "client",
+            Side::Peers => "peer",
+        }
+    }
+
+    /// The flag `--NAME` for clients or `--peer-NAME` for members.
+    pub fn flag(self, name: &str) -> String {
+        match self {
+            Side::Clients => format!("--{name}"),
+            Side::Peers => format!("--peer-{name}"),
+        }
+    }
+}
+
+/// A certificate and its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyFiles {
+    /// PEM, with the chain up to an authority that others trust.
+    pub certificate: PathBuf,
+    /// PEM.
+    pub key: PathBuf,
+}
+
+/// The TLS flags for one kind of connection. The files are not read yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsOptions {
+    /// The kind of connection.
+    pub side: Side,
+    /// `--cert-file`, `--key-file`
+    pub own: Option<KeyFiles>,
+    /// The certificate that this member sends to members it connects to; `None` for the same as
+    /// `own`.
+    pub outgoing: Option<KeyFiles>,
+    /// `--trusted-ca-file`
+    pub trusted_ca: Option<PathBuf>,
+    /// `--client-crl-file`, `--peer-crl-file`
+    pub revoked: Option<PathBuf>,
+    /// `--client-cert-auth`: clients must send a certificate. Its common name is their user name.
+    pub cert_auth: bool,
+    /// The valid certificates that are accepted.
+    pub allowed: Allowed,
+    /// Whether a certificate must be valid for the address that its holder connects from.
+    pub checks_address: bool,
+    /// `--auto-tls`
+    pub auto: bool,
+    /// `--self-signed-cert-validity`
+    pub validity_years: u64,
+    /// Versions and cipher suites.
+    pub protocol: Protocol,
+}
+
+impl TlsOptions {
+    /// Whether the flags name any file.
+    #[doc(hidden)]
+    pub fn is_given(&self) -> bool {
+        self.own.is_some() || self.outgoing.is_some() || self.trusted_ca.is_some()
+    }
+
+    /// Whether others must send a certificate. `--trusted-ca-file` alone demands it, as in etcd.
+    pub fn demands_certificate(&self) -> bool {
+        self.cert_auth || self.trusted_ca.is_some()
+    }
+}
+
+/// The server configurations of a port.
+#[derive(Clone)]
+struct Servers {
+    /// For any client.
+    any: Arc<ServerConfig>,
+    /// For clients that can exchange keys with X25519 or P-256.
+    quick: Arc<ServerConfig>,
+}
+
+/// The configurations for handshakes, made from the files.
+#[derive(Clone)]
+struct Ready {
+    /// `None` if this member has no certificate.
+    server: Option<Servers>,
+    /// `None` for clients' connections, since this member never connects to clients.
+    client: Option<Arc<ClientConfig>>,
+    /// The names in this member's own certificate.
+    names: Option<Names>,
+    /// When a trusted certificate next expires or begins to be valid, in seconds since 1970. The
+    /// configurations are then made again.
+    trust_changes: i64,
+}
+
+/// The last known state of the files.
+struct State {
+    seen: Vec<Stamp>,
+    material: Material,
+    ready: Ready,
+    /// Why the current files cannot be used. The log reports each reason once.
+    trouble: Option<String>,
+    /// Whether the log has warned that the certificate expires.
+    told_of_end: bool,
+}
+
+/// Counters of one kind of connection, for metrics.
+#[derive(Debug, Default)]
+pub struct Tallies {
+    /// Refused handshakes.
+    pub rejected: AtomicU64,
+    /// Times that changed files were loaded.
+    pub reloads: AtomicU64,
+    /// Times that changed files could not be used.
+    pub failures: AtomicU64,
+    /// Whether the current files cannot be used.
+    pub is_stale: AtomicBool,
+    /// When the certificate expires, in seconds since 1970; 0 without one.
+    pub ends: AtomicI64,
+}
+
+/// The part of a member's configuration that concerns TLS.
+pub trait TlsSettings {
+    /// The options of one kind of connection, and the hosts on which the member listens for it.
+    /// `None` if that kind needs no TLS.
+    fn wanted(&self, side: Side) -> Option<(&TlsOptions, Vec<String>)>;
+
+    /// The data directory, which keeps the certificates of `--auto-tls`.
+    fn data_dir(&self) -> &Path;
+}
+
+/// A member's certificates and keys. Either part is `None` if no URL or flag needs it.
+#[derive(Clone, Default)]
+pub struct MemberTls {
+    /// For clients: `--listen-client-urls`, `--listen-client-http-urls` and
+    /// `--listen-metrics-urls`.
+    pub clients: Option<Arc<Credentials>>,
+    /// For other members.
+    pub peers: Option<Arc<Credentials>>,
+}
+
+impl MemberTls {
+    /// Reads the files that the flags name, or makes them for `--auto-tls`, and then watches them.
+    ///
+    /// # Errors
+    /// See [`Credentials::open`].
+    pub fn open(config: &impl TlsSettings) -> Result<MemberTls, Fault> {
+        let fault = |cause: String| Fault::new("preparing TLS", "the command line", cause);
+        let open = |side| {
+            let Some((options, hosts)) = config.wanted(side) else { return Ok(None) };
+            let credentials =
+                Credentials::open(options.clone(), config.data_dir(), &hosts).map_err(fault)?;
+            credentials.watch().map_err(|error| fault(error.to_string()))?;
+            Ok(Some(credentials))
+        };
+        Ok(MemberTls { clients: open(Side::Clients)?, peers: open(Side::Peers)? })
+    }
+
+    /// The counters of both kinds of connections, with their names.
+    pub fn tallies(&self) -> Vec<(&'static str, Arc<Tallies>)> {
+        let both = self.clients.iter().chain(&self.peers);
+        both.map(|one| (one.options.side.name(), one.tallies.clone())).collect()
+    }
+}
+
+/// Certificates, keys and trusted authorities for one kind of connection. They follow the files.
+pub struct Credentials {
+    options: TlsOptions,
+    /// Whether certificates of other members are accepted unchecked: `--peer-auto-tls`.
+    trusts_all: bool,
+    state: Mutex<State>,
+    /// Limits the handshakes that compute at the same time, so that the driver's thread finds a
+    /// free core.
+    hands: Semaphore,
+    tallies: Arc<Tallies>,
+    /// Limits the log lines about rejected connections.
+    complaints: accept::LogLimit,
+}
+
+impl Credentials {
+    /// Reads the files. With `--auto-tls`, first makes a certificate for `hosts` below `data_dir`
+    /// if there is none.
+    ///
+    /// # Errors
+    /// A file is missing or unusable. The message names the file and what it must hold.
+    pub fn open(
+        mut options: TlsOptions,
+        data_dir: &Path,
+        hosts: &[String],
+    ) -> Result<Arc<Credentials>, String> {
+        let trusts_all = options.auto && options.own.is_none();
+        if trusts_all {
+            let directory = data_dir.join("fixtures").join(options.side.name());
+            let made = selfsigned::provide(&directory, hosts, options.validity_years)?;
+            let outgoing = None;
+            let (cert_auth, trusted_ca, checks_address) = (false, None, false);
+            options = TlsOptions {
+                own: Some(made),
+                outgoing,
+                trusted_ca,
+                cert_auth,
+                checks_address,
+                ..options
+            };
+        }
+        let seen = files::stamps(&options);
+        let material = Material::read(&options)?;
+        let ready = Ready::from(&material, &options, trusts_all)?;
+        tell_of_trust(&options, &material);
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let state = State { seen, material, ready, trouble: None, told_of_end: false };
+        let credentials = Credentials {
+            options,
+            trusts_all,
+            state: Mutex::new(state),
+            hands: Semaphore::new((cores / 2).max(1)),
+            tallies: Arc::default(),
+            complaints: accept::LogLimit::default(),
+        };
+        credentials.look();
+        Ok(Arc::new(credentials))
+    }
+
+    /// Starts a thread that checks the files regularly. So the log and the metrics report a failed
+    /// rotation before anybody connects.
+    ///
+    /// # Errors
+    /// The system cannot start a thread.
+    pub fn watch(self: &Arc<Credentials>) -> std::io::Result<()> {
+        let credentials = Arc::downgrade(self);
+        let thread = std::thread::Builder::new().name("holdfast-tls".to_owned());
+        let watch = move || {
+            while let Some(credentials) = credentials.upgrade() {
+                credentials.look();
+                drop(credentials);
+                std::thread::sleep(WATCH_EVERY);
+            }
+        };
+        thread.spawn(watch).map(drop)
+    }
+
+    /// The options from the flags. With `--auto-tls`, they name the files that were made.
+    pub fn options(&self) -> &TlsOptions {
+        &self.options
+    }
+
+    /// Reads the files again if they have changed, or if they were unusable the last time (law 1),
+    /// since a disk error can be temporary.
+    fn look(&self) -> Ready {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = files::stamps(&self.options);
+        let has_changed = seen != state.seen || seen.iter().any(Stamp::is_fresh);
+        if has_changed || state.trouble.is_some() {
+            state.seen = seen;
+            self.read_again(&mut state);
+        }
+        if state.ready.trust_changes <= unix_now() {
+            // The same files were usable before, so this does not fail.
+            if let Ok(ready) = Ready::from(&state.material, &self.options, self.trusts_all) {
+                state.ready = ready;
+                tell_of_trust(&self.options, &state.material);
+            }
+        }
+        self.tell_of_end(&mut state);
+        state.ready.clone()
+    }
+
+    fn read_again(&self, state: &mut State) {
+        let side = self.options.side.name();
+        let read = Material::read(&self.options).and_then(|material| {
+            let changed = material != state.material;
+            let ready = changed.then(|| Ready::from(&material, &self.options, self.trusts_all));
+            Ok((material, ready.transpose()?))
+        });
+        match read {
+            Ok((material, ready)) => {
+                self.tallies.is_stale.store(false, Ordering::Relaxed);
+                let was_trouble = state.trouble.take().is_some();
+                if let Some(ready) = ready {
+                    tell_of_trust(&self.options, &material);
+                    self.tallies.reloads.fetch_add(1, Ordering::Relaxed);
+                    (state.material, state.ready, state.told_of_end) = (material, ready, false);
+                    info!(endpoint = side, "TLS files have changed; new connections go by them");
+                } else if was_trouble {
+                    info!(endpoint = side, "TLS files are again as they were");
+                }
+            }
+            Err(why) if state.trouble.as_ref() == Some(&why) => {}
+            Err(why) => {
+                self.tallies.is_stale.store(true, Ordering::Relaxed);
+                self.tallies.failures.fetch_add(1, Ordering::Relaxed);
+                warn!(
+                    endpoint = side,
+                    error = why,
+                    "TLS files have changed and cannot be used; those from before stay in use"
+                );
+                state.trouble = Some(why);
+            }
+        }
+    }
+
+    /// Warns once for each certificate when a tenth of its validity is left.
+    fn tell_of_end(&self, state: &mut State) {
+        let Some(names) = &state.ready.names else { return };
+        self.tallies.ends.store(names.ends, Ordering::Relaxed);
+        let now = unix_now();
+        if state.told_of_end || now < names.ends - (names.ends - names.begins) / 10 {
+            return;
+        }
+        let certificate = self.options.own.as_ref().map(|files| files.certificate.display());
+        let certificate = certificate.map(|path| path.to_string()).unwrap_or_default();
+        warn!(
+            endpoint = self.options.side.name(),
+            certificate,
+            seconds_left = names.ends - now,
+            "the certificate ends soon, or has ended: put a new one in its place, and it will be taken"
+        );
+        state.told_of_end = true;
+    }
+}
+
+/// Warns about trusted certificates that are not valid at this time. A client that is refused for
+/// this reason cannot see it.
+fn tell_of_trust(options: &TlsOptions, material: &Material) {
+    let (now, trusted) = (unix_now(), material.trusted.iter().flatten());
+    let count = trusted.filter(|certificate| !leaf::is_valid(certificate, now)).count();
+    if count > 0 {
+        let (endpoint, flag) = (options.side.name(), options.side.flag("trusted-ca-file"));
+        warn!(
+            endpoint,
+            count,
+            "{flag} has certificates that are not valid now: who is signed by them is refused"
+        );
+    }
+}
+
+/// Seconds since 1970, as certificates count them.
+fn unix_now() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
+}
+
+pub mod secrets;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,251 @@
+//! The names, dates and purposes in a certificate, and the lists of names that may connect.
+//!
+//! Signatures are checked in [`crate::verify`].
+//!
+//! Worked example: a certificate with the names `*.example.com` and 10.0.0.1 is valid for
+//! `a.example.com` and for 10.0.0.1, but not for `a.b.example.com` or `example.com`.
+
+use std::net::IpAddr;
+
+use x509_parser::extensions::{ExtendedKeyUsage, GeneralName};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// The content of a certificate that the checks need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Names {
+    /// Empty if there is none.
+    pub common_name: String,
+    /// The host names among the subject's alternative names.
+    pub hosts: Vec<String>,
+    /// The IP addresses among the subject's alternative names.
+    pub addresses: Vec<IpAddr>,
+    /// The serial number, big-endian, without leading zeros.
+    pub serial: Vec<u8>,
+    /// When the certificate begins to be valid, in seconds since 1970.
+    pub begins: i64,
+    /// When it expires, in seconds since 1970.
+    pub ends: i64,
+    /// Whether a server may use it. Only extended key usages can forbid this.
+    pub is_for_servers: bool,
+    /// Whether a client may use it.
+    pub is_for_clients: bool,
+}
+
+impl Names {
+    /// Reads a certificate in DER.
+    ///
+    /// # Errors
+    /// `der` is no certificate, or one of its alternative names is invalid.
+    pub fn of(der: &[u8]) -> Result<Names, String> {
+        let unread = |cause: String| format!("the certificate cannot be read: {cause}");
+        let (_, certificate) =
+            X509Certificate::from_der(der).map_err(|error| unread(error.to_string()))?;
+        let common_names = certificate.subject().iter_common_name();
+        // If there are several, the last one counts, as in Go.
+        let common_name = common_names.filter_map(|name| name.as_str().ok()).last();
+        let alternatives =
+            certificate.subject_alternative_name().map_err(|error| unread(error.to_string()))?;
+        let (mut hosts, mut addresses) = (Vec::new(), Vec::new());
+        for name in alternatives.iter().flat_map(|extension| &extension.value.general_names) {
+            match name {
+                GeneralName::DNSName(host) => hosts.push((*host).to_owned()),
+                GeneralName::IPAddress(bytes) => {
+                    let address = address(bytes);
+                    addresses.push(address.ok_or_else(|| unread(INVALID_NAME.to_owned()))?);
+                }
+                // If this name were skipped, the certificate could pass for one without names,
+                // which is valid from any address.
+                GeneralName::Invalid(_, _) => return Err(unread(INVALID_NAME.to_owned())),
+                _ => {}
+            }
+        }
+        let validity = certificate.validity();
+        let usages = certificate.extended_key_usage();
+        let is_for = |purpose: fn(&ExtendedKeyUsage<'_>) -> bool| match &usages {
+            Ok(None) => true,
+            Ok(Some(usages)) => usages.value.any || purpose(usages.value),
+            Err(_) => false,
+        };
+        Ok(Names {
+            common_name: common_name.unwrap_or_default().to_owned(),
+            hosts,
+            addresses,
+            serial: without_zeros(certificate.raw_serial()).to_vec(),
+            begins: validity.not_before.timestamp(),
+            ends: validity.not_after.timestamp(),
+            is_for_servers: is_for(|usages| usages.server_auth),
+            is_for_clients: is_for(|usages| usages.client_auth),
+        })
+    }
+
+    /// Whether the certificate is valid for this host name or address.
+    pub fn is_for(&self, host: &str) -> bool {
+        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        match bare.parse::<IpAddr>() {
+            Ok(address) => self.addresses.contains(&address),
+            Err(_) => self.hosts.iter().any(|pattern| covers(pattern, host)),
+        }
+    }
+}
+
+const INVALID_NAME: &str = "one of its alternative names is invalid";
+
+/// A serial number without leading zeros. DER puts a zero in front of some numbers for their sign.
+pub fn without_zeros(serial: &[u8]) -> &[u8] {
+    let zeros = serial.iter().take_while(|byte| **byte == 0).count();
+    &serial[zeros..]
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    if let Ok(four) = <[u8; 4]>::try_from(bytes) {
+        return Some(IpAddr::from(four));
+    }
+    <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from)
+}
+
+/// Whether a certificate's host name matches `host`: both are equal, or `*` replaces the first
+/// label.
+fn covers(pattern: &str, host: &str) -> bool {
+    let (pattern, host) = (pattern.trim_end_matches('.'), host.trim_end_matches('.'));
+    if host.is_empty() {
+        return false;
+    }
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(rest), Some((first, domain))) => {
+            !first.is_empty() && rest.eq_ignore_ascii_case(domain)
+        }
+        (Some(_), None) => false,
+        (None, _) => pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+/// The valid certificates that are accepted, by their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Allowed {
+    /// All of them.
+    #[default]
+    All,
+    /// Certificates with one of these common names.
+    CommonNames(Vec<String>),
+    /// Certificates for one of these hosts.
+    Hosts(Vec<String>),
+}
+
+impl Allowed {
+    /// Reads two comma-separated lists. At most one of them may have names.
+    ///
+    /// # Errors
+    /// etcd's message if both lists have names.
+    pub fn parse(common_names: &str, hosts: &str) -> Result<Allowed, String> {
+        let list = |text: &str| -> Vec<String> {
+            let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+            names.map(str::to_owned).collect()
+        };
+        let (common_names, hosts) = (list(common_names), list(hosts));
+        match (common_names.is_empty(), hosts.is_empty()) {
+            (true, true) => Ok(Allowed::All),
+            (false, true) => Ok(Allowed::CommonNames(common_names)),
+            (true, false) => Ok(Allowed::Hosts(hosts)),
+            (false, false) => Err(format!(
+                "AllowedCNs and AllowedHostnames are mutually exclusive (cns={common_names:?}, \
+                 hostnames={hosts:?})"
+            )),
+        }
+    }
+
+    /// Whether this certificate is accepted.
+    pub fn has(&self, names: &Names) -> bool {
+        match self {
+            Allowed::All => true,
+            Allowed::CommonNames(allowed) => allowed.contains(&names.common_name),
+            Allowed::Hosts(hosts) => hosts.iter().any(|host| names.is_for(host)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, CustomExtension, DnType, KeyPair, SanType, SerialNumber};
+
+    use super::*;
+
+    fn certificate(common_name: &str, names: &[&str]) -> Names {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(names).expect("these are names");
+        params.distinguished_name.push(DnType::CommonName, common_name);
+        params.serial_number = Some(SerialNumber::from_slice(&[0xF0, 1]));
+        let key = KeyPair::generate().expect("a key");
+        Names::of(params.self_signed(&key).expect("signs").der()).expect("is read")
+    }
+
+    #[test]
+    fn a_certificate_tells_its_names() {
+        let names = certificate("bob", &["a.example", "10.0.0.1", "::1"]);
+        assert_eq!(
+            (&names.common_name[..], &names.hosts[..]),
+            ("bob", &["a.example".to_owned()][..])
+        );
+        let addresses = ["10.0.0.1", "::1"].map(|text| text.parse::<IpAddr>().expect("an address"));
+        assert_eq!(names.addresses, addresses);
+        assert_eq!(names.serial, [0xF0, 1], "without the zero that its sign needs");
+        assert!(names.begins < names.ends);
+        assert!(Names::of(b"nonsense").is_err());
+        // Names that are neither hosts nor addresses are skipped.
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::Rfc822Name("a@b".try_into().expect("is ASCII"))];
+        let key = KeyPair::generate().expect("a key");
+        let names = Names::of(params.self_signed(&key).expect("signs").der()).expect("is read");
+        assert!(names.hosts.is_empty() && names.addresses.is_empty());
+    }
+
+    /// A certificate without names is accepted from any address, so an invalid name must not be
+    /// skipped.
+    #[test]
+    fn a_certificate_with_an_invalid_name_is_not_read() {
+        // A list with one name: an address of five bytes, and a host that is not text.
+        for names in [&b"\x30\x07\x87\x05\x01\x02\x03\x04\x05"[..], b"\x30\x04\x82\x02\xff\xfe"] {
+            let mut params = CertificateParams::default();
+            let extension = CustomExtension::from_oid_content(&[2, 5, 29, 17], names.to_vec());
+            params.custom_extensions = vec![extension];
+            let key = KeyPair::generate().expect("a key");
+            let certificate = params.self_signed(&key).expect("signs");
+            let error = Names::of(certificate.der()).expect_err("its name is invalid");
+            assert!(error.ends_with(INVALID_NAME), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_star_stands_for_one_label() {
+        for (pattern, host, fits) in [
+            ("a.example", "A.Example.", true),
+            ("a.example", "b.example", false),
+            ("*.example", "a.example", true),
+            ("*.example", "a.b.example", false),
+            ("*.example", "example", false),
+            ("*.example", ".example", false),
+            ("*", "a", false),
+            ("", "", false),
+        ] {
+            assert_eq!(covers(pattern, host), fits, "{pattern} {host}");
+        }
+    }
+
+    #[test]
+    fn lists_let_in_whom_they_name() {
+        let names = certificate("m1", &["a.example", "10.0.0.1"]);
+        for (common_names, hosts, fits) in [
+            ("", "", true),
+            ("m0, m1", "", true),
+            ("m2", "", false),
+            ("", "b.example,a.example", true),
+            ("", "10.0.0.1", true),
+            ("", "10.0.0.2", false),
+            ("", "m1", false),
+        ] {
+            let allowed = Allowed::parse(common_names, hosts).expect("one list");
+            assert_eq!(allowed.has(&names), fits, "{common_names:?} {hosts:?}");
+        }
+        let error = Allowed::parse("a", "b").expect_err("two lists");
+        assert!(error.starts_with("AllowedCNs and AllowedHostnames are mutually exclusive"));
+    }
+}

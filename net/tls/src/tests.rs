@@ -1,0 +1,482 @@
+//! Tests of [`Credentials`]: files that change at run time, and handshakes in memory.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs;
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use rcgen::{
+    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    SigningKey, date_time_ymd,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{Connection, NamedGroup};
+use x509_parser::asn1_rs::{Any, Class};
+use x509_parser::prelude::FromDer;
+
+use crate::*;
+use authority::Authority;
+
+#[path = "../../../server/tests/process/authority.rs"]
+mod authority;
+
+/// A temporary directory for certificates, removed on drop.
+struct Folder(PathBuf);
+
+impl Folder {
+    fn new(name: &str) -> Folder {
+        let name = format!("holdfast-tls-{name}-{}", std::process::id());
+        let path = std::env::temp_dir().join(name);
+        drop(fs::remove_dir_all(&path));
+        fs::create_dir_all(&path).expect("a temporary folder can be made");
+        Folder(path)
+    }
+
+    fn write(&self, name: &str, text: impl AsRef<[u8]>) {
+        fs::write(self.0.join(name), text).expect("is written");
+    }
+
+    fn options(&self) -> TlsOptions {
+        let path = |name: &str| self.0.join(name);
+        TlsOptions {
+            side: Side::Clients,
+            own: Some(KeyFiles { certificate: path("a.crt"), key: path("a.key") }),
+            outgoing: None,
+            trusted_ca: Some(path("ca.crt")),
+            revoked: None,
+            cert_auth: true,
+            allowed: Allowed::All,
+            checks_address: false,
+            auto: false,
+            validity_years: 1,
+            protocol: Protocol::default(),
+        }
+    }
+
+    fn open(&self, options: TlsOptions) -> Result<Arc<Credentials>, String> {
+        Credentials::open(options, &self.0, &["127.0.0.1".to_owned()])
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+fn serial(credentials: &Credentials) -> Vec<u8> {
+    credentials.look().names.expect("there is a certificate").serial
+}
+
+fn counts(credentials: &Credentials) -> (u64, u64, bool) {
+    let Tallies { reloads, failures, is_stale, .. } = &*credentials.tallies;
+    let is_stale = is_stale.load(Ordering::Relaxed);
+    (reloads.load(Ordering::Relaxed), failures.load(Ordering::Relaxed), is_stale)
+}
+
+#[test]
+fn a_rotation_is_taken_when_it_is_whole() {
+    let (folder, authority) = (Folder::new("rotation"), Authority::new("ca"));
+    authority.write(&folder.0.join("ca.crt"));
+    let old = authority.issue(&folder.0, "a", &["a"]);
+    let (new, new_key) = authority.make("a", &["a"], 8);
+    let credentials = folder.open(folder.options()).expect("the files are good");
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 0, false)));
+    // At first, only the new certificate is there; then half of its key, too.
+    folder.write("a.crt", &new);
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 1, true)));
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 1, true)), "told once");
+    folder.write("a.key", &new_key[..new_key.len() / 2]);
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 2, true)));
+    folder.write("a.key", &new_key);
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![8], (1, 2, false)));
+    // Trusted certificates are reloaded, too. A certificate stays in use when its file is removed.
+    folder.write("ca.crt", &Authority::new("next").certificate);
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![8], (2, 2, false)));
+    fs::remove_file(&old.key).expect("it was there");
+    assert_eq!((serial(&credentials), counts(&credentials)), (vec![8], (2, 3, true)));
+    assert!(credentials.accepted(&[]).is_ok());
+}
+
+/// The changed files could not be read at first, and do not change again.
+#[test]
+fn files_are_read_again_after_an_error_that_passes() {
+    let (folder, authority) = (Folder::new("passing"), Authority::new("ca"));
+    authority.write(&folder.0.join("ca.crt"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let credentials = folder.open(folder.options()).expect("the files are good");
+    let (new, new_key) = authority.make("a", &["a"], 8);
+    folder.write("a.crt", new);
+    folder.write("a.key", new_key);
+    let stamps = || files::stamps(&credentials.options);
+    while stamps().iter().any(Stamp::is_fresh) {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    {
+        let mut state = credentials.state.lock().expect("nobody has panicked");
+        state.seen = stamps();
+        state.trouble = Some("--cert-file a.crt: cannot be read: Input/output error".to_owned());
+    }
+    assert_eq!(serial(&credentials), [8]);
+    assert_eq!(counts(&credentials), (1, 0, false));
+}
+
+#[test]
+fn what_files_hold_is_checked_at_the_start() {
+    let (folder, authority) = (Folder::new("wrong"), Authority::new("ca"));
+    let (certificate, key) = authority.make("a", &["a"], 7);
+    let (_, other_key) = authority.make("a", &["a"], 8);
+    let good = [("ca.crt", &authority.certificate), ("a.crt", &certificate), ("a.key", &key)];
+    let nonsense = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".to_owned();
+    for (name, text, why) in [
+        ("a.crt", &key, "a.crt: no certificate is in it"),
+        ("a.crt", &nonsense, "a.crt: the certificate cannot be read"),
+        ("a.key", &certificate, "a.key: no private key is in it"),
+        ("a.key", &other_key, "the key is not that of the certificate"),
+        ("ca.crt", &String::new(), "ca.crt: no certificate is in it"),
+        ("ca.crt", &nonsense, "--trusted-ca-file: a certificate in it cannot be used"),
+        ("list.crl", &certificate, "no list of revoked certificates"),
+    ] {
+        good.iter().for_each(|(name, text)| folder.write(name, text));
+        folder.write("list.crl", authority.revoke(9));
+        let options = TlsOptions { revoked: Some(folder.0.join("list.crl")), ..folder.options() };
+        assert!(folder.open(options.clone()).is_ok());
+        folder.write(name, text);
+        let error = folder.open(options).err().unwrap_or_default();
+        assert!(error.contains(why), "{name}: {error}");
+    }
+    let missing = TlsOptions { trusted_ca: Some("/nowhere/ca".into()), ..folder.options() };
+    let error = folder.open(missing).err().unwrap_or_default();
+    assert!(error.contains("--trusted-ca-file /nowhere/ca: cannot be read"), "{error}");
+}
+
+/// etcd 3.7.1 has made one certificate with `--auto-tls`, for servers only. OpenSSL has made the
+/// other one, which an authority has signed with SHA-256.
+#[test]
+fn keys_may_use_the_curve_p521() {
+    let folder = Folder::new("p521");
+    let [of_etcd, signed] = [include_str!("p521/etcd.pem"), include_str!("p521/a.pem")];
+    let authority = include_str!("p521/ca.pem");
+    for (shown, trusted, host) in [(of_etcd, of_etcd, "127.0.0.1"), (signed, authority, "a")] {
+        for (name, text) in [("a.crt", shown), ("a.key", shown), ("ca.crt", trusted)] {
+            folder.write(name, text);
+        }
+        for version in ["TLS1.2", "TLS1.3"] {
+            let protocol = Protocol::parse(version, version, "", &mut Vec::new());
+            let protocol = protocol.expect("a version");
+            let client = TlsOptions { side: Side::Peers, protocol, ..folder.options() };
+            let trusted_ca = client.trusted_ca.clone().filter(|_| shown == signed);
+            let cert_auth = trusted_ca.is_some();
+            let server = TlsOptions { trusted_ca, cert_auth, ..client.clone() };
+            let [client, server] =
+                [client, server].map(|options| folder.open(options).expect("the files are good"));
+            assert_eq!(shake(&client, &server, host), Ok(()), "{version} {host}");
+        }
+    }
+}
+
+#[test]
+fn a_forged_signature_of_the_curve_p521_is_refused() {
+    let folder = Folder::new("forged-p521");
+    // The certificate was signed by another authority with the name of the trusted one.
+    for (name, text) in [
+        ("a.crt", include_str!("p521/a.pem")),
+        ("a.key", include_str!("p521/a.pem")),
+        ("ca.crt", include_str!("p521/other.pem")),
+    ] {
+        folder.write(name, text);
+    }
+    let options = TlsOptions { side: Side::Peers, ..folder.options() };
+    let a = folder.open(options).expect("the files are good");
+    let error = shake(&a, &a, "a").expect_err("the signature is another's");
+    assert!(error.contains("BadSignature"), "{error}");
+}
+
+#[test]
+fn all_lists_of_revoked_certificates_in_a_file_count() {
+    let (folder, authority) = (Folder::new("lists"), Authority::new("ca"));
+    authority.write(&folder.0.join("ca.crt"));
+    let files = authority.issue(&folder.0, "a", &["a"]);
+    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
+    let options = TlsOptions { revoked: Some(folder.0.join("list.crl")), ..peers };
+    let lists = [5, 6].map(|serial| authority.revoke(serial));
+    folder.write("list.crl", lists.concat());
+    let error = folder.open(options.clone()).err().unwrap_or_default();
+    assert!(error.contains("other bytes follow the list"), "{error}");
+    folder.write("list.crl", lists.map(|list| in_pem("X509 CRL", &list)).concat());
+    for (serial, is_revoked) in [(5, true), (6, true), (7, false)] {
+        let (certificate, key) = authority.make("a", &["a"], serial);
+        fs::write(&files.certificate, certificate).expect("is written");
+        fs::write(&files.key, key).expect("is written");
+        let a = folder.open(options.clone()).expect("the files are good");
+        assert_eq!(shake(&a, &a, "a").is_err(), is_revoked, "{serial}");
+    }
+}
+
+/// The trusted certificate may also sign others, as those of `openssl req -x509` may.
+#[test]
+fn a_trusted_certificate_can_be_shown_for_its_purposes_only() {
+    let (folder, authority) = (Folder::new("purposes"), Authority::new("ca"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let files = authority.issue(&folder.0, "own", &["own"]);
+    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
+    let own = Some(KeyFiles { certificate: files.certificate, key: files.key });
+    for (usages, for_servers, for_clients) in [
+        (vec![], true, true),
+        (vec![ExtendedKeyUsagePurpose::Any], true, true),
+        (vec![ExtendedKeyUsagePurpose::ServerAuth], true, false),
+        (vec![ExtendedKeyUsagePurpose::ClientAuth], false, true),
+    ] {
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::new(["own".to_owned()]).expect("this is a name");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.extended_key_usages = usages.clone();
+        let certificate = params.self_signed(&key).expect("signs itself").pem();
+        folder.write("own.crt", &certificate);
+        folder.write("own.key", key.serialize_pem());
+        folder.write("ca.crt", [&authority.certificate[..], &certificate].concat());
+        let signed = folder.open(peers.clone()).expect("the files are good");
+        let own = TlsOptions { own: own.clone(), ..peers.clone() };
+        let own = folder.open(own).expect("the files are good");
+        assert_eq!(shake(&signed, &own, "own").is_ok(), for_servers, "{usages:?}");
+        assert_eq!(shake(&own, &signed, "a").is_ok(), for_clients, "{usages:?}");
+    }
+}
+
+#[test]
+fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
+    let (folder, authority) = (Folder::new("nobody"), Authority::new("ca"));
+    authority.issue(&folder.0, "a", &["a"]);
+    authority.write(&folder.0.join("ca.crt"));
+    let [user, other] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+    let params = CertificateParams::new(["user".to_owned()]).expect("this is a name");
+    let own = params.self_signed(&user).expect("signs itself").pem();
+    let forged = params.signed_by(&other, &Issuer::from_params(&params, &user));
+    let forged = forged.expect("is signed").pem();
+    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
+    let path = |name: &str| folder.0.join(name);
+    let outgoing = Some(KeyFiles { certificate: path("out.crt"), key: path("out.key") });
+    for trusted in [own.clone(), [&authority.certificate[..], &own].concat()] {
+        folder.write("trusted.crt", &trusted);
+        let server = TlsOptions { trusted_ca: Some(path("trusted.crt")), ..peers.clone() };
+        let server = folder.open(server).expect("the files are good");
+        for (certificate, key, is_good) in [(&own, &user, true), (&forged, &other, false)] {
+            folder.write("out.crt", certificate);
+            folder.write("out.key", key.serialize_pem());
+            let client = TlsOptions { outgoing: outgoing.clone(), ..peers.clone() };
+            let client = folder.open(client).expect("the files are good");
+            assert_eq!(shake(&client, &server, "a").is_ok(), is_good);
+        }
+    }
+}
+
+/// The authority expires while the process runs, without a change of its file. rustls does not
+/// check this.
+#[test]
+fn an_authority_that_has_ended_lets_nobody_in() {
+    let (folder, authority) = (Folder::new("ended"), Authority::new("ca"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let [signer, own] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let end = Duration::from_secs(u64::try_from(unix_now() + 1).expect("it is after 1970"));
+    params.not_after = date_time_ymd(1970, 1, 1) + end;
+    let ending = params.self_signed(&signer).expect("signs itself").pem();
+    folder.write("ca.crt", [authority.certificate, ending].concat());
+    let signed = CertificateParams::default().signed_by(&own, &Issuer::new(params, signer));
+    folder.write("own.crt", signed.expect("is signed").pem());
+    folder.write("own.key", own.serialize_pem());
+    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
+    let server = folder.open(peers.clone()).expect("the files are good");
+    let path = |name: &str| folder.0.join(name);
+    let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
+    let client = folder.open(TlsOptions { outgoing, ..peers }).expect("the files are good");
+    while shake(&client, &server, "a").is_ok() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    shake(&server, &server, "a").expect("the other authority is still good");
+}
+
+/// The client connects as a member does, to a server that demands certificates.
+#[test]
+fn clients_can_show_certificates_of_forms_that_rustls_refuses() {
+    let (folder, authority) = (Folder::new("forms"), Authority::new("ca"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let [signer, own, other] = [(); 3].map(|()| KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let trusted = params.self_signed(&signer).expect("signs itself").pem();
+    folder.write("ca.crt", [authority.certificate, trusted].concat());
+    // A certificate that may sign others, and the same as version 1, without extensions.
+    let issuer = Issuer::from_params(&params, &signer);
+    let signed = params.signed_by(&own, &issuer).expect("is signed");
+    let [old, forged] = [&signer, &own].map(|signer| of_version_1(signed.der(), signer));
+    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
+    let server = folder.open(peers.clone()).expect("the files are good");
+    let path = |name: &str| folder.0.join(name);
+    let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
+    for version in ["TLS1.2", "TLS1.3"] {
+        let protocol = Protocol::parse(version, version, "", &mut Vec::new()).expect("it is known");
+        for (certificate, key, is_good) in [
+            (&signed.der()[..], &own, true),
+            (&old, &own, true),
+            (&old, &other, false),
+            (&forged, &own, false),
+        ] {
+            folder.write("own.crt", in_pem("CERTIFICATE", certificate));
+            folder.write("own.key", key.serialize_pem());
+            let (outgoing, protocol) = (outgoing.clone(), protocol.clone());
+            let client = TlsOptions { outgoing, protocol, ..peers.clone() };
+            let client = folder.open(client).expect("the files are good");
+            let shaken = shake(&client, &server, "a");
+            assert_eq!(shaken.is_ok(), is_good, "{version}: {shaken:?}");
+        }
+    }
+}
+
+/// The same certificate without a version and extensions, as `openssl x509 -req` makes it without
+/// `-extfile`.
+fn of_version_1(certificate: &[u8], signer: &KeyPair) -> Vec<u8> {
+    let (_, whole, _) = split(certificate);
+    let (_, signed, rest) = split(whole.data);
+    let (algorithm, _, _) = split(rest);
+    let (mut fields, mut rest) = (Vec::new(), signed.data);
+    while !rest.is_empty() {
+        let (bytes, field, after) = split(rest);
+        if field.header.class() == Class::Universal {
+            fields.extend_from_slice(bytes);
+        }
+        rest = after;
+    }
+    let signed = value(0x30, &fields);
+    let signature = signer.sign(&signed).expect("it signs");
+    let signature = value(3, &[&[0][..], &signature].concat());
+    value(0x30, &[&signed[..], algorithm, &signature].concat())
+}
+
+/// Splits DER after its first value: the bytes of the value, its parsed form, and the bytes after
+/// it.
+fn split(der: &[u8]) -> (&[u8], Any<'_>, &[u8]) {
+    let (rest, value) = Any::from_der(der).expect("it is DER");
+    (&der[..der.len() - rest.len()], value, rest)
+}
+
+fn value(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = match u16::try_from(content.len()).expect("it is short").to_be_bytes() {
+        [0, length @ ..=127] => vec![length],
+        [0, length] => vec![0x81, length],
+        [high, low] => vec![0x82, high, low],
+    };
+    [&[tag][..], &length, content].concat()
+}
+
+fn in_pem(kind: &str, der: &[u8]) -> String {
+    let text = BASE64_STANDARD.encode(der);
+    format!("-----BEGIN {kind}-----\n{text}\n-----END {kind}-----\n")
+}
+
+/// Makes a handshake in memory. The error is that of the side that ends it.
+fn shake(client: &Credentials, server: &Credentials, host: &str) -> Result<(), String> {
+    let name = ServerName::try_from(host.to_owned()).expect("a host");
+    let mut client = Connection::Client(client.dialled(name).expect("a client's credentials"));
+    let mut server = Connection::Server(server.accepted(&[]).expect("a server's credentials"));
+    while client.is_handshaking() || server.is_handshaking() {
+        pass(&mut client, &mut server)?;
+        pass(&mut server, &mut client)?;
+    }
+    Ok(())
+}
+
+fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
+    let mut bytes = Vec::new();
+    while from.wants_write() {
+        from.write_tls(&mut bytes).expect("memory can be written to");
+    }
+    let mut rest = &bytes[..];
+    while !rest.is_empty() {
+        to.read_tls(&mut rest).expect("memory can be read");
+        to.process_new_packets().map_err(|error| handshake::in_go_s_words(&error, false))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_member_connects_only_to_members_with_an_allowed_name() {
+    let (folder, authority) = (Folder::new("allowed"), Authority::new("ca"));
+    authority.write(&folder.0.join("ca.crt"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let b = authority.issue(&folder.0, "b", &["host"]);
+    let a = TlsOptions { side: Side::Peers, ..folder.options() };
+    let b = KeyFiles { certificate: b.certificate, key: b.key };
+    let b = folder.open(TlsOptions { own: Some(b), ..a.clone() }).expect("the files are good");
+    for (common_names, hosts, is_allowed) in
+        [("", "", true), ("b,c", "", true), ("a", "", false), ("", "host", true), ("", "b", false)]
+    {
+        let allowed = Allowed::parse(common_names, hosts).expect("one list");
+        let a = folder.open(TlsOptions { allowed, ..a.clone() }).expect("the files are good");
+        let shaken = shake(&a, &b, "host");
+        assert_eq!(shaken.is_ok(), is_allowed, "{common_names:?} {hosts:?}: {shaken:?}");
+        let why = shaken.err().unwrap_or_default();
+        assert!(is_allowed || why.contains("no name that --peer-cert-allowed-cn"), "{why}");
+    }
+}
+
+/// X25519 needs one round trip less with clients in Go, and less time than P-384.
+#[test]
+fn keys_are_exchanged_with_x25519_if_the_client_can() {
+    let (folder, authority) = (Folder::new("groups"), Authority::new("ca"));
+    authority.issue(&folder.0, "a", &["a"]);
+    let options = TlsOptions { trusted_ca: None, cert_auth: false, ..folder.options() };
+    let credentials = folder.open(options).expect("the files are good");
+    let mut roots = rustls::RootCertStore::empty();
+    let trusted = CertificateDer::from_pem_slice(authority.certificate.as_bytes());
+    roots.add(trusted.expect("it is one")).expect("it can sign");
+    let provider = Protocol::default().provider();
+    for only in [None, Some(NamedGroup::secp384r1)] {
+        let mut provider = (*provider).clone();
+        provider.kx_groups.retain(|group| only.is_none_or(|only| group.name() == only));
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("there are suites for them")
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let name = ServerName::try_from("a").expect("a host");
+        let client = rustls::ClientConnection::new(Arc::new(config), name);
+        let (mut client, mut hello) = (client.expect("the name is good"), Vec::new());
+        client.write_tls(&mut hello).expect("memory can be written to");
+        let server = credentials.accepted(&hello).expect("there is a certificate");
+        let (mut client, mut server) = (Connection::Client(client), Connection::Server(server));
+        server.read_tls(&mut &hello[..]).expect("memory can be read");
+        server.process_new_packets().expect("it begins well");
+        while client.is_handshaking() || server.is_handshaking() {
+            pass(&mut server, &mut client).expect("they agree");
+            pass(&mut client, &mut server).expect("they agree");
+        }
+        let group = server.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!(group, Some(only.unwrap_or(NamedGroup::X25519)));
+    }
+}
+
+#[test]
+fn a_certificate_of_its_own_is_made_once() {
+    let folder = Folder::new("own");
+    let options = TlsOptions { own: None, auto: true, ..folder.options() };
+    let first = folder.open(options.clone()).expect("the folder can be written");
+    let names = first.look().names.expect("there is a certificate");
+    assert_eq!(names.addresses, [std::net::IpAddr::from([127, 0, 0, 1])]);
+    assert_eq!(names.ends - names.begins, 365 * 24 * 3600);
+    assert!(!first.options.demands_certificate(), "as in etcd");
+    let second = folder.open(options.clone()).expect("the files are there");
+    assert_eq!(serial(&first), serial(&second));
+    // A crash while it was written may have left an empty file.
+    let before = serial(&first);
+    folder.write("fixtures/client/cert.pem", "");
+    let third = folder.open(options).expect("both files are made anew");
+    assert_ne!(before, serial(&third));
+    let files = fs::read_dir(folder.0.join("fixtures/client")).expect("it is there");
+    let names: BTreeSet<_> = files.map(|file| file.expect("is read").file_name()).collect();
+    assert_eq!(names, BTreeSet::from(["cert.pem", "key.pem"].map(OsString::from)));
+}

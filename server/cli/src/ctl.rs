@@ -1,0 +1,187 @@
+//! Runs `holdfast ctl`: etcdctl's commands, flags, output and exit codes, over gRPC.
+//!
+//! This file has the entry point, the exit codes, and the function for each command.
+//!
+//! Laws: 1. what a script reads (standard output, exit codes, the text after `Error: `) is
+//! etcdctl's, byte for byte; 2. a mistake in the operands is reported before anything is sent; 3.
+//! the server does not rely on these checks, and repeats them.
+//!
+//! Worked example: `holdfast ctl put a 1 -w json` connects to 127.0.0.1:2379, sends one put, prints
+//! one line of JSON and returns 0. If no server listens there, it prints
+//! `Error: context deadline exceeded` after five seconds and returns 1.
+
+pub mod client;
+pub mod command_line;
+pub mod commands;
+pub mod env;
+pub mod exec;
+pub mod flags;
+pub mod from_flags;
+pub mod json;
+pub mod lock_queue;
+pub mod lookup;
+pub mod print;
+pub mod settings;
+
+use std::ffi::{OsStr, OsString};
+use std::io::Write;
+use std::os::unix::ffi::OsStringExt;
+
+use holdfast_client::API_VERSION;
+use holdfast_client::exit::Exit;
+use holdfast_host::go_notation;
+use holdfast_net::wire::SERVER_VERSION;
+
+use command_line::{Action, Invocation, Parsed};
+use commands::{auth, check, cluster, kv, lease, lock, maintenance, member, mirror, txn, watch};
+
+/// A variable of the environment: its name and its value. Both may be any bytes.
+pub type Variable = (Vec<u8>, Vec<u8>);
+
+/// The arguments for this client: those after `ctl`, or all if the program's name is etcdctl.
+/// `None` if another tool is meant.
+pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
+    if std::path::Path::new(program).file_stem().is_some_and(|name| name == command_line::NAME) {
+        return Some(args.to_vec());
+    }
+    match args {
+        [first, rest @ ..] if first == "ctl" => Some(rest.to_vec()),
+        _ => None,
+    }
+}
+
+/// Runs a command line, given without the program's name, and returns the exit code.
+pub fn main(args: Vec<OsString>, env: Vec<(OsString, OsString)>) -> i32 {
+    let args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
+    let env = env.into_iter().map(|(name, value)| (name.into_vec(), value.into_vec()));
+    match run(&args, env.collect()) {
+        Ok(()) => 0,
+        Err(exit) => {
+            complain(&exit.to_string());
+            exit.code
+        }
+    }
+}
+
+fn run(args: &[Vec<u8>], env: Vec<Variable>) -> Result<(), Exit> {
+    match command_line::parse(args)? {
+        Parsed::Help(page) => say(page.as_bytes()),
+        Parsed::Run(invocation) => perform(Session { invocation, env }),
+    }
+}
+
+/// A parsed command with its environment, before it connects.
+#[derive(Debug)]
+pub struct Session {
+    /// The command line.
+    pub invocation: Invocation,
+    /// The environment.
+    pub env: Vec<Variable>,
+}
+
+impl Session {
+    /// The operands.
+    pub fn operands(&self) -> &[Vec<u8>] {
+        &self.invocation.operands.all
+    }
+}
+
+fn perform(session: Session) -> Result<(), Exit> {
+    match session.invocation.action {
+        Action::Version => {
+            return say(format!("etcdctl version: {SERVER_VERSION}\nAPI version: {API_VERSION}\n")
+                .as_bytes());
+        }
+        Action::Options => return say(command_line::options().as_bytes()),
+        Action::Completion => return say(&completion(session.operands())?),
+        _ => {}
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime
+        .map_err(|cause| Exit::new(Exit::ERROR, format!("starting the event loop: {cause}")))?;
+    let result = runtime.block_on(perform_async(session));
+    // A thread that waits for the standard input must not delay the exit.
+    runtime.shutdown_background();
+    result
+}
+
+/// The completion script for the shell among the operands.
+fn completion(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
+    let [shell] = operands else {
+        let text = format!("accepts 1 arg(s), received {}", operands.len());
+        return Err(Exit::new(Exit::ERROR, text));
+    };
+    let shell = String::from_utf8_lossy(shell);
+    command_line::completion::script(&shell).ok_or_else(|| {
+        let text = format!(
+            "invalid argument {} for \"{} completion\": use bash, zsh, fish or powershell",
+            go_notation::quote(&shell),
+            command_line::NAME
+        );
+        Exit::new(Exit::ERROR, text)
+    })
+}
+
+async fn perform_async(session: Session) -> Result<(), Exit> {
+    match session.invocation.action {
+        Action::Get => kv::get(session).await,
+        Action::Put => kv::put(session).await,
+        Action::Del => kv::del(session).await,
+        Action::Compaction => kv::compaction(session).await,
+        Action::Txn => txn::run(session).await,
+        Action::Watch => watch::run(session).await,
+        Action::LeaseGrant => lease::grant(session).await,
+        Action::LeaseRevoke => lease::revoke(session).await,
+        Action::LeaseTimeToLive => lease::time_to_live(session).await,
+        Action::LeaseList => lease::list(session).await,
+        Action::LeaseKeepAlive => lease::keep_alive(session).await,
+        Action::EndpointHealth => cluster::health(session).await,
+        Action::EndpointStatus => cluster::status(session).await,
+        Action::EndpointHashKv => maintenance::hash_kv(session).await,
+        Action::AlarmList => maintenance::alarm_list(session).await,
+        Action::AlarmDisarm => maintenance::alarm_disarm(session).await,
+        Action::Defrag => maintenance::defrag(session).await,
+        Action::MoveLeader => maintenance::move_leader(session).await,
+        Action::SnapshotSave => maintenance::snapshot_save(session).await,
+        Action::CheckPerf => check::perf(session).await,
+        Action::CheckDatascale => check::datascale(session).await,
+        Action::Lock => lock::lock(session).await,
+        Action::Elect => lock::elect(session).await,
+        Action::MemberList => cluster::members(session).await,
+        Action::Auth(verb) => auth::run(session, verb).await,
+        Action::MemberAdd => member::add(session).await,
+        Action::MemberRemove => member::remove(session).await,
+        Action::MemberUpdate => member::update(session).await,
+        Action::MemberPromote => member::promote(session).await,
+        Action::MakeMirror => mirror::run(session).await,
+        Action::Downgrade(action) => maintenance::downgrade(session, action).await,
+        Action::Version | Action::Options | Action::Completion | Action::Help => Ok(()),
+    }
+}
+
+/// Writes to the standard output at once, because a script may read line by line.
+///
+/// # Errors
+/// The output cannot be written, for instance because the disk is full.
+pub fn say(bytes: &[u8]) -> Result<(), Exit> {
+    let mut out = std::io::stdout().lock();
+    let written = out.write_all(bytes).and_then(|()| out.flush());
+    written.map_err(|cause| {
+        end_with_reader(&cause);
+        Exit::new(Exit::IO, format!("writing the answer: {cause}"))
+    })
+}
+
+/// Writes to the standard error. A failure is ignored, because it could not be reported.
+pub fn complain(text: &str) {
+    let text = holdfast_tls::secrets::hidden(text);
+    let _ = std::io::stderr().write_all(text.as_bytes()).inspect_err(end_with_reader);
+}
+
+/// Ends the program if the reader of its output has closed it, as `head` does. It ends by SIGPIPE,
+/// like other programs. Rust switches that signal off when a program starts.
+fn end_with_reader(cause: &std::io::Error) {
+    if cause.kind() == std::io::ErrorKind::BrokenPipe {
+        drop(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE));
+    }
+}

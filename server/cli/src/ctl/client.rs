@@ -1,0 +1,69 @@
+//! The client of a command: a client of the cluster with the command's time limit and output format.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use holdfast_client::client::Client as ClusterClient;
+use holdfast_client::exit::Exit;
+use holdfast_net::proto::stub::Rpc;
+use prost::Message;
+
+use super::Session;
+use super::print::Answer;
+use super::settings::Settings;
+
+/// Calls one cluster. Clones share the connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// The settings from the flags.
+    pub settings: Arc<Settings>,
+    cluster: ClusterClient,
+}
+
+impl Client {
+    /// A client for a command, with the settings of its flags.
+    ///
+    /// # Errors
+    /// As [`Settings::of`], and [`Client::new`].
+    pub async fn of(session: &mut Session) -> Result<Client, Exit> {
+        Client::new(Settings::of(session).await?)
+    }
+
+    /// A client that connects when it is first needed.
+    ///
+    /// # Errors
+    /// An endpoint is no address, or a file for TLS cannot be used.
+    pub fn new(settings: Settings) -> Result<Client, Exit> {
+        let cluster = ClusterClient::new(settings.options())?.until(settings.deadline);
+        Ok(Client { settings: Arc::new(settings), cluster })
+    }
+
+    /// The same client without a time limit for its calls.
+    pub fn patient(&self) -> Client {
+        Client { settings: self.settings.clone(), cluster: self.cluster.patient() }
+    }
+
+    /// Makes a call and prints its answer. If the output format does not exist for this answer, no
+    /// call is made.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::ask`], or the answer does not have the output format.
+    pub async fn perform<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: &Q,
+        shown: impl Fn(A) -> Answer,
+    ) -> Result<(), Exit> {
+        self.settings.printer.text(&shown(A::default()))?;
+        let answer = self.ask(method, request).await?;
+        self.settings.printer.show(&shown(answer))
+    }
+}
+
+impl Deref for Client {
+    type Target = ClusterClient;
+
+    fn deref(&self) -> &ClusterClient {
+        &self.cluster
+    }
+}

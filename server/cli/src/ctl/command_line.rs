@@ -1,0 +1,251 @@
+//! Finds the command that a command line means, and parses its flags.
+//!
+//! `command/table.rs` has the table of commands, and `command/help.rs` their help pages. Laws: 1. a
+//! word names a command exactly, or by a prefix that no other command of that level has; 2. flags
+//! may stand before, between and after the words; 3. the global flags belong to every command, a
+//! group's shared flags to its members.
+//!
+//! Worked example: `--hex mem li -w json` is the command `member list` with `hex` true, `write-out`
+//! json and no operand.
+
+pub mod completion;
+mod help;
+mod table;
+
+use holdfast_client::exit::Exit;
+use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
+
+use super::commands::auth::Verb;
+use super::flags::{Flag, FlagError, Flags, Kind, Operands};
+pub use help::options;
+use help::{page, usage};
+use table::ROOT;
+pub use table::watch_flags;
+
+/// The action of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Reads keys.
+    Get,
+    /// Writes a key.
+    Put,
+    /// Deletes keys.
+    Del,
+    /// Runs a transaction from the standard input.
+    Txn,
+    /// Follows changes.
+    Watch,
+    /// Drops history.
+    Compaction,
+    /// Makes a lease.
+    LeaseGrant,
+    /// Ends a lease.
+    LeaseRevoke,
+    /// Shows a lease.
+    LeaseTimeToLive,
+    /// Shows all leases.
+    LeaseList,
+    /// Renews a lease.
+    LeaseKeepAlive,
+    /// Asks each endpoint whether it can commit.
+    EndpointHealth,
+    /// Asks each endpoint about itself.
+    EndpointStatus,
+    /// Asks each endpoint for the hash of its keys.
+    EndpointHashKv,
+    /// Shows the raised alarms.
+    AlarmList,
+    /// Clears the raised alarms.
+    AlarmDisarm,
+    /// Asks members to give back space.
+    Defrag,
+    /// Hands leadership over.
+    MoveLeader,
+    /// Saves a copy of a member's data.
+    SnapshotSave,
+    /// Tests how fast the cluster is.
+    CheckPerf,
+    /// Tests how much memory data takes.
+    CheckDatascale,
+    /// Takes a lock and holds it.
+    Lock,
+    /// Campaigns, or observes.
+    Elect,
+    /// Shows the members.
+    MemberList,
+    /// Manages authentication, users and roles.
+    Auth(Verb),
+    /// Adds a member.
+    MemberAdd,
+    /// Removes a member.
+    MemberRemove,
+    /// Gives a member other peer URLs.
+    MemberUpdate,
+    /// Gives a learner its vote.
+    MemberPromote,
+    /// Copies keys to another cluster, and follows their changes.
+    MakeMirror,
+    /// Prepares the cluster for an older version, or stops that.
+    Downgrade(DowngradeAction),
+    /// Shows this program's version.
+    Version,
+    /// Shows the page of another command.
+    Help,
+    /// Writes a script with which a shell completes commands and flags.
+    Completion,
+    /// Shows the global flags.
+    Options,
+}
+
+/// A command or a group of commands.
+#[derive(Debug)]
+pub struct Command {
+    /// Its name on the command line.
+    pub name: &'static str,
+    /// Its operands, for the help page.
+    usage: &'static str,
+    /// What it does, for the help page.
+    help: &'static str,
+    /// Further text for its help page.
+    details: &'static str,
+    /// Its own flags.
+    flags: &'static [Flag],
+    /// Flags of every command below it.
+    shared: &'static [Flag],
+    /// The commands below it.
+    below: &'static [Command],
+    /// Its action; `None` for a group.
+    action: Option<Action>,
+}
+
+/// A parsed command line.
+#[derive(Debug)]
+pub struct Invocation {
+    /// The action.
+    pub action: Action,
+    /// The values of all its flags.
+    pub flags: Flags,
+    /// The flags that environment variables may set.
+    pub inherited: Vec<&'static str>,
+    /// The arguments that are no flags.
+    pub operands: Operands,
+}
+
+/// The meaning of a command line.
+#[derive(Debug)]
+pub enum Parsed {
+    /// A command to run.
+    Run(Invocation),
+    /// A page to print.
+    Help(String),
+}
+
+/// Parses a command line.
+pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
+    let (path, rest) = find(args)?;
+    let command = path[path.len() - 1];
+    let inherited: Vec<Flag> =
+        path[..path.len() - 1].iter().flat_map(|above| above.shared).copied().collect();
+    let own = command.flags.iter().chain(command.shared).copied();
+    let mut flags = Flags::new(own.chain(inherited.iter().copied()).collect());
+    let operands = match flags.parse(&rest) {
+        Ok(operands) => operands,
+        Err(FlagError::Help) => return Ok(Parsed::Help(page(&path))),
+        Err(FlagError::Bad(text)) => {
+            return Err(Exit::with_usage(text, usage(&path)));
+        }
+    };
+    let Some(action) = command.action else { return Ok(Parsed::Help(page(&path))) };
+    let inherited = inherited.iter().map(|flag| flag.name).collect();
+    Ok(Parsed::Run(Invocation { action, flags, inherited, operands }))
+}
+
+/// Parses one operation of a transaction: `put`, `get` or `del`, with flags and operands, but
+/// without global flags.
+pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
+    let word = std::str::from_utf8(words.first()?).ok()?;
+    let ops = ROOT
+        .below
+        .iter()
+        .filter(|command| matches!(command.action, Some(Action::Get | Action::Put | Action::Del)));
+    let command = pick(ops, word)?;
+    let mut flags = Flags::new(command.flags.to_vec());
+    let operands = flags.parse(&words[1..]).ok()?;
+    Some((command.action?, flags, operands))
+}
+
+/// The commands from the root to the one that is meant, and the arguments without the names of
+/// these commands.
+fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit> {
+    let mut path: Vec<&'static Command> = vec![&ROOT];
+    let mut rest = args.to_vec();
+    loop {
+        let here = path[path.len() - 1];
+        let Some(at) = first_word(&path, &rest) else { return Ok((path, rest)) };
+        if here.below.is_empty() {
+            return Ok((path, rest));
+        }
+        let word = String::from_utf8_lossy(&rest[at]).into_owned();
+        match pick(here.below.iter(), &word) {
+            Some(command) if command.action == Some(Action::Help) => {
+                rest.remove(at);
+                rest.insert(0, b"--help".to_vec());
+            }
+            Some(command) => {
+                rest.remove(at);
+                path.push(command);
+            }
+            None if path.len() > 1 => return Ok((path, rest)),
+            None => {
+                let text = format!(
+                    "unknown command {} for \"{NAME}\"",
+                    holdfast_host::go_notation::quote(&word)
+                );
+                return Err(Exit::with_usage(text, format!("Run '{NAME} --help' for usage.")));
+            }
+        }
+    }
+}
+
+/// The position of the first argument that is neither a flag nor a flag's value.
+fn first_word(path: &[&'static Command], args: &[Vec<u8>]) -> Option<usize> {
+    let known = || path.iter().flat_map(|command| command.flags.iter().chain(command.shared));
+    let takes_next = |arg: &[u8]| match arg {
+        [b'-', b'-', name @ ..] => {
+            let switch = known().find(|flag| flag.name.as_bytes() == name);
+            !name.contains(&b'=')
+                && name != b"help"
+                && switch.is_none_or(|flag| flag.kind != Kind::Switch)
+        }
+        [b'-', letter] => {
+            let flag = known().find(|flag| flag.short == Some(char::from(*letter)));
+            *letter != b'h' && flag.is_none_or(|flag| flag.kind != Kind::Switch)
+        }
+        _ => false,
+    };
+    let mut at = 0;
+    while at < args.len() {
+        match args[at].as_slice() {
+            b"--" => return None,
+            arg if takes_next(arg) => at += 2,
+            [b'-', _, ..] => at += 1,
+            _ => return Some(at),
+        }
+    }
+    None
+}
+
+fn pick(
+    mut commands: impl Iterator<Item = &'static Command> + Clone,
+    word: &str,
+) -> Option<&'static Command> {
+    if let Some(exact) = commands.clone().find(|command| command.name == word) {
+        return Some(exact);
+    }
+    let found = commands.find(|command| command.name.starts_with(word))?;
+    let other = commands.any(|command| command.name.starts_with(word));
+    (!other && !word.is_empty()).then_some(found)
+}
+
+/// The program's name in messages, which is etcdctl's because scripts compare messages.
+pub const NAME: &str = "etcdctl";

@@ -1,0 +1,14 @@
+//! The commands of `holdfast ctl`, with one module for each subject.
+
+pub mod auth;
+pub mod check;
+pub mod cluster;
+pub mod compare;
+pub mod kv;
+pub mod lease;
+pub mod lock;
+pub mod maintenance;
+pub mod member;
+pub mod mirror;
+pub mod txn;
+pub mod watch;

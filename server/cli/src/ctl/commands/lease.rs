@@ -1,0 +1,110 @@
+//! The commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
+//!
+//! Ids are hexadecimal. `keeper.rs` keeps a lease alive.
+//!
+//! Worked example: `lease keep-alive 70f3` prints a line every third of the lease's TTL. When the
+//! lease is revoked, it prints `lease 00000000000070f3 expired or revoked.`
+
+use holdfast_client::exit::Exit;
+use holdfast_client::keeper::{Keeper, Renewal};
+use holdfast_client::{keeper, method};
+use holdfast_host::go_notation;
+use holdfast_net::proto::etcdserverpb as pb;
+
+use crate::ctl::Session;
+use crate::ctl::client::Client;
+use crate::ctl::print::{Answer, Format, simple};
+
+/// Runs `lease grant`.
+pub async fn grant(mut session: Session) -> Result<(), Exit> {
+    let ttl = grant_ttl(session.operands())?;
+    let client = Client::of(&mut session).await?;
+    client.settings.printer.text(&Answer::Grant(pb::LeaseGrantResponse::default()))?;
+    let request = pb::LeaseGrantRequest { ttl, id: 0 };
+    let answer = client.ask(&method::LEASE_GRANT, &request).await;
+    let answer = answer.map_err(|failure| {
+        failure.exit(Exit::ERROR, |why| format!("failed to grant lease ({why})"))
+    })?;
+    client.settings.printer.show(&Answer::Grant(answer))
+}
+
+/// The TTL among the operands of a grant.
+pub fn grant_ttl(operands: &[Vec<u8>]) -> Result<i64, Exit> {
+    let [ttl] = operands else {
+        return Err(Exit::new(Exit::BAD_ARGS, "lease grant command needs TTL argument"));
+    };
+    go_notation::parse_int(&String::from_utf8_lossy(ttl), 10)
+        .map_err(|reason| Exit::new(Exit::BAD_ARGS, format!("bad TTL ({reason})")))
+}
+
+/// Runs `lease revoke`.
+pub async fn revoke(mut session: Session) -> Result<(), Exit> {
+    let id = lease_id(session.operands(), "lease revoke command needs 1 argument")?;
+    let client = Client::of(&mut session).await?;
+    client.settings.printer.text(&Answer::Revoke(id, pb::LeaseRevokeResponse::default()))?;
+    let request = pb::LeaseRevokeRequest { id };
+    let answer = client.ask(&method::LEASE_REVOKE, &request).await;
+    let answer = answer.map_err(|failure| {
+        failure.exit(Exit::ERROR, |why| format!("failed to revoke lease ({why})"))
+    })?;
+    client.settings.printer.show(&Answer::Revoke(id, answer))
+}
+
+/// Runs `lease timetolive`.
+pub async fn time_to_live(mut session: Session) -> Result<(), Exit> {
+    let needs = "lease timetolive command needs lease ID as argument";
+    let id = lease_id(session.operands(), needs)?;
+    let keys = session.invocation.flags.switch("keys");
+    let request = pb::LeaseTimeToLiveRequest { id, keys };
+    let client = Client::of(&mut session).await?;
+    let shown = |answer| Answer::TimeToLive(answer, keys);
+    client.perform(&method::LEASE_TIME_TO_LIVE, &request, shown).await.map_err(disconnected)
+}
+
+/// Runs `lease list`.
+pub async fn list(mut session: Session) -> Result<(), Exit> {
+    let client = Client::of(&mut session).await?;
+    let request = pb::LeaseLeasesRequest {};
+    client.perform(&method::LEASE_LEASES, &request, Answer::Leases).await.map_err(disconnected)
+}
+
+/// Sets etcdctl's exit code for failed calls about leases.
+fn disconnected(exit: Exit) -> Exit {
+    match exit.code {
+        Exit::ERROR => Exit::new(Exit::BAD_CONNECTION, exit.sentence()),
+        _ => exit,
+    }
+}
+
+/// The lease among the operands. `needs` is the error if there is not exactly one operand.
+pub fn lease_id(operands: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
+    let [id] = operands else { return Err(Exit::new(Exit::BAD_ARGS, needs)) };
+    go_notation::parse_int(&String::from_utf8_lossy(id), 16).map_err(|reason| {
+        Exit::new(Exit::BAD_ARGS, format!("bad lease ID arg ({reason}), expecting ID in Hex"))
+    })
+}
+
+/// Runs `lease keep-alive`.
+pub async fn keep_alive(mut session: Session) -> Result<(), Exit> {
+    let needs = "lease keep-alive command needs lease ID as argument";
+    let id = lease_id(session.operands(), needs)?;
+    let client = Client::of(&mut session).await?;
+    let printer = client.settings.printer;
+    printer.text(&Answer::KeepAlive(pb::LeaseKeepAliveResponse::default()))?;
+    if session.invocation.flags.switch("once") {
+        let renewed = client.persist(|| keeper::renew_once(&client, id)).await;
+        return match renewed.map_err(|failure| disconnected(failure.into()))? {
+            answer if answer.ttl > 0 => printer.show(&Answer::KeepAlive(answer)),
+            _ => Err(Exit::new(Exit::BAD_CONNECTION, "etcdserver: requested lease not found")),
+        };
+    }
+    client.connect().await?;
+    let mut keeper = Keeper::new(&client, id, None);
+    while let Renewal::Done(answer) = keeper.next().await {
+        printer.show(&Answer::KeepAlive(answer))?;
+    }
+    match printer.format {
+        Format::Simple => crate::ctl::say(simple::lost(id).as_bytes()),
+        _ => Ok(()),
+    }
+}

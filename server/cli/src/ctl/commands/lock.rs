@@ -1,0 +1,358 @@
+//! The commands `lock` and `elect`.
+//!
+//! They hold a lock or lead an election until a signal, the end of the given command, or the end of
+//! the lease.
+//!
+//! `place.rs` waits in line, and `keeper.rs` keeps the lease alive. Laws: 1. the lease is renewed
+//! all the time; if it ends, the wait ends with an error; 2. at the end, the lease is revoked,
+//! which gives up the lock or the leadership; 3. the end of a command that runs under a lock is
+//! always awaited, even after signals; 4. a command does not outlive its lock: when the server says
+//! that the lease is gone, the command gets SIGTERM, and the exit code is not 0; 5. a signal before
+//! the lock is held is an error, so that a script does not go on without the lock.
+//!
+//! Worked example: `lock door ls` waits for the lock `door`, and runs `ls` with ETCD_LOCK_KEY and
+//! ETCD_LOCK_REV in its environment. Then it unlocks, and ends with the exit code of `ls`.
+
+use std::future::Future;
+use std::pin::pin;
+use std::process::{Child, ExitStatus};
+use std::time::Duration;
+
+use holdfast_client::client::{DEADLINE, Failure};
+use holdfast_client::exit::Exit;
+use holdfast_client::keeper::{Keeper, Renewal};
+use holdfast_client::method;
+use holdfast_client::watches::Watches;
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::mvccpb::KeyValue;
+use holdfast_net::proto::mvccpb::event::EventType;
+use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::timeout;
+
+use crate::ctl::client::Client;
+use crate::ctl::lock_queue::{Place, oldest};
+use crate::ctl::print::Answer;
+use crate::ctl::{Session, complain, exec};
+
+const EXPIRED: &str = "session expired";
+
+/// The default time to live of a lease in seconds, as in etcd. A key outlives its owner for this
+/// long.
+const SESSION_TTL: i64 = 60;
+
+/// How long the revocation of a lease may take: two attempts, each as long as a member waits for a
+/// leader.
+const REVOKE_MAX: Duration = Duration::from_secs(15);
+
+/// Runs `lock`.
+pub async fn lock(mut session: Session) -> Result<(), Exit> {
+    let (name, command) = match session.operands() {
+        [name, command @ ..] => (name.clone(), command.to_vec()),
+        [] => {
+            let text = "lock takes a lock name argument and an optional command to execute";
+            return Err(Exit::new(Exit::BAD_ARGS, text));
+        }
+    };
+    let ttl = session.invocation.flags.number("ttl");
+    let client = Client::of(&mut session).await?;
+    if command.is_empty() {
+        can_show_keys(&client)?;
+    }
+    let client = connected(&client).await?;
+    let mut signals = Signals::listen()?;
+    let mut lease = Lease::grant(&client, if ttl > 0 { ttl } else { SESSION_TTL }).await?;
+    let held = async {
+        let first = first_in_line(&client, &name, lease.id, b"");
+        let (place, revision) = lease.during(EXPIRED, signals.cancel(first)).await?;
+        if command.is_empty() {
+            let shown = show_until_signal(&place, "lock lost on init", &mut signals);
+            return lease.during(EXPIRED, shown).await;
+        }
+        run(&command, &place, revision, &mut lease).await
+    };
+    let result = held.await;
+    result.and(lease.revoke().await)
+}
+
+/// Runs `elect`.
+pub async fn elect(mut session: Session) -> Result<(), Exit> {
+    let listen = session.invocation.flags.switch("listen");
+    let (name, proposal) = election(session.operands(), listen)?;
+    let client = Client::of(&mut session).await?;
+    can_show_keys(&client)?;
+    let client = connected(&client).await?;
+    let mut signals = Signals::listen()?;
+    let Some(value) = proposal else {
+        let mut observer = Observer { client, line: [&name[..], b"/"].concat(), shown: 0 };
+        return tokio::select! {
+            biased;
+            result = observer.run() => result,
+            () = signals.next() => Ok(()),
+        };
+    };
+    let mut lease = Lease::grant(&client, SESSION_TTL).await?;
+    let id = lease.id;
+    let led = async {
+        let first = first_in_line(&client, &name, id, &value);
+        let (place, _) = signals.cancel(first).await?;
+        show_until_signal(&place, "elect: lost on init", &mut signals).await
+    };
+    let result = lease.during("elect: session expired", led).await;
+    result.and(lease.revoke().await)
+}
+
+/// Takes a place in the line, and waits until it is the first one. Also returns the revision of
+/// [`Place::wait`].
+async fn first_in_line(
+    client: &Client,
+    name: &[u8],
+    lease: i64,
+    value: &[u8],
+) -> Result<(Place, i64), Exit> {
+    let place = Place::take(client, name, lease, value).await?;
+    let revision = place.wait().await?;
+    Ok((place, revision))
+}
+
+/// The name of the election, and the proposal; `None` if the command only listens.
+///
+/// # Errors
+/// The operands do not fit.
+pub fn election(operands: &[Vec<u8>], listen: bool) -> Result<(Vec<u8>, Option<Vec<u8>>), Exit> {
+    let bad = |text: &str| Err(Exit::new(Exit::BAD_ARGS, text));
+    match (operands, listen) {
+        ([name], true) => Ok((name.clone(), None)),
+        ([name, proposal], false) => Ok((name.clone(), Some(proposal.clone()))),
+        ([_], false) => bad("no proposal argument but -l not set"),
+        ([_, _], true) => bad("proposal given but -l is set"),
+        _ => bad("elect takes one election name argument and an optional proposal argument"),
+    }
+}
+
+/// Connects to a member within the command's time limit. Later calls have no limit, because a
+/// cluster that has lost its leader elects another one first.
+async fn connected(client: &Client) -> Result<Client, Failure> {
+    client.connect().await?;
+    Ok(client.patient())
+}
+
+fn can_show_keys(client: &Client) -> Result<(), Exit> {
+    client.settings.printer.text(&Answer::Get(pb::RangeResponse::default())).map(drop)
+}
+
+/// Shows the leader of an election, and every change.
+struct Observer {
+    client: Client,
+    line: Vec<u8>,
+    /// The revision of the last proposal that was shown.
+    shown: i64,
+}
+
+impl Observer {
+    async fn run(&mut self) -> Result<(), Exit> {
+        loop {
+            let first = pb::RangeRequest { limit: 1, ..oldest(&self.line) };
+            let answer = self.client.ask(&method::RANGE, &first).await.map_err(|_| lost())?;
+            let start_revision = answer.header.map_or(0, |header| header.revision) + 1;
+            let create = pb::WatchCreateRequest { start_revision, ..Default::default() };
+            match answer.kvs.first() {
+                Some(leader) => {
+                    self.show(answer.header, leader)?;
+                    let create = pb::WatchCreateRequest { key: leader.key.clone(), ..create };
+                    self.follow(create, true).await?;
+                }
+                None => {
+                    let (key, range_end) = (first.key, first.range_end);
+                    let create = pb::WatchCreateRequest { key, range_end, ..create };
+                    self.follow(create, false).await?;
+                }
+            }
+        }
+    }
+
+    /// Shows the proposals of a leader until its key is deleted. Without a leader, waits for any
+    /// change in the line.
+    async fn follow(&mut self, create: pb::WatchCreateRequest, is_led: bool) -> Result<(), Exit> {
+        let mut watches = Watches::new(&self.client);
+        watches.add(create);
+        loop {
+            let told = watches.next().await;
+            for event in &told.answer.events {
+                if !is_led || event.r#type == i32::from(EventType::Delete) {
+                    return Ok(());
+                }
+                self.show(told.answer.header, event.kv.as_ref().unwrap_or(&KeyValue::default()))?;
+            }
+            match told.end {
+                // After a compaction, the caller reads the line again.
+                Some(_) if told.answer.compact_revision != 0 => return Ok(()),
+                Some(_) => return Err(lost()),
+                None => {}
+            }
+        }
+    }
+
+    fn show(&mut self, header: Option<pb::ResponseHeader>, kv: &KeyValue) -> Result<(), Exit> {
+        if kv.mod_revision <= self.shown {
+            return Ok(());
+        }
+        self.shown = kv.mod_revision;
+        let answer = pb::RangeResponse { header, kvs: vec![kv.clone()], ..Default::default() };
+        self.client.settings.printer.show(&Answer::Get(answer))
+    }
+}
+
+fn lost() -> Exit {
+    Exit::new(Exit::ERROR, "elect: observer lost")
+}
+
+/// The lease of a command, which is kept alive.
+struct Lease {
+    client: Client,
+    id: i64,
+    keeper: Keeper,
+}
+
+impl Lease {
+    async fn grant(client: &Client, ttl: i64) -> Result<Lease, Failure> {
+        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        let pb::LeaseGrantResponse { id, ttl, .. } =
+            client.ask(&method::LEASE_GRANT, &request).await?;
+        let ttl = Duration::from_secs(ttl.unsigned_abs());
+        Ok(Lease { client: client.clone(), id, keeper: Keeper::new(client, id, Some(ttl)) })
+    }
+
+    /// Does the work as long as the lease certainly exists. If the lease ends, the error has the
+    /// text `lost`.
+    async fn during<T>(
+        &mut self,
+        lost: &str,
+        work: impl Future<Output = Result<T, Exit>>,
+    ) -> Result<T, Exit> {
+        let mut work = pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut work => return result,
+                renewal = self.keeper.next() => match renewal {
+                    Renewal::Done(_) => {}
+                    Renewal::Gone | Renewal::Unknown => return Err(Exit::new(Exit::ERROR, lost)),
+                },
+            }
+        }
+    }
+
+    /// Revokes the lease. This deletes its keys, and so gives up the lock or the place in the line.
+    /// Another signal ends the wait for the revocation; the lease then expires by itself.
+    async fn revoke(&self) -> Result<(), Exit> {
+        let request = pb::LeaseRevokeRequest { id: self.id };
+        let revoked = self.client.ask(&method::LEASE_REVOKE, &request);
+        let revoked = async {
+            match timeout(REVOKE_MAX, revoked).await {
+                Ok(result) => result.map(drop).map_err(Exit::from),
+                Err(_) => Err(Exit::new(Exit::ERROR, DEADLINE)),
+            }
+        };
+        // Earlier signals must not cancel the revocation.
+        Signals::listen()?.cancel(revoked).await
+    }
+}
+
+/// Shows the key that was taken, then waits for a signal.
+async fn show_until_signal(place: &Place, lost: &str, signals: &mut Signals) -> Result<(), Exit> {
+    let answer = place.read().await?;
+    if answer.kvs.is_empty() {
+        return Err(Exit::new(Exit::ERROR, lost));
+    }
+    place.client.settings.printer.show(&Answer::Get(answer))?;
+    signals.next().await;
+    Ok(())
+}
+
+/// Runs a command under a lock, and waits for it.
+async fn run(
+    words: &[Vec<u8>],
+    place: &Place,
+    revision: i64,
+    lease: &mut Lease,
+) -> Result<(), Exit> {
+    let variables =
+        [("ETCD_LOCK_KEY", place.key.clone()), ("ETCD_LOCK_REV", revision.to_string().into())];
+    let mut child = exec::command(words, &variables)
+        .spawn()
+        .map_err(|cause| Exit::new(Exit::ERROR, exec::not_started(&words[0], &cause)))?;
+    let (status, is_lost) = supervise(&mut child, lease).await?;
+    match exec::failure(status) {
+        Some(how) => Err(Exit::new(status.code().unwrap_or(Exit::KILLED), how)),
+        None if is_lost => Err(Exit::silent(Exit::ERROR)),
+        None => Ok(()),
+    }
+}
+
+/// Waits for a child. Also returns whether the lock was lost in the meantime.
+async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, bool), Exit> {
+    let pid = Pid::from_child(child);
+    // NOWAIT leaves the child to the later `wait`. Until then, no other process can get its id.
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    let mut ended = tokio::task::spawn_blocking(move || waitid(WaitId::Pid(pid), options));
+    let (mut is_lost, mut is_warned) = (false, false);
+    loop {
+        tokio::select! {
+            biased;
+            _ = &mut ended => break,
+            renewal = lease.keeper.next(), if !is_lost => match renewal {
+                Renewal::Done(_) => is_warned = false,
+                Renewal::Unknown if !is_warned => {
+                    is_warned = true;
+                    complain(UNSURE);
+                }
+                Renewal::Unknown => {}
+                Renewal::Gone => {
+                    is_lost = true;
+                    complain(LOST);
+                    // The command may have ended just now.
+                    let _ = kill_process(pid, rustix::process::Signal::TERM);
+                }
+            },
+        }
+    }
+    let status = child.wait().map_err(|cause| Exit::new(Exit::ERROR, cause))?;
+    Ok((status, is_lost))
+}
+
+const UNSURE: &str = "Warning: no endpoint has renewed the lock's lease in time. Another client may hold \
+                      the lock while the command still runs.\n";
+const LOST: &str = "Error: session expired: the lock is lost, and the command gets SIGTERM\n";
+
+/// The signals that ask the program to end. A signal that comes while nothing waits for it is kept.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn listen() -> Result<Signals, Exit> {
+        let broken = |cause| Exit::new(Exit::ERROR, format!("listening for signals: {cause}"));
+        let interrupt = signal(SignalKind::interrupt()).map_err(broken)?;
+        let terminate = signal(SignalKind::terminate()).map_err(broken)?;
+        Ok(Signals { interrupt, terminate })
+    }
+
+    async fn next(&mut self) {
+        tokio::select! {
+            biased;
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+
+    /// Waits for a result, but a signal makes it an error (law 5).
+    async fn cancel<T>(&mut self, wait: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
+        tokio::select! {
+            biased;
+            result = wait => result,
+            () = self.next() => Err(Exit::new(Exit::ERROR, "context canceled")),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The commands `alarm list`, `alarm disarm`, `defrag`, `move-leader`, `downgrade`, `snapshot save`
+//! and `endpoint hashkv`.
+//!
+//! Laws: 1. `alarm disarm` clears exactly the alarms that are raised, one by one; 2. a snapshot
+//! gets its name only when it is complete and its hash is right, and keeps that name after a power
+//! failure; 3. an endpoint that fails does not hide the others, but the exit code is 1.
+//!
+//! Worked example: `snapshot save f` writes `f.part`, compares its last 32 bytes with the SHA-256
+//! of the rest, renames it to `f` and prints `Snapshot saved at f`.
+
+use std::ffi::OsStr;
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
+use holdfast_client::exit::Exit;
+use holdfast_client::method;
+use holdfast_host::go_notation;
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_storage::disk::rename_file;
+use pb::downgrade_request::DowngradeAction;
+use sha2::{Digest, Sha256};
+use tokio::time::{Instant, timeout};
+use tonic::codegen::tokio_stream;
+
+use super::cluster::{ask_each, endpoints};
+use crate::ctl::client::Client;
+use crate::ctl::print::Answer;
+use crate::ctl::settings::Settings;
+use crate::ctl::{Session, complain};
+
+/// Runs `alarm list`.
+pub async fn alarm_list(mut session: Session) -> Result<(), Exit> {
+    nothing(&session, "alarm list command accepts no arguments")?;
+    let request = pb::AlarmRequest::default();
+    Client::of(&mut session).await?.perform(&method::ALARM, &request, Answer::Alarms).await
+}
+
+/// Runs `alarm disarm`.
+pub async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
+    nothing(&session, "alarm disarm command accepts no arguments")?;
+    let client = Client::of(&mut session).await?;
+    let mut all = pb::AlarmResponse::default();
+    client.settings.printer.text(&Answer::Alarms(all.clone()))?;
+    let up = client.ask(&method::ALARM, &pb::AlarmRequest::default()).await?;
+    for pb::AlarmMember { member_id, alarm } in up.alarms {
+        let action = pb::alarm_request::AlarmAction::Deactivate.into();
+        let request = pb::AlarmRequest { action, member_id, alarm };
+        all.alarms.extend(client.ask(&method::ALARM, &request).await?.alarms);
+    }
+    client.settings.printer.show(&Answer::Alarms(all))
+}
+
+/// Runs `defrag`.
+pub async fn defrag(mut session: Session) -> Result<(), Exit> {
+    let settings = Settings::of(&mut session).await?;
+    let mut failures = 0;
+    for endpoint in endpoints(&session, &settings).await? {
+        let client = Client::new(settings.for_endpoint(&endpoint))?;
+        let start = Instant::now();
+        let result = client.ask(&method::DEFRAGMENT, &pb::DefragmentRequest {}).await;
+        let took = go_notation::duration(start.elapsed());
+        match result {
+            Ok(_) => {
+                let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
+                crate::ctl::say(line.as_bytes())?;
+            }
+            Err(failure) if failure.is_refusal() => return Err(failure.into()),
+            Err(failure) => {
+                failures += 1;
+                let why = error_text(&failure.status);
+                complain(&format!(
+                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({why})\n"
+                ));
+            }
+        }
+    }
+    if failures == 0 { Ok(()) } else { Err(Exit::silent(Exit::ERROR)) }
+}
+
+/// Runs `move-leader`.
+pub async fn move_leader(mut session: Session) -> Result<(), Exit> {
+    let target_id = transferee(session.operands())?;
+    let settings = Settings::of(&mut session).await?;
+    let shown = |leader| move |answer| Answer::MoveLeader(leader, target_id, answer);
+    settings.printer.text(&shown(0)(pb::MoveLeaderResponse::default()))?;
+    let (client, leader) = find_leader(&settings).await?;
+    let request = pb::MoveLeaderRequest { target_id };
+    client.perform(&method::MOVE_LEADER, &request, shown(leader)).await
+}
+
+/// A client for the leader's endpoint, and the leader's id. All endpoints are asked at once, so
+/// that one that does not answer costs no time.
+async fn find_leader(settings: &Settings) -> Result<(Client, u64), Exit> {
+    let mut asked = tokio::task::JoinSet::new();
+    for endpoint in &settings.endpoints {
+        let client = Client::new(settings.for_endpoint(endpoint))?;
+        asked.spawn(async move {
+            let status = client.ask(&method::STATUS, &pb::StatusRequest {}).await?;
+            let member = status.header.as_ref().map_or(0, |header| header.member_id);
+            Ok::<_, Failure>((member == status.leader).then_some((client, member)))
+        });
+    }
+    let mut failure = None;
+    while let Some(ended) = asked.join_next().await {
+        match ended.map_err(|cause| Exit::new(Exit::ERROR, cause))? {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => {}
+            Err(why) => failure = Some(why),
+        }
+    }
+    let given = settings.endpoints.join(" ");
+    let none = Exit::new(Exit::BAD_ARGS, format!("no leader endpoint given at [{given}]"));
+    Err(failure.map_or(none, Exit::from))
+}
+
+/// The member among the operands of `move-leader`.
+///
+/// # Errors
+/// There is not exactly one operand, or it is no hexadecimal number.
+pub fn transferee(operands: &[Vec<u8>]) -> Result<u64, Exit> {
+    let [id] = operands else {
+        return Err(Exit::new(Exit::BAD_ARGS, "move-leader command needs 1 argument"));
+    };
+    go_notation::parse_uint(&String::from_utf8_lossy(id), 16)
+        .map_err(|why| Exit::new(Exit::BAD_ARGS, why))
+}
+
+/// Runs `downgrade validate`, `enable` and `cancel`.
+pub async fn downgrade(mut session: Session, action: DowngradeAction) -> Result<(), Exit> {
+    let version = match action {
+        DowngradeAction::Cancel => String::new(),
+        _ => target_version(session.operands())?,
+    };
+    let request = pb::DowngradeRequest { action: action.into(), version };
+    let shown = |answer| Answer::Downgrade(action, answer);
+    Client::of(&mut session).await?.perform(&method::DOWNGRADE, &request, shown).await
+}
+
+fn target_version(operands: &[Vec<u8>]) -> Result<String, Exit> {
+    let text = match operands {
+        [] => "TARGET_VERSION not provided",
+        [version] if version.is_empty() => "target version not provided",
+        [version] => return Ok(text(version)?),
+        _ => "too many arguments",
+    };
+    Err(Exit::new(Exit::BAD_ARGS, text))
+}
+
+/// Runs `snapshot save`. It has no time limit, unless `--command-timeout` is given.
+pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
+    let path = match session.operands() {
+        [path] => PathBuf::from(OsStr::from_bytes(path)),
+        _ => {
+            let text = "snapshot save expects one argument <filename>";
+            return Err(Exit::new(Exit::BAD_ARGS, text));
+        }
+    };
+    let settings = Settings::of(&mut session).await?;
+    if settings.endpoints.len() != 1 {
+        let given = settings.endpoints.join(" ");
+        let text =
+            format!("snapshot must be requested to one selected node, not multiple [{given}]");
+        return Err(Exit::new(Exit::INTERRUPTED, text));
+    }
+    let client = settings.connect().await?;
+    let mut part = path.clone().into_os_string();
+    part.push(".part");
+    let part = PathBuf::from(part);
+    let saved = match session.invocation.flags.changed("command-timeout") {
+        true => timeout(settings.time, save(&client, &part, &path))
+            .await
+            .unwrap_or_else(|_| Err(Exit::new(Exit::INTERRUPTED, DEADLINE))),
+        false => save(&client, &part, &path).await,
+    };
+    let version = saved.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
+    let mut text = [b"Snapshot saved at ", path.as_os_str().as_bytes(), b"\n"].concat();
+    if !version.is_empty() {
+        text.extend_from_slice(format!("Server version {version}\n").as_bytes());
+    }
+    crate::ctl::say(&text)
+}
+
+/// Writes a snapshot beside its final name, checks it, and renames it. Returns the server's
+/// version.
+async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit> {
+    let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
+    let request = tokio_stream::once(pb::SnapshotRequest {});
+    let stream = client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)?;
+    let version = receive(client, stream, part).await?;
+    rename_file(part, path).map_err(|cause| {
+        let (part, path, cause) = (part.display(), path.display(), go_notation::io_error(&cause));
+        let why = format!("could not rename {part} to {path} (rename {part} {path}: {cause})");
+        Exit::new(Exit::INTERRUPTED, why)
+    })?;
+    Ok(version)
+}
+
+async fn receive(
+    client: &Client,
+    mut stream: Answers<pb::SnapshotResponse>,
+    part: &Path,
+) -> Result<String, Exit> {
+    // The file has all keys and the hashes of all passwords, so only its owner may read it.
+    let mut options = std::fs::OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(part)
+        .map_err(|cause| io("open", part, &cause))?;
+    let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
+    let mut version = String::new();
+    while let Some(piece) = stream.next(client).await.map_err(|failure| {
+        failure.exit(Exit::INTERRUPTED, |why| format!("could not write snapshot: {why}"))
+    })? {
+        version = piece.version;
+        let steps = bytes / FLUSHED_BYTES;
+        bytes += piece.blob.len() as u64;
+        file.write_all(&piece.blob).map_err(|cause| io("write", part, &cause))?;
+        if bytes / FLUSHED_BYTES > steps {
+            file.sync_data().map_err(|cause| io("fsync", part, &cause))?;
+        }
+        // The last 32 bytes are the hash of all bytes before them.
+        held.extend_from_slice(&piece.blob);
+        let known = held.len().saturating_sub(HASH_BYTES);
+        hash.update(&held[..known]);
+        held.drain(..known);
+    }
+    file.sync_all().map_err(|cause| io("fsync", part, &cause))?;
+    if bytes % 512 != HASH_BYTES as u64 {
+        let text = format!("sha256 checksum not found [bytes: {bytes}]");
+        return Err(Exit::new(Exit::INTERRUPTED, text));
+    }
+    let expected = hash.finalize();
+    if held[..] != expected[..] {
+        let text = "expected sha256 differs from that of the snapshot";
+        return Err(Exit::new(Exit::INTERRUPTED, text));
+    }
+    Ok(version)
+}
+
+const HASH_BYTES: usize = 32;
+
+/// The file is flushed each time that this many bytes were written. A member whose log is on the
+/// same disk waits for each flush, so none should be long.
+const FLUSHED_BYTES: u64 = 4 << 20;
+
+fn io(what: &str, path: &Path, cause: &std::io::Error) -> Exit {
+    let (path, cause) = (path.display(), go_notation::io_error(cause));
+    Exit::new(Exit::INTERRUPTED, format!("could not {what} {path} ({what} {path}: {cause})"))
+}
+
+/// The hash of an endpoint's keys.
+#[derive(Clone, Debug)]
+pub struct Hash {
+    /// The endpoint.
+    pub endpoint: String,
+    /// Its answer.
+    pub answer: pb::HashKvResponse,
+}
+
+/// Runs `endpoint hashkv`.
+pub async fn hash_kv(mut session: Session) -> Result<(), Exit> {
+    let revision = session.invocation.flags.number("rev");
+    let settings = Settings::of(&mut session).await?;
+    settings.printer.text(&Answer::Hashes(Vec::new()))?;
+    let request = pb::HashKvRequest { revision };
+    let ask = async |client: Client| client.ask(&method::HASH_KV, &request).await;
+    let (answers, failure) = ask_each(&session, &settings, "hash", ask).await?;
+    let hash = |(endpoint, answer)| Hash { endpoint, answer };
+    settings.printer.show(&Answer::Hashes(answers.into_iter().map(hash).collect()))?;
+    failure.map_or(Ok(()), Err)
+}
+
+fn nothing(session: &Session, text: &str) -> Result<(), Exit> {
+    match session.operands() {
+        [] => Ok(()),
+        _ => Err(Exit::new(Exit::BAD_ARGS, text)),
+    }
+}

@@ -1,0 +1,338 @@
+//! Parses flags like Go's pflag: they can stand anywhere among the arguments, have types, and the
+//! last value wins.
+//!
+//! `command/table.rs` has the flags of each command, and `env.rs` reads the environment. clap is
+//! not used here, because it supports neither `--switch=false`, nor several parses with one set of
+//! flags in the same run (a line of `txn` is a command line of its own), nor these error texts,
+//! which scripts compare.
+//!
+//! Laws: 1. every known flag has a value, which is its default if none is given; 2. no argument
+//! after `--` is a flag; 3. a value is parsed when it is set, so reading it cannot fail; 4. a value
+//! may be any bytes, and a flag that takes text keeps them as they are.
+//!
+//! Worked example: with a switch `prefix` and a number `limit`, the arguments
+//! `a --limit 3 --prefix` give the operand `a`, `limit` 3 and `prefix` true; `--limit x` gives
+//! `invalid argument "x" for "--limit" flag: strconv.ParseInt: parsing "x": invalid syntax`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_host::go_notation;
+
+/// The type of a flag's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// True when given without a value.
+    Switch,
+    /// A signed number, in Go's notations.
+    Number,
+    /// A number from 0 on, in Go's notations.
+    Count,
+    /// Any text.
+    Text,
+    /// A span of time in Go's notation.
+    Span,
+    /// Texts separated by commas; a repeated flag appends.
+    List,
+}
+
+/// A known flag.
+#[derive(Clone, Copy, Debug)]
+pub struct Flag {
+    /// Its long name, without dashes.
+    pub name: &'static str,
+    /// Its one-letter name.
+    pub short: Option<char>,
+    /// The type of its value.
+    pub kind: Kind,
+    /// Its default as text. The empty text means the zero value of its type.
+    pub default: &'static str,
+    /// What it does, for the help page.
+    pub help: &'static str,
+}
+
+impl Flag {
+    /// A flag that is off unless given.
+    pub const fn switch(name: &'static str, help: &'static str) -> Flag {
+        Flag { name, short: None, kind: Kind::Switch, default: "", help }
+    }
+
+    /// A number, zero unless given.
+    pub const fn number(name: &'static str, help: &'static str) -> Flag {
+        Flag { name, short: None, kind: Kind::Number, default: "", help }
+    }
+
+    /// A text.
+    pub const fn text(name: &'static str, default: &'static str, help: &'static str) -> Flag {
+        Flag { name, short: None, kind: Kind::Text, default, help }
+    }
+
+    /// A span of time.
+    pub const fn span(name: &'static str, default: &'static str, help: &'static str) -> Flag {
+        Flag { name, short: None, kind: Kind::Span, default, help }
+    }
+
+    /// The same flag with a one-letter name.
+    pub const fn or(mut self, short: char) -> Flag {
+        self.short = Some(short);
+        self
+    }
+
+    fn parse(&self, value: &[u8]) -> Result<Value, String> {
+        let shown = shown(value);
+        match self.kind {
+            Kind::Switch => go_notation::parse_bool(&shown).map(Value::Switch),
+            Kind::Number => go_notation::parse_int(&shown, 0).map(Value::Number),
+            Kind::Count => go_notation::parse_uint(&shown, 0).map(Value::Count),
+            Kind::Span => go_notation::parse_duration(&shown).map(Value::Span),
+            Kind::Text => Ok(Value::Text { bytes: value.to_vec(), shown }),
+            Kind::List => Ok(Value::List(list(&shown))),
+        }
+    }
+
+    fn zero(&self) -> Value {
+        match self.kind {
+            Kind::Switch => Value::Switch(false),
+            Kind::Number => Value::Number(0),
+            Kind::Count => Value::Count(0),
+            Kind::Span => Value::Span(Duration::ZERO),
+            Kind::Text => Value::Text { bytes: Vec::new(), shown: String::new() },
+            Kind::List => Value::List(Vec::new()),
+        }
+    }
+}
+
+fn list(text: &str) -> Vec<String> {
+    if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
+}
+
+/// Why arguments are refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FlagError {
+    /// The arguments ask for the help page.
+    Help,
+    /// pflag's message.
+    Bad(String),
+}
+
+#[derive(Clone, Debug)]
+enum Value {
+    Switch(bool),
+    Number(i64),
+    Count(u64),
+    Text { bytes: Vec<u8>, shown: String },
+    Span(Duration),
+    List(Vec<String>),
+}
+
+/// A set of known flags, with their values.
+#[derive(Clone, Debug)]
+pub struct Flags {
+    vocabulary: Vec<Flag>,
+    values: BTreeMap<&'static str, Value>,
+    changed: BTreeSet<&'static str>,
+}
+
+/// The arguments that are no flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Operands {
+    /// All of them in order, without `--`.
+    pub all: Vec<Vec<u8>>,
+    /// The number of operands before `--`, if there was one.
+    pub before_dashes: Option<usize>,
+}
+
+impl Flags {
+    /// All flags have their defaults.
+    pub fn new(vocabulary: Vec<Flag>) -> Flags {
+        let values = vocabulary.iter().map(|flag| {
+            let value = match flag.default {
+                "" => flag.zero(),
+                text => {
+                    flag.parse(text.as_bytes()).expect("the defaults are constants of their kind")
+                }
+            };
+            (flag.name, value)
+        });
+        Flags { values: values.collect(), vocabulary, changed: BTreeSet::new() }
+    }
+
+    /// Parses the flags in `args`, and returns the operands.
+    pub fn parse(&mut self, args: &[Vec<u8>]) -> Result<Operands, FlagError> {
+        let mut operands = Operands::default();
+        let mut rest = args.iter();
+        while let Some(arg) = rest.next() {
+            match arg.as_slice() {
+                b"--" => {
+                    operands.before_dashes = Some(operands.all.len());
+                    operands.all.extend(rest.by_ref().cloned());
+                }
+                [b'-', b'-', body @ ..] => self.long(body, &mut rest)?,
+                [b'-', names @ ..] if !names.is_empty() => self.shorts(names, &mut rest)?,
+                _ => operands.all.push(arg.clone()),
+            }
+        }
+        Ok(operands)
+    }
+
+    /// Parses `--name`, `--name=value` and `--name value`.
+    fn long<'a>(
+        &mut self,
+        body: &[u8],
+        rest: &mut impl Iterator<Item = &'a Vec<u8>>,
+    ) -> Result<(), FlagError> {
+        if body.starts_with(b"-") || body.starts_with(b"=") {
+            return Err(FlagError::Bad(format!(
+                "bad flag syntax: --{}",
+                holdfast_tls::secrets::argument(&shown(body))
+            )));
+        }
+        let (name, given) = match body.iter().position(|byte| *byte == b'=') {
+            Some(at) => (shown(&body[..at]), Some(&body[at + 1..])),
+            None => (shown(body), None),
+        };
+        let Some(flag) = self.vocabulary.iter().find(|flag| flag.name == name).copied() else {
+            let help = name == "help" && given.is_none();
+            let unknown = FlagError::Bad(format!(
+                "unknown flag: --{}",
+                holdfast_tls::secrets::argument(&name)
+            ));
+            return Err(if help { FlagError::Help } else { unknown });
+        };
+        let value = match given {
+            Some(value) => value,
+            None if flag.kind == Kind::Switch => b"true",
+            None => {
+                let missing = || FlagError::Bad(format!("flag needs an argument: --{name}"));
+                rest.next().ok_or_else(missing)?
+            }
+        };
+        self.set(flag.name, value).map_err(FlagError::Bad)
+    }
+
+    /// Parses `-w json`, `-wjson`, `-w=json`, and several switches after one dash.
+    fn shorts<'a>(
+        &mut self,
+        names: &[u8],
+        rest: &mut impl Iterator<Item = &'a Vec<u8>>,
+    ) -> Result<(), FlagError> {
+        let mut left = names;
+        while let [letter, tail @ ..] = left {
+            let letter = char::from(*letter);
+            let found = self.vocabulary.iter().find(|flag| flag.short == Some(letter)).copied();
+            let Some(flag) = found else {
+                let left = holdfast_tls::secrets::argument(&shown(left));
+                let unknown = format!("unknown shorthand flag: {letter:?} in -{left}");
+                return Err(if letter == 'h' { FlagError::Help } else { FlagError::Bad(unknown) });
+            };
+            let (value, next): (&[u8], &[u8]) = match tail {
+                [b'=', value @ ..] => (value, b""),
+                _ if flag.kind == Kind::Switch => (b"true", tail),
+                [] => {
+                    let text = format!("flag needs an argument: {letter:?} in -{}", shown(left));
+                    (rest.next().ok_or(FlagError::Bad(text))?, b"")
+                }
+                _ => (tail, b""),
+            };
+            self.set(flag.name, value).map_err(FlagError::Bad)?;
+            left = next;
+        }
+        Ok(())
+    }
+
+    /// Sets a flag, with the same effect as an argument.
+    pub fn set(&mut self, name: &str, given: &[u8]) -> Result<(), String> {
+        let flag = self.vocabulary.iter().find(|flag| flag.name == name).copied();
+        let flag = flag.ok_or_else(|| format!("unknown flag: --{name}"))?;
+        let value = flag.parse(given).map_err(|reason| {
+            let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
+            let given = go_notation::quote_bytes(given);
+            format!("invalid argument {given} for \"{short}--{name}\" flag: {reason}")
+        })?;
+        let again = self.changed.contains(flag.name);
+        match (value, self.values.get_mut(flag.name)) {
+            (Value::List(more), Some(Value::List(items))) if again => items.extend(more),
+            (value, _) => {
+                self.values.insert(flag.name, value);
+            }
+        }
+        self.changed.insert(flag.name);
+        Ok(())
+    }
+
+    /// The value of a flag, as Go prints it.
+    pub fn printed(&self, name: &str) -> String {
+        match self.values.get(name) {
+            Some(Value::Switch(value)) => value.to_string(),
+            Some(Value::Number(value)) => value.to_string(),
+            Some(Value::Count(value)) => value.to_string(),
+            Some(Value::Text { shown, .. }) => shown.clone(),
+            Some(Value::Span(value)) => go_notation::duration(*value),
+            Some(Value::List(items)) => format!("[{}]", items.join(",")),
+            None => String::new(),
+        }
+    }
+
+    /// Whether a flag was given.
+    pub fn changed(&self, name: &str) -> bool {
+        self.changed.contains(name)
+    }
+
+    /// The value of a switch.
+    pub fn switch(&self, name: &str) -> bool {
+        matches!(self.values.get(name), Some(Value::Switch(true)))
+    }
+
+    /// The value of a number.
+    pub fn number(&self, name: &str) -> i64 {
+        match self.values.get(name) {
+            Some(Value::Number(number)) => *number,
+            _ => 0,
+        }
+    }
+
+    /// The value of a count.
+    pub fn count(&self, name: &str) -> u64 {
+        match self.values.get(name) {
+            Some(Value::Count(count)) => *count,
+            _ => 0,
+        }
+    }
+
+    /// The value of a text for messages, and for comparisons with known words. Bytes that are not
+    /// UTF-8 are replaced, so keys and passwords are read with [`Flags::bytes`].
+    pub fn text(&self, name: &str) -> &str {
+        match self.values.get(name) {
+            Some(Value::Text { shown, .. }) => shown,
+            _ => "",
+        }
+    }
+
+    /// The value of a text as it was given.
+    pub fn bytes(&self, name: &str) -> &[u8] {
+        match self.values.get(name) {
+            Some(Value::Text { bytes, .. }) => bytes,
+            _ => b"",
+        }
+    }
+
+    /// The value of a span of time.
+    pub fn span(&self, name: &str) -> Duration {
+        match self.values.get(name) {
+            Some(Value::Span(span)) => *span,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The value of a list.
+    pub fn list(&self, name: &str) -> &[String] {
+        match self.values.get(name) {
+            Some(Value::List(items)) => items,
+            _ => &[],
+        }
+    }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,310 @@
+//! Prints answers as JSON, with the same fields as etcdctl.
+//!
+//! Laws: 1. fields with zero values are left out in messages of Protocol Buffers, but not in the
+//! client's own structures; 2. answers about leases, except `revoke`, have the header's fields at
+//! the top level; 3. `--hex` changes only the ids in answers about members.
+//!
+//! Worked example: `put a 1` answers
+//! `{"header":{"cluster_id":7,"member_id":8,"revision":2,"raft_term":2}}`.
+
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::mvccpb::{Event, KeyValue};
+
+use super::Answer;
+use crate::ctl::commands::cluster::{Health, Status};
+use crate::ctl::commands::maintenance::Hash;
+use crate::ctl::json::{Json, Object};
+
+/// An answer as JSON.
+pub fn value(answer: &Answer, hex: bool) -> Json {
+    let headed = |header: &Option<pb::ResponseHeader>| headed(header.as_ref());
+    match answer {
+        Answer::Get(answer) => get(answer).into(),
+        Answer::Put(answer) => put(answer).into(),
+        Answer::Del(answer) => del(answer).into(),
+        Answer::Txn(answer) => txn(answer).into(),
+        Answer::Watch(answer) => watch(answer).into(),
+        Answer::Grant(answer) => grant(answer).into(),
+        Answer::Revoke(_, answer) => headed(&answer.header).into(),
+        Answer::KeepAlive(answer) => keep_alive(answer).into(),
+        Answer::TimeToLive(answer, _) => time_to_live(answer).into(),
+        Answer::Leases(answer) => leases(answer).into(),
+        Answer::MemberAdd(answer, _) => {
+            let new = answer.member.as_ref();
+            changed(answer.header.as_ref(), Some(new), &answer.members, hex)
+        }
+        Answer::MemberChange(_, answer) | Answer::Members(answer) => {
+            changed(answer.header.as_ref(), None, &answer.members, hex)
+        }
+        Answer::Health(endpoints) => health(endpoints),
+        Answer::Status(endpoints) => status(endpoints),
+        Answer::Hashes(endpoints) => hashes(endpoints),
+        Answer::MoveLeader(_, _, answer) => headed(&answer.header).into(),
+        Answer::Downgrade(_, answer) => {
+            headed(&answer.header).opt("version", answer.version.as_str()).into()
+        }
+        Answer::Alarms(answer) => alarms(answer).into(),
+        Answer::Done(_, header) => headed(header).into(),
+        Answer::Role(_, answer) => role(answer).into(),
+        Answer::Roles(answer) => headed(&answer.header).opt("roles", texts(&answer.roles)).into(),
+        Answer::User(_, answer) => headed(&answer.header).opt("roles", texts(&answer.roles)).into(),
+        Answer::Users(answer) => headed(&answer.header).opt("users", texts(&answer.users)).into(),
+        Answer::AuthStatus(answer) => headed(&answer.header)
+            .opt("enabled", answer.enabled)
+            .opt("authRevision", answer.auth_revision)
+            .into(),
+    }
+}
+
+fn texts(texts: &[String]) -> Json {
+    Json::array(texts, |text| text.as_str().into())
+}
+
+fn header(header: &pb::ResponseHeader) -> Object {
+    Object::default()
+        .opt("cluster_id", header.cluster_id)
+        .opt("member_id", header.member_id)
+        .opt("revision", header.revision)
+        .opt("raft_term", header.raft_term)
+}
+
+/// An object with only the header, as the beginning of an answer.
+fn headed(of: Option<&pb::ResponseHeader>) -> Object {
+    Object::default().maybe("header", of.map(header))
+}
+
+fn flat(of: Option<&pb::ResponseHeader>) -> Object {
+    of.map(header).unwrap_or_default()
+}
+
+fn kv(kv: &KeyValue) -> Object {
+    Object::default()
+        .opt("key", Json::bytes(&kv.key))
+        .opt("create_revision", kv.create_revision)
+        .opt("mod_revision", kv.mod_revision)
+        .opt("version", kv.version)
+        .opt("value", Json::bytes(&kv.value))
+        .opt("lease", kv.lease)
+}
+
+fn kvs(kvs: &[KeyValue]) -> Json {
+    Json::array(kvs, |pair| kv(pair).into())
+}
+
+/// The answer of a get.
+fn get(answer: &pb::RangeResponse) -> Object {
+    headed(answer.header.as_ref())
+        .opt("kvs", kvs(&answer.kvs))
+        .opt("more", answer.more)
+        .opt("count", answer.count)
+}
+
+/// The answer of a put.
+fn put(answer: &pb::PutResponse) -> Object {
+    headed(answer.header.as_ref()).maybe("prev_kv", answer.prev_kv.as_ref().map(kv))
+}
+
+/// The answer of a delete.
+fn del(answer: &pb::DeleteRangeResponse) -> Object {
+    headed(answer.header.as_ref())
+        .opt("deleted", answer.deleted)
+        .opt("prev_kvs", kvs(&answer.prev_kvs))
+}
+
+/// The answer of a transaction.
+fn txn(answer: &pb::TxnResponse) -> Object {
+    headed(answer.header.as_ref())
+        .opt("succeeded", answer.succeeded)
+        .opt("responses", Json::array(&answer.responses, op))
+}
+
+fn op(answer: &pb::ResponseOp) -> Json {
+    use pb::response_op::Response;
+    let inner = Object::default();
+    let inner = match &answer.response {
+        Some(Response::ResponseRange(answer)) => inner.add("response_range", get(answer)),
+        Some(Response::ResponsePut(answer)) => inner.add("response_put", put(answer)),
+        Some(Response::ResponseDeleteRange(answer)) => {
+            inner.add("response_delete_range", del(answer))
+        }
+        Some(Response::ResponseTxn(answer)) => inner.add("response_txn", txn(answer)),
+        None => inner,
+    };
+    Object::default().add("Response", inner).into()
+}
+
+/// One answer of a watch stream. Its structure is the client's own, so it has every field.
+fn watch(answer: &pb::WatchResponse) -> Object {
+    let events = match answer.events.as_slice() {
+        [] => Json::Null,
+        events => Json::array(events, event),
+    };
+    Object::default()
+        .add("Header", answer.header.as_ref().map_or(Json::Null, |of| header(of).into()))
+        .add("Events", events)
+        .add("CompactRevision", answer.compact_revision)
+        .add("Canceled", answer.canceled)
+        .add("Created", answer.created)
+        .add("CancelReason", answer.cancel_reason.as_str())
+}
+
+fn event(event: &Event) -> Json {
+    Object::default()
+        .opt("type", i64::from(event.r#type))
+        .maybe("kv", event.kv.as_ref().map(kv))
+        .maybe("prev_kv", event.prev_kv.as_ref().map(kv))
+        .into()
+}
+
+/// A lease that was granted.
+fn grant(answer: &pb::LeaseGrantResponse) -> Object {
+    flat(answer.header.as_ref())
+        .add("ID", answer.id)
+        .add("TTL", answer.ttl)
+        .add("Error", answer.error.as_str())
+}
+
+/// A lease that was renewed.
+fn keep_alive(answer: &pb::LeaseKeepAliveResponse) -> Object {
+    flat(answer.header.as_ref()).add("ID", answer.id).add("TTL", answer.ttl)
+}
+
+/// A lease's time.
+fn time_to_live(answer: &pb::LeaseTimeToLiveResponse) -> Object {
+    let keys = match answer.keys.as_slice() {
+        [] => Json::Null,
+        keys => Json::array(keys, |key| Json::bytes(key)),
+    };
+    flat(answer.header.as_ref())
+        .add("id", answer.id)
+        .add("ttl", answer.ttl)
+        .add("granted-ttl", answer.granted_ttl)
+        .add("keys", keys)
+}
+
+/// All leases.
+fn leases(answer: &pb::LeaseLeasesResponse) -> Object {
+    let leases = Json::array(&answer.leases, |lease| Object::default().add("id", lease.id).into());
+    flat(answer.header.as_ref()).add("leases", leases)
+}
+
+/// All members, after the new one if there is one. Ids are numbers, or hexadecimal text.
+fn changed(
+    header: Option<&pb::ResponseHeader>,
+    new: Option<Option<&pb::Member>>,
+    members: &[pb::Member],
+    hex: bool,
+) -> Json {
+    let id = |of: &pb::Member| if hex { hex_id(of.id) } else { of.id.into() };
+    let new = new.map(|new| new.map_or(Json::Null, |of| member(of, id(of)).into()));
+    let members = Json::array(members, |of| member(of, id(of)).into());
+    if !hex {
+        let object = headed(header);
+        let object = new.into_iter().fold(object, |object, new| object.opt("member", new));
+        return object.opt("members", members).into();
+    }
+    // This structure is the client's own, so empty fields stay.
+    let header = header.map_or(Json::Null, |of| hex_header(of).into());
+    let object = Object::default().add("header", header);
+    let object = new.into_iter().fold(object, |object, new| object.add("member", new));
+    object.add("members", members).into()
+}
+
+fn hex_id(id: u64) -> Json {
+    Json::Text(format!("{id:x}"))
+}
+
+fn hex_header(header: &pb::ResponseHeader) -> Object {
+    Object::default()
+        .add("cluster_id", hex_id(header.cluster_id))
+        .add("member_id", hex_id(header.member_id))
+        .opt("revision", header.revision)
+        .opt("raft_term", header.raft_term)
+}
+
+fn member(member: &pb::Member, id: Json) -> Object {
+    Object::default()
+        .opt("ID", id)
+        .opt("name", member.name.as_str())
+        .opt("peerURLs", texts(&member.peer_ur_ls))
+        .opt("clientURLs", texts(&member.client_ur_ls))
+        .opt("isLearner", member.is_learner)
+}
+
+/// The health of the endpoints.
+fn health(endpoints: &[Health]) -> Json {
+    Json::array(endpoints, |of| {
+        Object::default()
+            .add("endpoint", of.endpoint.as_str())
+            .add("health", of.healthy)
+            .add("took", of.took.as_str())
+            .opt("error", of.error.as_str())
+            .into()
+    })
+}
+
+/// The status of the endpoints. Without any answer it is null, like an empty list in Go.
+fn status(endpoints: &[Status]) -> Json {
+    if endpoints.is_empty() {
+        return Json::Null;
+    }
+    Json::array(endpoints, |of| {
+        Object::default()
+            .add("Endpoint", of.endpoint.as_str())
+            .add("Status", one_status(&of.answer))
+            .into()
+    })
+}
+
+/// The answer of a call about alarms.
+fn alarms(answer: &pb::AlarmResponse) -> Object {
+    let alarm = |alarm: &pb::AlarmMember| {
+        Json::from(
+            Object::default().opt("memberID", alarm.member_id).opt("alarm", i64::from(alarm.alarm)),
+        )
+    };
+    headed(answer.header.as_ref()).opt("alarms", Json::array(&answer.alarms, alarm))
+}
+
+/// The hashes of all endpoints.
+fn hashes(endpoints: &[Hash]) -> Json {
+    Json::array(endpoints, |of| {
+        let hash = headed(of.answer.header.as_ref())
+            .opt("hash", u64::from(of.answer.hash))
+            .opt("compact_revision", of.answer.compact_revision)
+            .opt("hash_revision", of.answer.hash_revision);
+        Object::default().add("Endpoint", of.endpoint.as_str()).add("HashKV", hash).into()
+    })
+}
+
+fn role(answer: &pb::AuthRoleGetResponse) -> Object {
+    let perm = Json::array(&answer.perm, |perm| {
+        Object::default()
+            .opt("permType", i64::from(perm.perm_type))
+            .opt("key", Json::bytes(&perm.key))
+            .opt("range_end", Json::bytes(&perm.range_end))
+            .into()
+    });
+    headed(answer.header.as_ref()).opt("perm", perm)
+}
+
+fn one_status(answer: &pb::StatusResponse) -> Object {
+    let downgrade = answer.downgrade_info.as_ref().map(|info| {
+        Object::default()
+            .opt("enabled", info.enabled)
+            .opt("targetVersion", info.target_version.as_str())
+    });
+    headed(answer.header.as_ref())
+        .opt("version", answer.version.as_str())
+        .opt("dbSize", answer.db_size)
+        .opt("leader", answer.leader)
+        .opt("raftIndex", answer.raft_index)
+        .opt("raftTerm", answer.raft_term)
+        .opt("raftAppliedIndex", answer.raft_applied_index)
+        .opt("errors", texts(&answer.errors))
+        .opt("dbSizeInUse", answer.db_size_in_use)
+        .opt("isLearner", answer.is_learner)
+        .opt("storageVersion", answer.storage_version.as_str())
+        .opt("dbSizeQuota", answer.db_size_quota)
+        .maybe("downgradeInfo", downgrade)
+}

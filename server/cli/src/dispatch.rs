@@ -1,0 +1,104 @@
+//! Selects the program that the binary runs: the server, one of etcd's two command-line tools, or a
+//! proxy.
+//!
+//! Law: the name of a command-line tool never starts a server, whatever arguments follow.
+//!
+//! Worked example: links named `etcdctl`, `etcdctl-3.7` and `holdfast-ctl` start the client, as
+//! `holdfast ctl` does. A link named `etcd` starts the server.
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+
+use crate::proxy::command::Proxy;
+use crate::{ctl, etcdutl};
+
+/// A program and its arguments. The server reads the arguments of the process itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// A member of a cluster.
+    Server,
+    /// etcd's client, `etcdctl`.
+    Ctl(Vec<OsString>),
+    /// etcd's tool for files, `etcdutl`.
+    Util(Vec<OsString>),
+    /// A proxy, such as `gateway`.
+    Proxy(Proxy, Vec<OsString>),
+}
+
+/// Selects the program by the name of the file that was called, and by the arguments.
+pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
+    let name = OsStr::new(tool(called).unwrap_or_default());
+    if let Some(args) = ctl::requested(name, args) {
+        return Program::Ctl(args);
+    }
+    if let Some(args) = etcdutl::requested(name, args) {
+        return Program::Util(args);
+    }
+    let first = args.first().and_then(|word| word.to_str());
+    match first.and_then(Proxy::of) {
+        Some(proxy) => Program::Proxy(proxy, args[1..].to_vec()),
+        None => Program::Server,
+    }
+}
+
+/// etcd's name for the tool that a file name stands for. The file name may contain more words, such
+/// as a version.
+fn tool(called: &OsStr) -> Option<&'static str> {
+    let name = Path::new(called).file_name()?.to_str()?;
+    name.split(['-', '_', '.']).find_map(|word| {
+        let word = word.trim_end_matches(|end: char| end.is_ascii_digit());
+        match word {
+            _ if word.ends_with("ctl") => Some("etcdctl"),
+            _ if word.ends_with("utl") || word.ends_with("util") => Some(etcdutl::NAME),
+            _ => None,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn args(words: &[&str]) -> Vec<OsString> {
+        words.iter().map(OsString::from).collect()
+    }
+
+    #[test]
+    fn a_tool_s_name_never_starts_a_server() {
+        for arguments in [&[][..], &["get", "a"], &["--name=m1"]] {
+            let arguments = args(arguments);
+            for name in
+                ["etcdctl", "/usr/bin/etcdctl", "./etcdctl-v3.7.1", "etcdctl3", "holdfast-ctl"]
+            {
+                assert_eq!(
+                    chosen(name.as_ref(), &arguments),
+                    Program::Ctl(arguments.clone()),
+                    "{name}"
+                );
+            }
+            for name in ["etcdutl", "bin/etcdutl_3.7", "etcdutl.real", "holdfast-util"] {
+                assert_eq!(
+                    chosen(name.as_ref(), &arguments),
+                    Program::Util(arguments.clone()),
+                    "{name}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_first_word_chooses_under_any_other_name() {
+        for name in ["holdfast", "/opt/etcd", "etcd-v3.7.1", "holdfast.old", ""] {
+            assert_eq!(chosen(name.as_ref(), &[]), Program::Server, "{name}");
+            assert_eq!(chosen(name.as_ref(), &args(&["--name", "ctl"])), Program::Server, "{name}");
+            assert_eq!(chosen(name.as_ref(), &args(&["ctl"])), Program::Ctl(vec![]), "{name}");
+            assert_eq!(
+                chosen(name.as_ref(), &args(&["util", "-h"])),
+                Program::Util(args(&["-h"])),
+                "{name}"
+            );
+            let gateway = Program::Proxy(Proxy::Gateway, args(&["start"]));
+            assert_eq!(chosen(name.as_ref(), &args(&["gateway", "start"])), gateway, "{name}");
+        }
+    }
+}

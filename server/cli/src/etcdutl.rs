@@ -1,0 +1,127 @@
+//! The command `holdfast util`: etcdutl's commands, which work on files and need no running server.
+//!
+//! The commands read snapshots, and make data directories from them. They never write files of
+//! etcd.
+//!
+//! Laws: (1) a failed command has an exit code above 0; (2) names, flags, output formats and exit
+//! codes are those of etcdutl.
+//!
+//! Worked example: `etcdutl snapshot status a.db` prints `61e97824, 7, 2, 20 kB, 3.7.0`: hash,
+//! revision, number of keys, size, and version.
+
+use std::ffi::{OsStr, OsString};
+use std::io::Write;
+use std::path::Path;
+
+use clap::{CommandFactory, Parser};
+use holdfast_net::wire::SERVER_VERSION;
+
+use crate::ctl::command_line::completion;
+use command::{Command, Line, Snapshot};
+
+mod archive;
+mod command;
+mod hash;
+mod print;
+mod restore;
+mod status;
+mod storage;
+
+/// A program with this name acts as this tool.
+pub const NAME: &str = "etcdutl";
+
+/// The arguments for this tool: those after `util`, or all if the program's name is etcdutl. `None`
+/// if another tool is meant.
+pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
+    if Path::new(program).file_stem().is_some_and(|name| name == NAME) {
+        return Some(args.to_vec());
+    }
+    match args {
+        [first, rest @ ..] if first == "util" => Some(rest.to_vec()),
+        _ => None,
+    }
+}
+
+/// Why a command has failed, and the exit code.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Failure {
+    code: i32,
+    sentence: String,
+}
+
+impl Failure {
+    /// The command line is wrong.
+    fn of_line(sentence: impl Into<String>) -> Failure {
+        Failure { code: BAD_ARGUMENTS, sentence: sentence.into() }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(sentence: String) -> Failure {
+        Failure { code: 1, sentence }
+    }
+}
+
+/// etcd's exit code for wrong operands.
+const BAD_ARGUMENTS: i32 = 128;
+
+/// Runs a command line, given without the program's name, and returns the exit code.
+pub fn main(args: &[OsString]) -> i32 {
+    match answer(args) {
+        Ok(text) => i32::from(std::io::stdout().write_all(&text).is_err()),
+        Err(Failure { code, sentence }) => {
+            eprintln!("Error: {}", holdfast_tls::secrets::hidden(&sentence));
+            code
+        }
+    }
+}
+
+/// The text to print, or the failure.
+fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
+    let program = std::iter::once(OsString::from(NAME));
+    let line = match Line::try_parse_from(program.chain(args.iter().cloned())) {
+        Ok(line) => line,
+        Err(error) => return command::refusal(&error).map(String::into_bytes),
+    };
+    let form = line.write_out;
+    let text = match line.command {
+        None => return Ok(command::help().into_bytes()),
+        Some(Command::Completion { shell }) => return script(shell.as_deref()),
+        Some(Command::Version) => version(),
+        Some(Command::Defrag { data_dir }) => storage::defrag(&data_dir)?,
+        Some(Command::Migrate(migrate)) => storage::migrate(&migrate)?,
+        Some(Command::Hashkv { filename, rev }) => hash::run(&one("hashkv", filename)?, rev, form)?,
+        Some(Command::Snapshot(Snapshot::Status { filename })) => {
+            status::run(&one("snapshot status", filename)?, form)?
+        }
+        Some(Command::Snapshot(Snapshot::Restore(restore))) => restore::run(&restore)?,
+        Some(Command::Snapshot(Snapshot::List(archive))) => archive::list(&archive)?,
+        Some(Command::Snapshot(Snapshot::Verify(verify))) => archive::verify(&verify)?,
+    };
+    Ok(text.into_bytes())
+}
+
+/// The only operand of a command.
+fn one(command: &str, mut operands: Vec<OsString>) -> Result<OsString, Failure> {
+    match operands.pop() {
+        Some(operand) if operands.is_empty() => Ok(operand),
+        _ => Err(Failure::of_line(format!("{command} requires exactly one argument"))),
+    }
+}
+
+/// The completion script for a shell.
+fn script(shell: Option<&str>) -> Result<Vec<u8>, Failure> {
+    let unknown = || {
+        let sentence = "completion takes one shell: bash, zsh, fish or powershell";
+        Failure::from(sentence.to_owned())
+    };
+    completion::write(shell.ok_or_else(unknown)?, Line::command()).ok_or_else(unknown)
+}
+
+fn version() -> String {
+    let api = SERVER_VERSION.rsplit_once('.').map_or(SERVER_VERSION, |(api, _)| api);
+    format!("{NAME} version: {SERVER_VERSION}\nAPI version: {api}\n")
+}
+
+#[cfg(test)]
+mod tests;

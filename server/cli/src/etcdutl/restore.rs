@@ -1,0 +1,144 @@
+//! The command `snapshot restore`: its flags, a progress bar, and the final message.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+
+use holdfast_archive::history::Target;
+use holdfast_archive::name::Timeline;
+use holdfast_archive::time::Time;
+use holdfast_core::id::Revision;
+use holdfast_host::config::{Command, Config};
+use holdfast_host::go_notation;
+use holdfast_host::restore::{From, Order, restore};
+use holdfast_member::identity::Hex;
+
+use super::Failure;
+use super::command::Restore;
+
+/// Makes the data directory and returns the final message.
+pub fn run(flags: &Restore) -> Result<String, Failure> {
+    let target = target(flags)?;
+    let (from, place) = match &flags.from {
+        Some(url) => {
+            let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
+            (From::Archive { url, keys, target, timeline }, url.clone())
+        }
+        None => {
+            let path = flags.filename.first().map(Path::new).filter(|_| flags.filename.len() == 1);
+            let path = path.ok_or_else(|| Failure::of_line(ONE_ARGUMENT))?;
+            (From::Path(path), path.display().to_string())
+        }
+    };
+    let bump_revision = match (flags.bump_revision, flags.mark_compacted) {
+        (0, false) => None,
+        (0, true) => {
+            return Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0"));
+        }
+        (_, false) => {
+            return Err(Failure::of_line("--mark-compacted required if --bump-revision > 0"));
+        }
+        (bump, true) => Some(bump),
+    };
+    let config = config(flags)?;
+    let order =
+        Order { from, config: &config, skip_hash_check: flags.skip_hash_check, bump_revision };
+    let mut bar = Bar::new();
+    let restored = restore(&order, &mut |done, total| bar.show(done, total));
+    bar.end();
+    let restored = restored?;
+    let mut text = format!(
+        "restored {place} into {}: revision {}, {} records\n",
+        config.data_dir.display(),
+        restored.revision.0,
+        restored.records
+    );
+    if let Some(timeline) = restored.timeline {
+        text += &format!(
+            "from timeline {}, with revisions raised by {}\n",
+            timeline.0, restored.raised
+        );
+    }
+    let revision = restored.revision.0.saturating_sub_unsigned(restored.raised);
+    let when = match restored.time {
+        Some(time) => format!(" at {time}"),
+        None => "; the source does not record the time".to_owned(),
+    };
+    text += &format!("the state is that of revision {revision}{when}\n");
+    if restored.is_next_undated {
+        text += UNDATED;
+    }
+    for member in &restored.members {
+        let urls = member.peer_urls.join(",");
+        text += &format!("added member {} ({}) at {urls}\n", Hex::from(member.id), member.name);
+    }
+    Ok(text)
+}
+
+const UNDATED: &str = "warning: the next change comes from an earlier release, and was dated when it \
+                       was archived: it may be older than the wanted time\n";
+
+const ONE_ARGUMENT: &str = "snapshot restore requires exactly one argument";
+
+/// The moment in an archive that the flags name.
+fn target(flags: &Restore) -> Result<Target, Failure> {
+    match (flags.to_revision, &flags.to_time) {
+        (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
+        (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
+            let sentence =
+                format!("--to-time {text:?} is no time: write it as 2026-12-24T08:00:00Z");
+            Failure::of_line(sentence)
+        }),
+        (None, None) => Ok(Target::Newest),
+    }
+}
+
+/// Reads the flags with the server's own parser, so that the restored members get the ids that the
+/// server derives.
+fn config(flags: &Restore) -> Result<Config, Failure> {
+    let args = [
+        format!("--name={}", flags.name),
+        format!("--initial-cluster={}", flags.initial_cluster),
+        format!("--initial-cluster-token={}", flags.initial_cluster_token),
+        format!("--initial-advertise-peer-urls={}", flags.initial_advertise_peer_urls),
+    ];
+    let config = match Config::parse(&args, &[]) {
+        Ok(Command::Run(config)) => *config,
+        Ok(_) => unreachable!("no flag asks for a page"),
+        Err(error) => return Err(error.message.into()),
+    };
+    if let Some(flaw) = config.initial_flaw {
+        return Err(flaw.into());
+    }
+    let data_dir = flags.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", flags.name).into());
+    Ok(Config { data_dir, wal_dir: flags.wal_dir.clone(), ..config })
+}
+
+/// A progress bar, shown only on a terminal.
+pub(super) struct Bar {
+    shown: Option<u64>,
+    is_terminal: bool,
+}
+
+impl Bar {
+    pub(super) fn new() -> Bar {
+        Bar { shown: None, is_terminal: io::stderr().is_terminal() }
+    }
+
+    pub(super) fn show(&mut self, done: u64, total: u64) {
+        let percent = done.saturating_mul(100) / total.max(1);
+        if !self.is_terminal || self.shown == Some(percent) {
+            return;
+        }
+        self.shown = Some(percent);
+        let bar = "#".repeat((percent / 4) as usize);
+        let (done, total) = (go_notation::size(done), go_notation::size(total));
+        // The command goes on if the bar cannot be shown.
+        let _ = write!(io::stderr(), "\r[{bar:25}] {percent:3} %  {done} of {total}   ");
+    }
+
+    pub(super) fn end(&mut self) {
+        if self.shown.is_some() {
+            let _ = writeln!(io::stderr());
+        }
+    }
+}

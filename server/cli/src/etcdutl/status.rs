@@ -1,0 +1,127 @@
+//! The command `snapshot status`: hash, revision, keys, size and version of a snapshot.
+//!
+//! It also checks the whole file, as `bbolt check` does, and the checksum at its end if there is
+//! one.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::Path;
+
+use holdfast_bolt::{Bucket, Entry};
+use holdfast_etcdfile::{Database, check_sum};
+use holdfast_host::go_notation;
+use holdfast_host::restore::stopped::Stopped;
+use sha2::{Digest, Sha256};
+
+use super::Failure;
+use super::print::{Field, Form, print};
+
+/// The output of the command.
+pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
+    let file = open(filename)?;
+    let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));
+    check_sum(&file, |_| {}).map_err(|error| damaged(error.to_string()))?;
+    let database = Database::open(&file).map_err(|error| damaged(error.to_string()))?;
+    let found = look(&database).map_err(damaged)?;
+    let field = |title, name, key, text, value| Field { title, name, key, text, value };
+    let fields = [
+        field("HASH", "Hash", "hash", format!("{:x}", found.hash), found.hash.into()),
+        field(
+            "REVISION",
+            "Revision",
+            "revision",
+            found.revision.to_string(),
+            found.revision.into(),
+        ),
+        field("TOTAL KEYS", "Keys", "totalKey", found.keys.to_string(), found.keys.into()),
+        field(
+            "TOTAL SIZE",
+            "Size",
+            "totalSize",
+            go_notation::size(found.bytes),
+            found.bytes.into(),
+        ),
+        field("VERSION", "Version", "version", found.version.clone(), found.version.into()),
+    ];
+    print(&fields, form)
+}
+
+/// Opens a snapshot, or makes a temporary one from the directory of a stopped Holdfast.
+pub fn open(filename: &OsString) -> Result<File, Failure> {
+    let path = Path::new(filename);
+    if let Some(stopped) = Stopped::open(path, false)? {
+        return Ok(stopped.snapshot_file()?);
+    }
+    if path.is_dir() {
+        let place = path.display();
+        let sentence =
+            format!("{place} has no data of Holdfast: name a snapshot, or etcd's member/snap/db");
+        return Err(sentence.into());
+    }
+    let refused = |error: std::io::Error| {
+        Failure::from(format!("open {}: {}", filename.display(), go_notation::io_error(&error)))
+    };
+    File::open(filename).map_err(refused)
+}
+
+struct Found {
+    hash: u32,
+    revision: i64,
+    keys: u64,
+    bytes: u64,
+    version: String,
+}
+
+fn look(database: &Database<&File>) -> Result<Found, String> {
+    let text = |error: holdfast_bolt::Error| error.to_string();
+    let reader = database.reader();
+    reader.check().map_err(text)?;
+    let state = database.state().map_err(|error| error.to_string())?;
+    let mut hash = 0;
+    let mut buckets = reader.root().cursor().map_err(text)?;
+    while let Some(entry) = buckets.next_entry().map_err(text)? {
+        if let Entry::Bucket { name } = entry
+            && let Some(bucket) = reader.bucket(name).map_err(text)?
+        {
+            hash = crc32c::crc32c_append(hash, name);
+            hash = hash_of(&bucket, hash).map_err(text)?;
+        }
+    }
+    Ok(Found {
+        hash,
+        revision: database.newest_revision(&state).map_err(|error| error.to_string())?,
+        keys: living(database).map_err(|error| error.to_string())?,
+        bytes: holdfast_etcdfile::database_bytes(reader.file_bytes()),
+        version: state.storage_version.unwrap_or_default(),
+    })
+}
+
+fn hash_of(bucket: &Bucket<'_, &File>, mut hash: u32) -> Result<u32, holdfast_bolt::Error> {
+    let mut pairs = bucket.cursor()?;
+    while let Some((key, value)) = pairs.next_pair()? {
+        hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
+    }
+    Ok(hash)
+}
+
+/// The number of keys that exist at the newest revision. Memory holds only half of each key's
+/// SHA-256, so long keys take no more of it than short ones.
+fn living(database: &Database<&File>) -> Result<u64, holdfast_etcdfile::Error> {
+    let mut living = HashSet::new();
+    let mut records = database.records(0)?;
+    while let Some(record) = records.next_record()? {
+        let digest = key_digest(&record.key_value()?.key);
+        match record.key.deleted {
+            true => living.remove(&digest),
+            false => living.insert(digest),
+        };
+    }
+    Ok(living.len() as u64)
+}
+
+/// Half of a key's SHA-256, which identifies the key.
+pub fn key_digest(key: &[u8]) -> u128 {
+    let digest = Sha256::digest(key);
+    u128::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"))
+}

@@ -1,0 +1,38 @@
+//! Runs `holdfast gateway` and `holdfast grpc-proxy`, processes between clients and a cluster.
+//!
+//! The members' own JSON gateway is in [`holdfast_host::http::json_gateway`].
+//!
+//! Worked example: `holdfast gateway start --endpoints 10.0.0.1:2379,10.0.0.2:2379` listens on
+//! 127.0.0.1:23790. Clients on this machine use that one address, and each connection is forwarded
+//! to one of the two members.
+
+pub mod command;
+pub mod endpoints;
+pub mod grpc;
+pub mod tcp;
+
+use holdfast_core::store::Fault;
+use holdfast_host::start::supervisor;
+use holdfast_host::start::supervisor::Ended;
+use tracing::warn;
+
+use command::{Order, Proxy};
+
+/// Runs a proxy until a signal or a fault ends it.
+///
+/// # Errors
+/// The proxy cannot start.
+pub fn run(order: &Order) -> Result<Ended, Fault> {
+    for word in &order.strays {
+        warn!(word, "this is no flag, and is ignored");
+    }
+    supervisor::run(async |signals| match order.proxy {
+        Proxy::Gateway => tcp::run(&order.flags, signals).await,
+        Proxy::Grpc => grpc::run(&order.flags, signals).await,
+    })
+}
+
+/// An error at a proxy's start: the failed action, its flag, and the cause.
+fn fault(what: &str, flag: &str, cause: impl std::fmt::Display) -> Fault {
+    Fault::new(what, flag, cause)
+}

@@ -1,0 +1,159 @@
+//! Parses the command lines of the two proxies.
+//!
+//! As in etcd, the syntax is that of etcdctl, not that of the server: flags can stand anywhere, one
+//! dash starts a one-letter flag, and there are no environment variables. The proxies check whether
+//! the values fit together.
+//!
+//! Worked example: `gateway start --retry-delay=5s` starts a proxy. `gateway` alone prints the help
+//! page.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use holdfast_host::logging::{Format, Level, LogOptions, Output};
+
+use crate::ctl::flags::{Flag, FlagError, Flags, Kind};
+
+/// The kind of a proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proxy {
+    /// Forwards connections.
+    Gateway,
+    /// Answers calls.
+    Grpc,
+}
+
+impl Proxy {
+    /// The proxy of this name.
+    pub fn of(name: &str) -> Option<Proxy> {
+        [Proxy::Gateway, Proxy::Grpc].into_iter().find(|proxy| proxy.name() == name)
+    }
+
+    /// The first word of its command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Proxy::Gateway => "gateway",
+            Proxy::Grpc => "grpc-proxy",
+        }
+    }
+
+    fn summary(self) -> &'static str {
+        match self {
+            Proxy::Gateway => "Forward TCP connections to the members of a cluster.",
+            Proxy::Grpc => "Serve a cluster's API to many clients over few connections.",
+        }
+    }
+
+    fn flags(self) -> &'static [Flag] {
+        match self {
+            Proxy::Gateway => super::tcp::FLAGS,
+            Proxy::Grpc => super::grpc::FLAGS,
+        }
+    }
+}
+
+/// A proxy that is to be run.
+#[derive(Clone, Debug)]
+pub struct Order {
+    /// The kind of the proxy.
+    pub proxy: Proxy,
+    /// All its flags.
+    pub flags: Flags,
+    /// Further words, which have no meaning. etcd ignores them silently.
+    pub strays: Vec<String>,
+}
+
+impl Order {
+    /// The level, format and output of the log.
+    pub fn log(&self) -> LogOptions {
+        let level = if self.flags.switch("debug") { Level::Debug } else { Level::Info };
+        LogOptions { level, format: Format::Json, outputs: vec![Output::Stderr], rotation: None }
+    }
+}
+
+/// The meaning of a command line.
+#[derive(Clone, Debug)]
+pub enum Parsed {
+    /// Print this.
+    Help(String),
+    /// Run this.
+    Run(Order),
+}
+
+/// Parses the arguments after the proxy's name.
+///
+/// # Errors
+/// The message for the standard error.
+pub fn parse(proxy: Proxy, args: &[OsString]) -> Result<Parsed, String> {
+    let name = proxy.name();
+    let args: Vec<Vec<u8>> = args.iter().cloned().map(OsString::into_vec).collect();
+    let mut flags = Flags::new(proxy.flags().to_vec());
+    let hint = |text: String| {
+        let text = holdfast_tls::secrets::hidden(&text);
+        format!("Error: {text}\nRun 'holdfast {name} --help' for its flags.")
+    };
+    let operands = match flags.parse(&args) {
+        Ok(operands) => operands,
+        Err(FlagError::Help) => return Ok(Parsed::Help(help(proxy))),
+        Err(FlagError::Bad(text)) => return Err(hint(text)),
+    };
+    let mut words = operands.all.iter().map(|word| String::from_utf8_lossy(word).into_owned());
+    match words.next().as_deref() {
+        None | Some("help") => Ok(Parsed::Help(help(proxy))),
+        Some("start") => Ok(Parsed::Run(Order { proxy, flags, strays: words.collect() })),
+        Some(other) => Err(hint(format!("unknown command {other:?} for \"{name}\": use start"))),
+    }
+}
+
+fn help(proxy: Proxy) -> String {
+    let mut text = format!(
+        "{}\n\nUsage:\n  holdfast {} start [flags]\n\nFlags, with their defaults:\n",
+        proxy.summary(),
+        proxy.name()
+    );
+    for flag in proxy.flags() {
+        let default = match (flag.kind, flag.default) {
+            (Kind::Switch, "") => "false",
+            (Kind::Number, "") => "0",
+            (Kind::Span, "") => "0s",
+            (_, given) => given,
+        };
+        text.push_str(&format!("  --{} '{default}'\n    {}\n", flag.name, flag.help));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(words: &str) -> Result<Parsed, String> {
+        let words: Vec<OsString> = words.split_whitespace().map(OsString::from).collect();
+        parse(Proxy::Gateway, &words)
+    }
+
+    #[test]
+    fn flags_stand_anywhere_and_lists_grow() {
+        let words = "--endpoints a:1,b:2 start --retry-delay=5s --endpoints c:3 more";
+        let Ok(Parsed::Run(order)) = parsed(words) else { panic!("it is an order") };
+        assert_eq!(order.flags.list("endpoints"), ["a:1", "b:2", "c:3"]);
+        assert_eq!(order.flags.span("retry-delay").as_secs(), 5);
+        assert_eq!(order.strays, ["more"]);
+    }
+
+    #[test]
+    fn what_is_no_order_is_explained() {
+        for words in ["", "help", "start --help", "-h"] {
+            let Ok(Parsed::Help(page)) = parsed(words) else { panic!("{words:?} asks for help") };
+            assert!(page.contains("--retry-delay '1m'"), "{page}");
+        }
+        for (words, why) in [
+            ("stop", "unknown command \"stop\" for \"gateway\": use start"),
+            ("start --listen 1", "unknown flag: --listen"),
+            ("start --retry-delay 5", "for \"--retry-delay\" flag"),
+        ] {
+            let error = parsed(words).expect_err("it is refused");
+            assert!(error.contains(why) && error.contains("--help"), "{error}");
+        }
+    }
+}

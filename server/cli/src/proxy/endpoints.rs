@@ -1,0 +1,150 @@
+//! Finds the members that a proxy connects to, from `--endpoints` or from a domain's SRV records.
+//!
+//! Laws:
+//!  1. Records without TLS are used only with `--insecure-discovery`.
+//!  2. Without that flag, and with a file of CA certificates, an endpoint is left out if none of
+//!     them has signed its certificate. An endpoint that cannot be reached stays in the list, since
+//!     it can be up later.
+//!
+//! Worked example: `--discovery-srv example.com` finds `https://a.example.com:2379` and
+//! `http://b.example.com:2379`. The second one is left out, and the log reports this.
+
+use std::io;
+use std::time::Duration;
+
+use holdfast_client::secure::Secure;
+use holdfast_core::store::Fault;
+use holdfast_host::discovery::clients::{Endpoint, endpoints};
+use holdfast_host::discovery::dns::{Resolver, SrvRecord};
+use rustls::CertificateError;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::fault;
+use crate::ctl::flags::{Flag, Flags};
+
+/// How long the check of a member's certificate may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The address of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The text in `--endpoints`, or the URL of a discovered endpoint.
+    pub url: String,
+    /// Its SRV record, if it was discovered.
+    pub record: Option<SrvRecord>,
+}
+
+/// The members that a proxy's flags name, at least one. `ca` is the name of the flag with the
+/// trusted certificates.
+///
+/// # Errors
+/// The flags name no member, there are no records, or no discovered endpoint can be used.
+pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
+    let given = flags.list("endpoints").iter().map(|url| url.trim()).filter(|url| !url.is_empty());
+    let given = given.map(|url| Target { url: url.to_owned(), record: None }).collect();
+    let domain = flags.text("discovery-srv");
+    if domain.is_empty() {
+        return named(given, "there are none");
+    }
+    let place = format!("--discovery-srv {domain}");
+    let failed = |why: String| fault("discovering the cluster", &place, why);
+    let resolver = Resolver::of_process().map_err(failed)?;
+    let found = endpoints(&resolver, domain, flags.text("discovery-srv-name")).await;
+    let mut found = found.map_err(failed)?;
+    let urls: Vec<String> = found.iter().map(Endpoint::url).collect();
+    info!(srv_server = domain, endpoints = urls.join(","), "discovered cluster from SRV");
+    if !flags.switch("insecure-discovery") {
+        let mut good = Vec::new();
+        for endpoint in found {
+            match refusal(&endpoint, flags.text(ca)).await {
+                None => good.push(endpoint),
+                Some(why) => {
+                    warn!(endpoint = endpoint.url(), why, "a discovered endpoint is left out");
+                }
+            }
+        }
+        found = good;
+    }
+    let targets = found
+        .into_iter()
+        .map(|endpoint| Target { url: endpoint.url(), record: Some(endpoint.service) });
+    let targets: Vec<Target> = targets.collect();
+    match targets.is_empty() {
+        false => Ok(targets),
+        // The default endpoint would be a member on this machine, which nobody has named.
+        true if flags.changed("endpoints") => named(given, "there are none"),
+        true => Err(failed(
+            "none of the discovered endpoints can be used: give --endpoints, or let those without TLS be used \
+             with --insecure-discovery"
+                .to_owned(),
+        )),
+    }
+}
+
+fn named(given: Vec<Target>, why: &str) -> Result<Vec<Target>, Fault> {
+    if given.is_empty() {
+        Err(fault("reading the endpoints", "--endpoints", why))
+    } else {
+        Ok(given)
+    }
+}
+
+/// Why a discovered endpoint is left out; `None` if it is used.
+async fn refusal(endpoint: &Endpoint, ca: &str) -> Option<String> {
+    if !endpoint.is_secure {
+        return Some("it is without TLS, and there is no --insecure-discovery".to_owned());
+    }
+    if ca.is_empty() {
+        return None;
+    }
+    let mut flags = Flags::new(TLS_FLAGS.to_vec());
+    let route = flags.set("cacert", ca.as_bytes()).and_then(|()| {
+        Secure::of(&flags, "").route(&endpoint.url()).map_err(|exit| exit.sentence().into())
+    });
+    let route = match route {
+        Ok(route) => route,
+        Err(why) => return Some(why),
+    };
+    let connected = timeout(PATIENCE, route.connect()).await;
+    let error = connected.ok()?.err()?;
+    wrong_certificate(&error)
+}
+
+/// Why a certificate is refused. A wrong host name is no reason, because it is checked when the
+/// connection for a client is made.
+fn wrong_certificate(error: &io::Error) -> Option<String> {
+    let cause = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    match cause {
+        rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => None,
+        rustls::Error::InvalidCertificate(_) => Some(cause.to_string()),
+        _ => None,
+    }
+}
+
+/// The flags that [`Secure`] reads.
+const TLS_FLAGS: &[Flag] = &[
+    Flag::text("cacert", "", ""),
+    Flag::text("cert", "", ""),
+    Flag::text("key", "", ""),
+    Flag::switch("insecure-transport", ""),
+    Flag::switch("insecure-skip-tls-verify", ""),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stranger_s_certificate_is_refused() {
+        let refused = |error: CertificateError| {
+            let error = rustls::Error::InvalidCertificate(error);
+            wrong_certificate(&io::Error::new(io::ErrorKind::InvalidData, error)).is_some()
+        };
+        assert!(refused(CertificateError::UnknownIssuer) && refused(CertificateError::Expired));
+        assert!(!refused(CertificateError::NotValidForName));
+        assert_eq!(wrong_certificate(&io::ErrorKind::ConnectionRefused.into()), None);
+    }
+}

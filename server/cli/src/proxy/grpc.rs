@@ -1,0 +1,187 @@
+//! Runs `holdfast grpc-proxy`, which serves etcd's gRPC API to many clients over few connections to
+//! the members.
+//!
+//! | file | content |
+//! |---|---|
+//! | `options.rs` | the flags |
+//! | `calls.rs` | the calls of clients |
+//! | `upstream.rs` | the connections to members |
+//! | `watches.rs`, `watching.rs` | watches of the same range share one |
+//! | `renewals.rs` | renewals of the same lease share one |
+//! | `reads.rs` | answers to serializable reads, which are kept for a second |
+//! | `space.rs` | `--namespace` |
+//! | `members.rs` | the list of proxies |
+//! | `pages.rs` | health and metrics over HTTP/1 |
+//!
+//! The server's own code serves the connections ([`holdfast_member::reception`]).
+//!
+//! Worked example: 1,000 clients watch the same prefix through a proxy. The members see one
+//! connection with one watch.
+
+mod calls;
+mod members;
+mod options;
+mod pages;
+mod reads;
+mod renewals;
+mod space;
+mod upstream;
+mod watches;
+mod watching;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::store::Fault;
+use holdfast_host::http::member_pages::{accept, bind};
+use holdfast_host::start::supervisor::{Ended, Signals};
+use holdfast_host::start::{connections_max, tell_service_manager};
+use holdfast_member::config::STREAM_BYTES_MAX;
+use holdfast_member::reception::{Accepted, ClientPort, ConnectionAcceptor, Spread};
+use holdfast_net::grpc::{GrpcOptions, Streams};
+use holdfast_net::runtime::socket::{Listener, Socket};
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_net::runtime::{Runtime, RuntimeTimer};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::{endpoints, fault};
+use crate::ctl::flags::Flags;
+use calls::{Proxy, ProxyServices};
+use members::{Members, Registration};
+pub use options::FLAGS;
+use options::Options;
+use pages::Pages;
+use space::Space;
+use upstream::Upstream;
+
+/// How long the proxy waits for its clients to disconnect before it ends.
+const DRAIN: Duration = Duration::from_secs(1);
+
+/// The most connections to `--metrics-addr` at a time.
+const SCRAPERS_MAX: usize = 256;
+
+/// Lets this thread serve all connections.
+struct ThisThread;
+
+impl Spread<Socket> for ThisThread {
+    fn give(&self, _: usize, accepted: Accepted<Socket>) -> Option<Accepted<Socket>> {
+        Some(accepted)
+    }
+}
+
+/// A proxy that listens.
+struct Started {
+    proxy: Rc<Proxy>,
+    listener: Listener,
+    door: Rc<ClientPort>,
+    reception: Rc<ConnectionAcceptor<TokioRuntime>>,
+}
+
+/// Serves clients until a signal comes.
+///
+/// # Errors
+/// The flags do not fit together, no member is named, or an address cannot be listened on.
+pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
+    let started = tokio::select! {
+        biased;
+        signal = signals.next() => return Ok(Ended::Signal(signal)),
+        started = start(flags) => started?,
+    };
+    let Started { proxy, mut listener, door, reception } = started;
+    let places = Arc::new(Semaphore::new(connections_max()));
+    let signal = loop {
+        let next = async {
+            let place = places.clone().acquire_owned().await.expect("nobody closes it");
+            (reception.runtime.accept(&mut listener).await, place)
+        };
+        let (accepted, place) = tokio::select! {
+            biased;
+            signal = signals.next() => break signal,
+            next = next => next,
+        };
+        match accepted {
+            Ok(client) => {
+                let (reception, door) = (reception.clone(), door.clone());
+                spawn_local(async move { reception.receive(&door, client, place).await });
+            }
+            // Only this connection has failed; the next one may succeed.
+            Err(_) => sleep(Duration::from_millis(50)).await,
+        }
+    };
+    drop(listener);
+    proxy.streams.drain();
+    let gone = async {
+        while proxy.streams.connections() > 0 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    // Watches do not end by themselves, so this wait has a limit.
+    let _ = tokio::time::timeout(DRAIN, gone).await;
+    Ok(Ended::Signal(signal))
+}
+
+async fn start(flags: &Flags) -> Result<Started, Fault> {
+    let options =
+        Options::of(flags).map_err(|why| fault("reading the flags", "grpc-proxy", why))?;
+    options.warnings.iter().for_each(|warning| warn!("{warning}"));
+    let targets = endpoints::of(flags, "cacert").await?;
+    let urls: Vec<String> = targets.into_iter().map(|target| target.url).collect();
+    let failed = |why: String| fault("preparing the connections to members", &urls.join(","), why);
+    let client = options.client(&urls).await.map_err(failed)?;
+    let upstream = options.upstream(&client);
+    let upstream = Upstream::new(upstream, &urls).map_err(failed)?;
+    if let Some(every) = options.sync_interval {
+        spawn_local(upstream.clone().synchronize(every));
+    }
+    let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
+    let space = Space::new(&options.namespace);
+    let mut proxy = Proxy::new(streams.clone(), upstream, space.clone());
+    proxy.is_ordered = options.is_ordered;
+    if !options.advertised.is_empty() {
+        let members = Rc::new(Members::new(&options.advertised));
+        if let Some((prefix, ttl)) = &options.resolver {
+            let by = Registration::new(client, &space, prefix, *ttl);
+            spawn_local(members.clone().register(by.clone()));
+            spawn_local(members.clone().observe(by));
+        }
+        proxy.members = Some(members);
+    }
+    let proxy = Rc::new(proxy);
+    let runtime = TokioRuntime::new();
+    let credentials =
+        options.credentials().map_err(|why| fault("preparing TLS", "--cert-file", why))?;
+    let listener = bind(runtime, &options.address, "--listen-addr").await?;
+    let pages = |profiles| Rc::new(Pages { proxy: proxy.clone(), profiles });
+    if let Some(url) = &options.metrics {
+        let listener = bind(runtime, url.address(), "--metrics-addr").await?;
+        info!(address = url.as_str(), "gRPC proxy listening for metrics");
+        let credentials = credentials.clone().filter(|_| url.is_secure());
+        let places = Arc::new(Semaphore::new(SCRAPERS_MAX));
+        accept(runtime, (listener, credentials), pages(false), places);
+    }
+    let mut grpc = GrpcOptions::new(Rc::new(RuntimeTimer(runtime)));
+    *grpc = options.connections.clone();
+    let door = ClientPort {
+        address: options.address.clone(),
+        plain: credentials.is_none(),
+        secure: credentials.is_some(),
+    };
+    let reception = ConnectionAcceptor {
+        runtime,
+        services: Rc::new(std::cell::RefCell::new(ProxyServices(proxy.clone()))),
+        streams,
+        options: grpc,
+        gate: pages(options.profiles),
+        spread: Rc::new(ThisThread),
+        credentials,
+    };
+    info!(address = options.address, endpoints = urls.join(","), "started gRPC proxy");
+    if let Err(error) = tell_service_manager() {
+        warn!(%error, "the service manager could not be told that this proxy is ready");
+    }
+    Ok(Started { proxy, listener, door: Rc::new(door), reception: Rc::new(reception) })
+}

@@ -1,0 +1,418 @@
+//! Answers the calls of clients by calls to the members.
+//!
+//! ```text
+//!  client ─► connection (net) ─► Hall ─► a task for each call ─► Upstream ─► member
+//! ```
+//!
+//! [`super::watching`] serves watches. [`super::reads`] and [`super::renewals`] share answers
+//! between clients.
+//!
+//! Laws:
+//!  1. If a client cancels its call, the call to the member is cancelled, too.
+//!  2. A client's token is sent with each of its calls. The proxy itself checks no permissions.
+//!  3. The messages that wait for a client, or come from it, are limited.
+//!
+//! Worked example: a put arrives. Its task sends the same bytes to a member, and returns the bytes
+//! of the answer.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use holdfast_client::link::Fault;
+use holdfast_net::call::{self, Call, FromClient, GrpcStatus, Method, Reply, StreamId};
+use holdfast_net::grpc::{Services, Streams, Taken};
+use holdfast_net::proto::etcdserverpb as pb;
+use prost::Message;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::{AbortHandle, JoinSet, spawn_local};
+use tokio::time::Instant;
+use tonic::codegen::tokio_stream;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Code, Status};
+
+use super::members::Members;
+use super::reads::{Reads, Span, written_by};
+use super::renewals::Renewals;
+use super::space::Space;
+use super::upstream::Upstream;
+use super::watching::Watching;
+
+/// The most messages of one call that can wait to be processed. A client with many leases renews
+/// all of them at once.
+const INBOX_MAX: usize = 1 << 16;
+
+/// The most renewals of one client that can be under way.
+const RENEWALS_MAX: usize = 1024;
+
+/// The state that all calls share.
+pub struct Proxy {
+    /// Sends answers to the clients.
+    pub streams: Rc<Streams>,
+    /// Makes calls to the members.
+    pub upstream: Rc<Upstream>,
+    /// `--namespace`
+    pub space: Space,
+    /// Answers to serializable reads, which can be reused.
+    pub reads: RefCell<Reads>,
+    /// Watches, which share those of the proxy.
+    pub watching: Watching,
+    /// Renewals of leases, which clients share.
+    pub renewals: Rc<Renewals>,
+    /// The proxies that MemberList returns; `None` if it returns the cluster's members.
+    pub members: Option<Rc<Members>>,
+    /// `--experimental-serializable-ordering`
+    pub is_ordered: bool,
+    calls: RefCell<HashMap<StreamId, Open>>,
+}
+
+/// A call under way.
+struct Open {
+    method: Method,
+    task: AbortHandle,
+    /// Passes the client's further messages to the task. `None` if the client can send only one, or
+    /// has sent its last one.
+    messages: Option<mpsc::Sender<Bytes>>,
+    room: Rc<Notify>,
+    requires_leader: bool,
+}
+
+/// The events that a call's task waits for.
+pub(super) struct CallInput {
+    /// Further messages of the client.
+    pub messages: mpsc::Receiver<Bytes>,
+    /// Notifies the task when the client can take more answers.
+    pub room: Rc<Notify>,
+}
+
+/// Receives the events of clients' connections.
+pub struct ProxyServices(pub Rc<Proxy>);
+
+impl Services for ProxyServices {
+    fn handle(&mut self, event: FromClient) {
+        match event {
+            FromClient::Call(call) => self.0.begin(call),
+            FromClient::Message { stream, message } => self.0.take(stream, message),
+            FromClient::HalfClosed { stream } => self.0.hear_no_more(stream),
+            FromClient::Cancelled { stream } => self.0.forget(stream),
+            FromClient::Writable { stream } => {
+                if let Some(open) = self.0.calls.borrow().get(&stream) {
+                    open.room.notify_one();
+                }
+            }
+        }
+    }
+
+    fn batch_end(&mut self) {}
+}
+
+/// How a call ends: with this last message, or with `None` if all messages were sent before.
+type Ended = Result<Option<Bytes>, Status>;
+
+impl Proxy {
+    /// A proxy without calls.
+    pub fn new(streams: Rc<Streams>, upstream: Rc<Upstream>, space: Space) -> Proxy {
+        Proxy {
+            streams,
+            upstream,
+            space,
+            reads: RefCell::default(),
+            watching: Watching::default(),
+            renewals: Rc::default(),
+            members: None,
+            is_ordered: false,
+            calls: RefCell::default(),
+        }
+    }
+
+    fn begin(self: &Rc<Proxy>, call: Call) {
+        let (stream, method) = (call.stream, call.method);
+        let requires_leader = call.metadata.require_leader;
+        let has_many = method.is_client_stream();
+        let (messages, inbox) = mpsc::channel(if has_many { INBOX_MAX } else { 1 });
+        let room = Rc::new(Notify::new());
+        let line = CallInput { messages: inbox, room: room.clone() };
+        let proxy = self.clone();
+        let task = spawn_local(async move {
+            let ended = proxy.clone().serve(call, line).await;
+            proxy.end(stream, ended);
+        });
+        let messages = has_many.then_some(messages);
+        let open = Open { method, task: task.abort_handle(), messages, room, requires_leader };
+        self.calls.borrow_mut().insert(stream, open);
+    }
+
+    fn take(&self, stream: StreamId, message: Bytes) {
+        let calls = self.calls.borrow();
+        let sender = calls.get(&stream).and_then(|open| open.messages.clone());
+        drop(calls);
+        if sender.is_some_and(|sender| sender.try_send(message).is_err()) {
+            let text = format!("more than {INBOX_MAX} requests of this call wait");
+            self.end(stream, Err(Status::resource_exhausted(text)));
+        }
+    }
+
+    /// Notes that a client has sent its last message. As in etcd, its watches go on, and a call
+    /// with renewals ends when all are answered.
+    fn hear_no_more(&self, stream: StreamId) {
+        let mut calls = self.calls.borrow_mut();
+        let open = calls.get_mut(&stream).filter(|open| open.method == Method::LeaseKeepAlive);
+        if let Some(open) = open {
+            open.messages = None;
+        }
+    }
+
+    fn forget(&self, stream: StreamId) {
+        if let Some(open) = self.calls.borrow_mut().remove(&stream) {
+            open.task.abort();
+        }
+    }
+
+    /// Ends a call, either from its task or from outside.
+    pub(super) fn end(&self, stream: StreamId, ended: Ended) {
+        self.forget(stream);
+        let reply = match ended {
+            Ok(Some(message)) => Reply::Message { stream, message: message.into(), last: true },
+            Ok(None) => Reply::End { stream, status: status_of(&Status::ok("")) },
+            Err(status) => Reply::End { stream, status: status_of(&status) },
+        };
+        // The client may have gone.
+        let _: Taken = self.streams.reply(reply);
+    }
+
+    /// Those of `streams` whose clients require a leader.
+    pub(super) fn that_require_leader(
+        &self,
+        streams: impl IntoIterator<Item = StreamId>,
+    ) -> Vec<StreamId> {
+        let calls = self.calls.borrow();
+        let requires =
+            |stream: &StreamId| calls.get(stream).is_some_and(|open| open.requires_leader);
+        streams.into_iter().filter(requires).collect()
+    }
+
+    async fn serve(self: Rc<Proxy>, call: Call, mut line: CallInput) -> Ended {
+        match call.method {
+            Method::Watch => self.watch(&call, &mut line).await.map(|()| None),
+            Method::LeaseKeepAlive => self.keep_alive(&call, &mut line).await.map(|()| None),
+            Method::RangeStream | Method::Snapshot | Method::Observe | Method::HealthWatch => {
+                self.listen(&call, &line).await.map(|()| None)
+            }
+            _ => self.answer(&call).await.map(Some),
+        }
+    }
+
+    async fn answer(&self, call: &Call) -> Result<Bytes, Status> {
+        match (call.method, &self.members) {
+            (Method::Range, _) => self.range(call).await,
+            (Method::Put | Method::DeleteRange | Method::Txn, _) => self.write(call).await,
+            (Method::LeaseRevoke, _) => {
+                let ask = pb::LeaseRevokeRequest::decode(call.message.clone()).map_err(broken)?;
+                let answer = self.pass(call, call.message.clone()).await;
+                self.renewals.forget(ask.id);
+                answer
+            }
+            (Method::MemberList, Some(members)) => {
+                Ok(members.list(self.watching.header()).encode_to_vec().into())
+            }
+            _ => self.pass(call, call.message.clone()).await,
+        }
+    }
+
+    /// Passes a call to a member.
+    async fn pass(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
+        let request = self.space.request(call.method, message)?;
+        let metadata = metadata(&call.metadata)?;
+        let answer = self.upstream.ask(call.method, &metadata, request).await?;
+        self.space.answer(call.method, answer)
+    }
+
+    async fn range(&self, call: &Call) -> Result<Bytes, Status> {
+        let mut ask = pb::RangeRequest::decode(call.message.clone()).map_err(broken)?;
+        let is_kept = ask.serializable && !self.is_ordered;
+        let question = is_kept.then(|| {
+            // This copies the message, because its memory is shared with other messages. Without
+            // the copy, all of that memory would be kept.
+            (call.metadata.token.clone(), Bytes::copy_from_slice(&call.message))
+        });
+        if let Some(question) = &question
+            && let Some(answer) = self.reads.borrow_mut().find(Instant::now(), question)
+        {
+            return Ok(answer);
+        }
+        let seen = self.watching.header().revision;
+        let mut answer = self.pass(call, call.message.clone()).await?;
+        let mut header = header_of(&answer)?;
+        if self.is_ordered && ask.serializable && header.revision < seen {
+            // This member lags behind another one, from which a client has read.
+            ask.serializable = false;
+            answer = self.pass(call, ask.encode_to_vec().into()).await?;
+            header = header_of(&answer)?;
+        }
+        self.watching.note(&header);
+        if let Some(question) = question {
+            let (span, read) =
+                (Span::new(&ask.key, &ask.range_end), (answer.clone(), header.revision));
+            self.reads.borrow_mut().keep(Instant::now(), question, span, read);
+        }
+        Ok(answer)
+    }
+
+    async fn write(&self, call: &Call) -> Result<Bytes, Status> {
+        let message = call.message.clone();
+        let spans = match call.method {
+            Method::Put => {
+                let put = pb::PutRequest::decode(message).map_err(broken)?;
+                vec![Span::new(&put.key, &Bytes::new())]
+            }
+            Method::DeleteRange => {
+                let delete = pb::DeleteRangeRequest::decode(message).map_err(broken)?;
+                vec![Span::new(&delete.key, &delete.range_end)]
+            }
+            _ => written_by(&pb::TxnRequest::decode(message).map_err(broken)?),
+        };
+        let answered = self.pass(call, call.message.clone()).await;
+        // A failed write may still have changed the data.
+        let header = answered.as_ref().map_or(Ok(pb::ResponseHeader::default()), header_of)?;
+        self.watching.note(&header);
+        self.reads.borrow_mut().wrote(header.revision, &spans);
+        answered
+    }
+
+    /// Makes a call with many answers.
+    async fn listen(&self, call: &Call, line: &CallInput) -> Result<(), Status> {
+        let request = self.space.request(call.method, call.message.clone())?;
+        let (path, metadata) = (call.method.path(), metadata(&call.metadata)?);
+        let link = self.upstream.link().await?;
+        let answers = link.converse(path, metadata, tokio_stream::once(request)).await;
+        let mut answers = answers.map_err(|fault| fault.status)?;
+        while let Some(answer) =
+            answers.message().await.map_err(|status| Fault::of(status).status)?
+        {
+            let message = self.space.answer(call.method, answer)?.into();
+            match self.streams.reply(Reply::Message { stream: call.stream, message, last: false }) {
+                Taken::Yes => {}
+                Taken::Full => line.room.notified().await,
+                Taken::Gone => return Ok(()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn keep_alive(self: &Rc<Proxy>, call: &Call, line: &mut CallInput) -> Result<(), Status> {
+        let (mut renewals, mut is_last) = (JoinSet::new(), false);
+        while !is_last || !renewals.is_empty() {
+            tokio::select! {
+                biased;
+                Some(renewed) = renewals.join_next() => {
+                    let renewed: Result<pb::LeaseKeepAliveResponse, Status> =
+                        renewed.map_err(|error| Status::internal(error.to_string()))?;
+                    let message = Bytes::from(renewed?.encode_to_vec()).into();
+                    let reply = Reply::Message { stream: call.stream, message, last: false };
+                    let _: Taken = self.streams.reply(reply);
+                }
+                message = line.messages.recv(), if !is_last && renewals.len() < RENEWALS_MAX => {
+                    let Some(message) = message else {
+                        is_last = true;
+                        continue;
+                    };
+                    let ask = pb::LeaseKeepAliveRequest::decode(message).map_err(broken)?;
+                    let (proxy, given) = (self.clone(), call.metadata.clone());
+                    renewals.spawn_local(async move {
+                        let lease = (given.token.clone(), ask.id);
+                        let renew = || proxy.clone().renew(given, ask);
+                        proxy.renewals.renew(lease, renew).await
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Renews one lease with a call of its own, so that an error affects no other lease.
+    async fn renew(
+        self: Rc<Proxy>,
+        given: call::Metadata,
+        ask: pb::LeaseKeepAliveRequest,
+    ) -> Result<pb::LeaseKeepAliveResponse, Status> {
+        let (method, metadata) = (Method::LeaseKeepAlive, metadata(&given)?);
+        let mut attempt = 1;
+        loop {
+            let link = self.upstream.link().await?;
+            let request = tokio_stream::once(Bytes::from(ask.encode_to_vec()));
+            let answered = async {
+                let answers = link.converse(method.path(), metadata.clone(), request).await;
+                let mut answers = answers.map_err(|fault| fault.status)?;
+                let answer = answers.message().await.map_err(|status| Fault::of(status).status)?;
+                answer.ok_or_else(|| Status::unavailable("the member has ended the call"))
+            };
+            match answered.await {
+                Ok(answer) => return pb::LeaseKeepAliveResponse::decode(answer).map_err(broken),
+                // Repeating a renewal does no harm.
+                Err(status) if status.code() == Code::Unavailable && attempt < 5 => attempt += 1,
+                Err(status) => return Err(status),
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// The metadata of a call to a member (law 2).
+pub(super) fn metadata(given: &call::Metadata) -> Result<MetadataMap, Status> {
+    let mut metadata = MetadataMap::new();
+    if let Some(token) = &given.token {
+        let token = MetadataValue::try_from(token.as_str());
+        let mut token =
+            token.map_err(|_| Status::unauthenticated("etcdserver: invalid auth token"))?;
+        token.set_sensitive(true);
+        metadata.insert("token", token);
+    }
+    if given.require_leader {
+        metadata.insert("hasleader", MetadataValue::from_static("true"));
+    }
+    if let Some(version) = &given.client_api_version {
+        let version = version.as_deref().ok().and_then(|text| MetadataValue::try_from(text).ok());
+        let invalid = || Status::invalid_argument("etcdserver: invalid client api version");
+        metadata.insert("client-api-version", version.ok_or_else(invalid)?);
+    }
+    Ok(metadata)
+}
+
+/// An answer of which only the header is read. Every answer has it as its first field.
+#[derive(Clone, PartialEq, Message)]
+struct Headed {
+    #[prost(message, optional, tag = "1")]
+    header: Option<pb::ResponseHeader>,
+}
+
+fn header_of(answer: &Bytes) -> Result<pb::ResponseHeader, Status> {
+    let headed = Headed::decode(answer.clone()).map_err(broken)?;
+    Ok(headed.header.unwrap_or_default())
+}
+
+pub(super) fn broken(error: prost::DecodeError) -> Status {
+    Status::internal(format!("grpc: error unmarshalling request: {error}"))
+}
+
+fn status_of(status: &Status) -> GrpcStatus {
+    let code = match status.code() {
+        Code::Ok => call::Code::Ok,
+        Code::Cancelled => call::Code::Canceled,
+        Code::InvalidArgument => call::Code::InvalidArgument,
+        Code::DeadlineExceeded => call::Code::DeadlineExceeded,
+        Code::NotFound => call::Code::NotFound,
+        Code::PermissionDenied => call::Code::PermissionDenied,
+        Code::ResourceExhausted => call::Code::ResourceExhausted,
+        Code::FailedPrecondition => call::Code::FailedPrecondition,
+        Code::OutOfRange => call::Code::OutOfRange,
+        Code::Unimplemented => call::Code::Unimplemented,
+        Code::Internal => call::Code::Internal,
+        Code::Unavailable => call::Code::Unavailable,
+        Code::DataLoss => call::Code::DataLoss,
+        Code::Unauthenticated => call::Code::Unauthenticated,
+        // Members do not use these codes.
+        Code::Unknown | Code::AlreadyExists | Code::Aborted => call::Code::Unknown,
+    };
+    GrpcStatus { code, message: status.message().to_owned() }
+}

@@ -1,0 +1,200 @@
+//! Serves the proxy's pages over HTTP/1: health and metrics, its own and the members'.
+//!
+//! | path | answer |
+//! |---|---|
+//! | `/health`, `/proxy/health` | whether a member answers a read within a second |
+//! | `/metrics` | a member's page |
+//! | `/proxy/metrics` | the proxy's own |
+//! | `/debug/pprof/` | profiles, at `--listen-addr` with `--enable-pprof` |
+//!
+//! Law: everything else is 404, as from etcd's proxy.
+//!
+//! Worked example: without a reachable member, `/health` has the status 503 and
+//! `{"health":"false","reason":"GET ERROR:…"}`.
+
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_host::http::io::HyperConnection;
+use holdfast_host::http::{Body, HEAD_BYTES_MAX, profile};
+use holdfast_member::reception::Gate;
+use holdfast_net::call::Method;
+use holdfast_net::grpc::Sleep;
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::runtime::socket::Socket;
+use holdfast_net::tls::MaybeTls;
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioTimer;
+use prost::Message;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+use tonic::metadata::MetadataMap;
+
+use super::calls::Proxy;
+use crate::ctl;
+
+/// The time limit for the head of a request, for a connection without a request, and for a client
+/// that reads nothing of an answer.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long a check of health may take (etcd's).
+const CHECK: Duration = Duration::from_secs(1);
+
+/// How long a member's page of metrics may take.
+const FETCH: Duration = Duration::from_secs(10);
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The pages of a proxy.
+pub struct Pages {
+    /// The proxy that the pages describe.
+    pub proxy: Rc<Proxy>,
+    /// Whether there are profiles.
+    pub profiles: bool,
+}
+
+impl Gate<Socket> for Pages {
+    fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
+        let (proxy, profiles) = (self.proxy.clone(), self.profiles);
+        Box::pin(async move {
+            let patience = || -> Sleep { Box::pin(sleep(PATIENCE)) };
+            let io = HyperConnection::new(io, &first, Rc::default(), Box::new(patience));
+            let line = io.hang_up();
+            let wait = |time| -> Sleep { Box::pin(sleep(time)) };
+            let service = service_fn(move |request: Request<Incoming>| {
+                let (proxy, line) = (proxy.clone(), line.clone());
+                async move {
+                    let is_profile = profiles && request.uri().path().starts_with(profile::ROOT);
+                    Ok::<_, Infallible>(match is_profile {
+                        true => profile::answer(request, line, &wait).await,
+                        false => answer(&proxy, &request).await,
+                    })
+                }
+            });
+            let connection = http1::Builder::new()
+                .timer(TokioTimer::new())
+                .header_read_timeout(PATIENCE)
+                .max_buf_size(HEAD_BYTES_MAX)
+                .serve_connection(io, service);
+            // An error of the connection concerns only its client.
+            let _ = connection.await;
+        })
+    }
+}
+
+async fn answer<B>(proxy: &Proxy, request: &Request<B>) -> Response<Body> {
+    let path = request.uri().path();
+    if !["/health", "/proxy/health", "/metrics", "/proxy/metrics"].contains(&path) {
+        return respond(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
+    }
+    if request.method() != http::Method::GET {
+        return respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+    }
+    match path {
+        "/metrics" => match fetch(proxy).await {
+            Ok(page) => respond(StatusCode::OK, "text/plain; version=0.0.4", page),
+            Err(why) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{why}\n")),
+        },
+        "/proxy/metrics" => respond(StatusCode::OK, "text/plain; version=0.0.4", metrics(proxy)),
+        _ => health(proxy).await,
+    }
+}
+
+fn respond(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Body> {
+    let mut response = Response::new(Body::whole(body.into()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+async fn health(proxy: &Proxy) -> Response<Body> {
+    let request = pb::RangeRequest { key: "a".into(), ..Default::default() }.encode_to_vec();
+    let metadata = MetadataMap::new();
+    let asked = proxy.upstream.ask(Method::Range, &metadata, request.into());
+    let failure = match timeout(CHECK, asked).await {
+        Ok(Ok(_)) => None,
+        // A member that can refuse a permission is healthy.
+        Ok(Err(status)) if status.code() == Code::PermissionDenied => None,
+        Ok(Err(status)) => Some(status.message().to_owned()),
+        Err(_) => Some("context deadline exceeded".to_owned()),
+    };
+    let status = if failure.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let reason = failure.map(|why| format!("GET ERROR:{why}")).unwrap_or_default();
+    let health = if status == StatusCode::OK { "true" } else { "false" };
+    let body = json!({ "health": health, "reason": reason }).to_string();
+    respond(status, "application/json", body)
+}
+
+/// The metrics of the first member that returns them.
+async fn fetch(proxy: &Proxy) -> Result<String, String> {
+    let mut failure = "there is no member".to_owned();
+    for url in proxy.upstream.urls() {
+        let page =
+            async { body_of(&ctl::commands::check::metrics(proxy.upstream.secure(), &url).await?) };
+        match timeout(FETCH, page).await {
+            Ok(Ok(page)) => return Ok(page),
+            Ok(Err(why)) => failure = format!("{url}: {why}"),
+            Err(_) => failure = format!("{url}: no answer in {FETCH:?}"),
+        }
+    }
+    Err(failure)
+}
+
+fn body_of(answer: &str) -> Result<String, String> {
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or("the answer is no page")?;
+    let status = head.lines().next().unwrap_or_default();
+    match status.split(' ').nth(1) {
+        Some("200") => Ok(body.to_owned()),
+        _ => Err(format!("the member answers {status}")),
+    }
+}
+
+fn metrics(proxy: &Proxy) -> String {
+    let (watches, sources) = proxy.watching.counts();
+    let reads = proxy.reads.borrow();
+    let mut page = String::new();
+    for (name, kind, help, value) in [
+        ("cache_hits_total", "counter", "Serializable reads answered by the proxy.", reads.hits),
+        ("cache_misses_total", "counter", "Serializable reads answered by members.", reads.misses),
+        ("cache_keys_total", "gauge", "Answers that may be given again.", reads.count() as u64),
+        (
+            "watchers_coalescing_total",
+            "gauge",
+            "Watches of clients that share one of the proxy with others.",
+            watches.saturating_sub(sources) as u64,
+        ),
+        (
+            "events_coalescing_total",
+            "counter",
+            "Answers with events that members did not have to give, because watches are shared.",
+            proxy.watching.saved(),
+        ),
+        ("connections", "gauge", "Connections of clients.", proxy.streams.connections() as u64),
+        ("calls", "gauge", "Calls of clients under way.", proxy.streams.open() as u64),
+    ] {
+        let name = format!("etcd_grpc_proxy_{name}");
+        // Writing to a string cannot fail.
+        let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_is_what_follows_the_head() {
+        assert_eq!(body_of("HTTP/1.1 200 OK\r\na: b\r\n\r\nup 1\n"), Ok("up 1\n".to_owned()));
+        let refused = body_of("HTTP/1.1 404 Not Found\r\n\r\nx").expect_err("it is none");
+        assert_eq!(refused, "the member answers HTTP/1.1 404 Not Found");
+        assert!(body_of("").is_err() && body_of("\r\n\r\n").is_err());
+    }
+}

@@ -1,0 +1,319 @@
+//! Keeps connections to the members, and makes calls over them.
+//!
+//! Each member has one connection, which is made again whenever it breaks. The calls use the open
+//! connections in turn. Their messages are not decoded.
+//!
+//! Laws:
+//!  1. A failed call that may have changed data is not repeated. A call that changes nothing, or
+//!     was certainly not sent, goes to another member.
+//!  2. If no member can be reached, a call waits at most [`PATIENCE`] for one.
+//!
+//! Worked example: one of three members is killed. The reads that it has not answered go to another
+//! member. The proxy tries about once a second to connect to the killed one again.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_client::client::Next;
+use holdfast_client::link::Link;
+use holdfast_client::method;
+use holdfast_client::secure::{Route, Secure};
+use holdfast_net::call::Method;
+use holdfast_net::proto::etcdserverpb as pb;
+use prost::Message;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Endpoint;
+use tracing::{info, warn};
+
+/// How long one attempt to connect may take (etcd's).
+const DIAL: Duration = Duration::from_secs(5);
+
+/// How long a call waits for a member that can be reached.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause between two attempts to connect to a member.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The flow-control window of a connection, which is the largest that HTTP/2 allows. Answers that
+/// wait for slow clients count towards it, and must not block other calls. Each call has a limit of
+/// its own.
+const WINDOW: u32 = i32::MAX as u32;
+
+/// The most attempts for a call, and the pause between them.
+const ATTEMPTS_MAX: u32 = 10;
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
+
+/// The options of the connections.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The TLS settings.
+    pub secure: Secure,
+    /// How often to check that a connection is alive, and how long to wait for the answer; `None`
+    /// for no checks.
+    pub keepalive: Option<(Duration, Duration)>,
+    /// Whether to check even if there is no call.
+    pub keepalive_idle: bool,
+    /// The largest request, in bytes.
+    pub send_max: usize,
+    /// The largest answer, in bytes.
+    pub receive_max: usize,
+}
+
+struct Line {
+    link: RefCell<Option<Link>>,
+    task: Cell<Option<AbortHandle>>,
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
+    }
+}
+
+/// The connections to the members.
+pub struct Upstream {
+    options: Options,
+    lines: RefCell<BTreeMap<String, Rc<Line>>>,
+    turn: Cell<usize>,
+    /// Counts the connections that were made, which wakes the calls that wait for one.
+    opened: Rc<watch::Sender<u64>>,
+}
+
+impl Upstream {
+    /// Connects to these endpoints, and keeps the connections.
+    ///
+    /// # Errors
+    /// An endpoint is no address, or a file for TLS cannot be used.
+    pub fn new(options: Options, urls: &[String]) -> Result<Rc<Upstream>, String> {
+        let (lines, opened) = (RefCell::default(), Rc::new(watch::Sender::new(0)));
+        let upstream = Rc::new(Upstream { options, lines, turn: Cell::new(0), opened });
+        upstream.set(urls)?;
+        Ok(upstream)
+    }
+
+    /// The endpoints in use.
+    pub fn urls(&self) -> Vec<String> {
+        self.lines.borrow().keys().cloned().collect()
+    }
+
+    /// The TLS settings for the members.
+    pub fn secure(&self) -> &Secure {
+        &self.options.secure
+    }
+
+    /// Replaces the endpoints.
+    ///
+    /// # Errors
+    /// See [`Upstream::new`]. The endpoints then stay as they were.
+    pub fn set(&self, urls: &[String]) -> Result<(), String> {
+        let mut lines = BTreeMap::new();
+        let known = self.lines.borrow();
+        for url in urls {
+            let line = match known.get(url) {
+                Some(line) => line.clone(),
+                None => self.connect(url)?,
+            };
+            lines.insert(url.clone(), line);
+        }
+        drop(known);
+        *self.lines.borrow_mut() = lines;
+        Ok(())
+    }
+
+    fn connect(&self, url: &str) -> Result<Rc<Line>, String> {
+        let route = self.options.secure.route(url).map_err(|exit| exit.sentence().to_owned())?;
+        let scheme = if route.tls.is_some() { "https" } else { "http" };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{}", route.authority()));
+        let endpoint = endpoint.map_err(|error| format!("{url}: {error}"))?;
+        let mut endpoint = endpoint.initial_connection_window_size(WINDOW);
+        if let Some((interval, patience)) = self.options.keepalive {
+            endpoint = endpoint
+                .http2_keep_alive_interval(interval)
+                .keep_alive_timeout(patience)
+                .keep_alive_while_idle(self.options.keepalive_idle);
+        }
+        let line = Rc::new(Line { link: RefCell::default(), task: Cell::default() });
+        let keeper = Keeper {
+            line: Rc::downgrade(&line),
+            route,
+            endpoint,
+            receive_max: self.options.receive_max,
+            opened: self.opened.clone(),
+        };
+        line.task.set(Some(tokio::task::spawn_local(keeper.run()).abort_handle()));
+        Ok(line)
+    }
+
+    /// The next open connection, in turn.
+    ///
+    /// # Errors
+    /// No member could be reached in time.
+    pub async fn link(&self) -> Result<Link, Status> {
+        let mut opened = self.opened.subscribe();
+        let wait = async {
+            loop {
+                opened.mark_unchanged();
+                if let Some(link) = self.next_open() {
+                    return link;
+                }
+                // This cannot fail, because this object has the sender.
+                let _ = opened.changed().await;
+            }
+        };
+        timeout(PATIENCE, wait).await.map_err(|_| {
+            Status::unavailable(format!("no member can be reached: {}", self.urls().join(",")))
+        })
+    }
+
+    fn next_open(&self) -> Option<Link> {
+        let lines = self.lines.borrow();
+        let open = lines.values().filter_map(|line| line.link.borrow().clone());
+        let open: Vec<Link> = open.filter(Link::is_open).collect();
+        let turn = self.turn.get();
+        self.turn.set(turn.wrapping_add(1));
+        (!open.is_empty()).then(|| open[turn % open.len()].clone())
+    }
+
+    /// Makes a call with one request and one answer.
+    ///
+    /// # Errors
+    /// The status of the failed call.
+    pub async fn ask(
+        &self,
+        method: Method,
+        metadata: &MetadataMap,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        self.check(&message)?;
+        let mut attempt = 1;
+        loop {
+            let link = self.link().await?;
+            let asked = link.ask(method.path(), metadata.clone(), message.clone()).await;
+            let fault = match asked {
+                Ok(answer) => return Ok(answer),
+                Err(fault) => fault,
+            };
+            let has_others = self.lines.borrow().len() > 1;
+            let next = Next::after(&fault, method::is_repeatable(method.path()), has_others);
+            if next != Next::MoveOn || attempt == ATTEMPTS_MAX {
+                return Err(fault.status);
+            }
+            attempt += 1;
+            sleep(BETWEEN_ATTEMPTS).await;
+        }
+    }
+
+    /// Refuses a request that is too large, with the message of etcd's client.
+    ///
+    /// # Errors
+    /// The request is too large.
+    pub fn check(&self, message: &Bytes) -> Result<(), Status> {
+        let (bytes, max) = (message.len(), self.options.send_max);
+        match bytes > max {
+            false => Ok(()),
+            true => Err(Status::resource_exhausted(format!(
+                "trying to send message larger than max ({bytes} vs. {max})"
+            ))),
+        }
+    }
+
+    /// Updates the endpoints regularly from the cluster's list of members.
+    pub async fn synchronize(self: Rc<Upstream>, every: Duration) {
+        loop {
+            sleep(every).await;
+            let request = pb::MemberListRequest::default().encode_to_vec();
+            let answer = self.ask(Method::MemberList, &MetadataMap::new(), request.into()).await;
+            let members = answer.map_err(|status| status.message().to_owned()).and_then(|answer| {
+                pb::MemberListResponse::decode(answer).map_err(|error| error.to_string())
+            });
+            let changed = members.and_then(|list| {
+                let voters = list.members.into_iter().filter(|one| !one.name.is_empty());
+                let voters = voters.filter(|one| !one.is_learner);
+                let urls: Vec<String> = voters.flat_map(|one| one.client_ur_ls).collect();
+                if urls.is_empty() { Err("they have none".to_owned()) } else { self.set(&urls) }
+            });
+            if let Err(error) = changed {
+                warn!(error, "the members' endpoints could not be learnt; those from before stay");
+            }
+        }
+    }
+}
+
+/// Keeps the connection to one member open.
+struct Keeper {
+    line: std::rc::Weak<Line>,
+    route: Route,
+    endpoint: Endpoint,
+    receive_max: usize,
+    opened: Rc<watch::Sender<u64>>,
+}
+
+impl Keeper {
+    async fn run(self) {
+        let (mut pause, mut is_told) = (PAUSE_MIN, false);
+        loop {
+            let opened = match timeout(DIAL, self.open()).await {
+                Ok(opened) => opened.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("no answer in {DIAL:?}")),
+            };
+            match opened {
+                Ok(link) => {
+                    if std::mem::take(&mut is_told) {
+                        info!(endpoint = self.route.address, "connected to the member again");
+                    }
+                    let Some(line) = self.line.upgrade() else { return };
+                    *line.link.borrow_mut() = Some(link.clone());
+                    drop(line);
+                    self.opened.send_modify(|count| *count += 1);
+                    pause = PAUSE_MIN;
+                    link.broken().await;
+                }
+                Err(error) if !std::mem::replace(&mut is_told, true) => {
+                    warn!(endpoint = self.route.address, error, "cannot connect to the member");
+                }
+                Err(_) => {}
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn open(&self) -> io::Result<Link> {
+        Link::open(self.route.connect().await?, &self.endpoint, self.receive_max).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::LocalSet;
+
+    use super::*;
+    use crate::ctl::flags::{Flag, Flags, Kind};
+
+    #[tokio::test]
+    async fn members_may_listen_on_unix_sockets() {
+        let (name, kind) = ("insecure-transport", Kind::Switch);
+        let plain = Flag { name, short: None, kind, default: "true", help: "" };
+        let options = Options {
+            secure: Secure::of(&Flags::new(vec![plain]), ""),
+            keepalive: None,
+            keepalive_idle: false,
+            send_max: 1,
+            receive_max: 1,
+        };
+        let urls = ["http://a:1", "unix:///run/etcd.sock"].map(str::to_owned);
+        let upstream = LocalSet::new().run_until(async { Upstream::new(options, &urls) }).await;
+        assert_eq!(upstream.map(|upstream| upstream.urls()), Ok(urls.to_vec()));
+    }
+}

@@ -1,0 +1,610 @@
+//! Lets the watches of clients share watches of the proxy, and determines the answers to each
+//! client.
+//!
+//! A *source* is a watch that the proxy itself has at a member. Watches of the same range, with the
+//! same filters and the same token, share a source. This is a state machine: it takes the messages
+//! of clients and members, and returns [`Step`]s that the caller carries out.
+//!
+//! [`super::watching`] has the connections, and [`super::space`] the namespace.
+//!
+//! Laws:
+//!  1. A client gets every event of its watch from the first revision on, once, in order, until it
+//!     gets the end of the watch.
+//!  2. A watch may share a source if the source will still deliver every event that the watch
+//!     lacks: the source starts at the watch's next revision or before, and has not delivered an
+//!     event of that revision or a later one. The source must not be behind the watch, because old
+//!     events would delay new ones.
+//!  3. No events are kept for a client that reads slowly. Its watches leave their sources. Once it
+//!     has read, they continue at the first revision that they lack.
+//!  4. A source without watches is closed.
+//!  5. A compaction ends only those watches of a source that lack events from before the compacted
+//!     revision.
+//!
+//! Worked example: 100 clients watch the prefix `a` and share one source. A client comes back after
+//! a pause and wants the events since revision 70, while the source is at 90. It gets a source of
+//! its own, which delivers the revisions 70 to 90. Then it shares the first source.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_client::watches::COMPACTED;
+use holdfast_net::call::StreamId;
+use holdfast_net::payload::{Payload, PayloadBuilder};
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::mvccpb::Event;
+use prost::Message;
+
+/// The properties that watches must have in common to share a source.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Kind {
+    /// The token, whose permissions count.
+    pub token: Option<String>,
+    /// The encoded request, without the fields that may differ.
+    request: Vec<u8>,
+}
+
+/// A watch of a client: its call, and its id within the call.
+pub type WatchId = (StreamId, i64);
+
+/// The number of a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SourceId(pub u64);
+
+/// An action for the caller.
+#[derive(Debug)]
+pub enum Step {
+    /// Send a message to a client.
+    Tell(StreamId, Payload),
+    /// Open a source at a member. [`Watches::request`] returns its request.
+    Open(SourceId),
+    /// Close a source.
+    Close(SourceId),
+    /// Ask the member for the progress of a source.
+    AskProgress(SourceId),
+}
+
+struct Watch {
+    kind: Rc<Kind>,
+    /// The first revision whose events the client lacks. 0 if the watch starts with new events, and
+    /// their first revision is not known yet.
+    next: i64,
+    /// The newest known revision when the client asked for the watch.
+    floor: i64,
+    /// Whether the watch starts with new events. The first answer tells the client where they
+    /// begin.
+    is_open: bool,
+    wants_progress: bool,
+    /// Whether the client was told that the watch exists.
+    is_told: bool,
+    source: Option<SourceId>,
+}
+
+struct Source {
+    kind: Rc<Kind>,
+    /// The source delivers every event from this revision on. `None` until the member has named the
+    /// revision.
+    from: Option<i64>,
+    /// The revision of the newest event that it has delivered.
+    last: i64,
+    /// It has delivered every event up to this revision.
+    done: i64,
+    /// The member's revision when it created the source's watch.
+    goal: i64,
+    is_created: bool,
+    watches: BTreeSet<WatchId>,
+}
+
+impl Source {
+    /// Whether it has delivered all events up to `goal`, so that all further events are new.
+    fn is_current(&self) -> bool {
+        self.is_created && self.done >= self.goal
+    }
+}
+
+#[derive(Default)]
+struct Client {
+    is_full: bool,
+    /// The newest known revision when the client asked for the progress of its watches. `None` if
+    /// no such question is open.
+    asked: Option<i64>,
+    next_id: i64,
+}
+
+/// The watches of all clients, and their sources.
+#[derive(Default)]
+pub struct Watches {
+    clients: BTreeMap<StreamId, Client>,
+    watches: BTreeMap<WatchId, Watch>,
+    sources: BTreeMap<SourceId, Source>,
+    /// The sources of each kind. The first one that is current takes over the watches of the
+    /// others.
+    kinds: BTreeMap<Rc<Kind>, Vec<SourceId>>,
+    next_source: u64,
+    /// The number of answers with events that members did not have to send, because the client
+    /// shares its source with another one.
+    saved: u64,
+    steps: VecDeque<Step>,
+    /// The newest revision in any answer.
+    seen: i64,
+    /// The header of the newest answer, for the proxy's own answers.
+    header: pb::ResponseHeader,
+}
+
+impl Watches {
+    /// The next action for the caller.
+    pub fn step(&mut self) -> Option<Step> {
+        self.steps.pop_front()
+    }
+
+    /// The number of watches, and the number of sources.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.watches.len(), self.sources.len())
+    }
+
+    /// The number of answers with events that members did not have to send.
+    pub fn saved(&self) -> u64 {
+        self.saved
+    }
+
+    /// The header of the newest answer.
+    pub fn header(&self) -> pb::ResponseHeader {
+        self.header
+    }
+
+    /// The calls whose watches share a source.
+    pub fn streams(&self, id: SourceId) -> BTreeSet<StreamId> {
+        let watches = self.sources.get(&id).map(|source| &source.watches);
+        watches.into_iter().flatten().map(|(stream, _)| *stream).collect()
+    }
+
+    /// Records the header of an answer, if it is the newest.
+    pub fn note(&mut self, header: &pb::ResponseHeader) {
+        if header.revision >= self.seen {
+            self.seen = header.revision;
+            self.header = *header;
+        }
+    }
+
+    /// Handles a client's request for a watch.
+    pub fn create(&mut self, stream: StreamId, token: Option<String>, ask: pb::WatchCreateRequest) {
+        if ask.start_revision < 0 {
+            return self.refuse(stream, &refusal(COMPACTED));
+        }
+        let client = self.clients.entry(stream).or_default();
+        let mut id = ask.watch_id;
+        if id == 0 {
+            while self.watches.contains_key(&(stream, client.next_id)) {
+                client.next_id += 1;
+            }
+            id = client.next_id;
+            client.next_id += 1;
+        } else if self.watches.contains_key(&(stream, id)) {
+            let reason = "mvcc: duplicate watch ID provided on the WatchStream";
+            return self.refuse(stream, &refusal(reason));
+        }
+        let (next, wants_progress) = (ask.start_revision, ask.progress_notify);
+        let common = pb::WatchCreateRequest {
+            start_revision: 0,
+            progress_notify: true,
+            watch_id: 0,
+            // Members need not split large answers: the connection to the client takes messages of
+            // any size.
+            fragment: false,
+            ..ask
+        };
+        let kind = Rc::new(Kind { token, request: common.encode_to_vec() });
+        let kind = self.kinds.get_key_value(&kind).map_or(kind.clone(), |(known, _)| known.clone());
+        let floor = self.seen;
+        let is_open = next == 0;
+        let watch =
+            Watch { kind, next, floor, is_open, wants_progress, is_told: false, source: None };
+        self.watches.insert((stream, id), watch);
+        self.join((stream, id));
+    }
+
+    /// Ends a watch at its client's request.
+    pub fn cancel(&mut self, stream: StreamId, id: i64) {
+        if self.watches.contains_key(&(stream, id)) {
+            // Clients expect the message that a watch exists before the one that it has ended.
+            self.introduce((stream, id));
+            self.part((stream, id));
+            self.watches.remove(&(stream, id));
+            let answer = pb::WatchResponse { watch_id: id, canceled: true, ..Default::default() };
+            self.tell(stream, &answer);
+        }
+    }
+
+    /// Handles a client's question for the progress of its watches.
+    pub fn ask_progress(&mut self, stream: StreamId) {
+        let seen = self.seen;
+        self.clients.entry(stream).or_default().asked = Some(seen);
+        self.ask_again(stream);
+        self.answer_progress(stream);
+    }
+
+    /// Whether a client has asked for progress, and was not answered yet.
+    pub fn awaits_progress(&self, stream: StreamId) -> bool {
+        self.clients.get(&stream).is_some_and(|client| client.asked.is_some())
+    }
+
+    /// Asks the members again, for a client that waits for progress. They may have been behind the
+    /// last time, or the question was lost.
+    pub fn ask_again(&mut self, stream: StreamId) {
+        if !self.awaits_progress(stream) {
+            return;
+        }
+        let of_client = self.watches.range((stream, i64::MIN)..=(stream, i64::MAX));
+        let sources: BTreeSet<SourceId> = of_client.filter_map(|(_, watch)| watch.source).collect();
+        self.steps.extend(sources.into_iter().map(Step::AskProgress));
+    }
+
+    /// Removes a client that has gone, with its watches.
+    pub fn leave(&mut self, stream: StreamId) {
+        for id in self.ids_of(stream) {
+            self.part(id);
+            self.watches.remove(&id);
+        }
+        self.clients.remove(&stream);
+    }
+
+    /// Takes the watches of a slow client off their sources (law 3).
+    pub fn fill(&mut self, stream: StreamId) {
+        if let Some(client) = self.clients.get_mut(&stream) {
+            client.is_full = true;
+            self.ids_of(stream).into_iter().for_each(|id| self.part(id));
+        }
+    }
+
+    /// Lets the watches of a slow client continue, because it has read.
+    pub fn drain(&mut self, stream: StreamId) {
+        let Some(client) = self.clients.get_mut(&stream) else { return };
+        if std::mem::take(&mut client.is_full) {
+            self.ids_of(stream).into_iter().for_each(|id| self.join(id));
+        }
+    }
+
+    /// The token and the request for a source, at its start and after each break of its connection.
+    pub fn request(&self, source: SourceId) -> Option<(Option<String>, pb::WatchCreateRequest)> {
+        let source = self.sources.get(&source)?;
+        let request = pb::WatchCreateRequest::decode(&source.kind.request[..]);
+        let mut request = request.expect("it was encoded here");
+        request.start_revision = source.from.map_or(0, |from| from.max(source.done + 1));
+        Some((source.kind.token.clone(), request))
+    }
+
+    /// Whether a source only lets some watches catch up with the main source. The caller then asks
+    /// regularly for its progress.
+    pub fn is_second(&self, id: SourceId) -> bool {
+        self.sources.get(&id).is_some_and(|source| self.main(&source.kind) != Some(id))
+    }
+
+    /// The main source of a kind, which takes over the watches of the others.
+    fn main(&self, kind: &Rc<Kind>) -> Option<SourceId> {
+        let is_current = |id: &SourceId| self.sources.get(id).is_some_and(Source::is_current);
+        self.kinds.get(kind)?.iter().copied().find(is_current)
+    }
+
+    /// Handles a member's answer for a source.
+    pub fn hear(&mut self, id: SourceId, answer: pb::WatchResponse) {
+        let header = answer.header.unwrap_or_default();
+        self.note(&header);
+        if !self.sources.contains_key(&id) {
+            return;
+        }
+        if answer.canceled || answer.compact_revision != 0 {
+            return self.end(id, &answer);
+        }
+        if answer.created {
+            self.begin(id, header.revision);
+        } else if answer.events.is_empty() {
+            self.progress(id, header);
+        } else {
+            self.bring(id, &header, &answer.events);
+        }
+        self.merge(id);
+    }
+
+    /// Closes a source. Returns the calls of its watches, which the caller must end.
+    pub fn lose(&mut self, id: SourceId) -> BTreeSet<StreamId> {
+        let streams = self.streams(id);
+        self.close(id);
+        streams
+    }
+
+    fn ids_of(&self, stream: StreamId) -> Vec<WatchId> {
+        let range = self.watches.range((stream, i64::MIN)..=(stream, i64::MAX));
+        range.map(|(id, _)| *id).collect()
+    }
+
+    /// Whether a watch may share a source (law 2).
+    fn fits(watch: &Watch, source: &Source) -> bool {
+        match (watch.next, source.from) {
+            // Both start with new events, and their first revision is not known yet.
+            (0, None) => true,
+            (_, None) | (0, Some(_)) => false,
+            (next, Some(from)) => {
+                let is_behind = !source.is_current() && source.done + 1 < next;
+                from <= next && source.last < next && !is_behind
+            }
+        }
+    }
+
+    /// Lets a watch share a source, or opens one for it.
+    fn join(&mut self, id: WatchId) {
+        let seen = self.seen;
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        if self.clients.get(&id.0).is_some_and(|client| client.is_full) || watch.source.is_some() {
+            return;
+        }
+        let sources = self.kinds.entry(watch.kind.clone()).or_default();
+        if watch.next == 0 {
+            // The watch starts after all revisions that the source has delivered, or that any
+            // answer has shown.
+            let known = sources.iter().filter_map(|id| self.sources.get(id));
+            let news = known.filter(|source| source.is_current()).find_map(|source| {
+                let news = source.last.max(seen) + 1;
+                source.from.is_some_and(|from| from <= news).then_some(news)
+            });
+            watch.next = news.unwrap_or(0);
+        }
+        let found = sources
+            .iter()
+            .copied()
+            .find(|id| self.sources.get(id).is_some_and(|source| Watches::fits(watch, source)));
+        let source = found.unwrap_or_else(|| {
+            self.next_source += 1;
+            let new = SourceId(self.next_source);
+            sources.push(new);
+            let from = (watch.next > 0).then_some(watch.next);
+            let source = Source {
+                kind: watch.kind.clone(),
+                from,
+                last: 0,
+                done: from.map_or(0, |from| from - 1),
+                goal: 0,
+                is_created: false,
+                watches: BTreeSet::new(),
+            };
+            self.sources.insert(new, source);
+            self.steps.push_back(Step::Open(new));
+            new
+        });
+        watch.source = Some(source);
+        let source = self.sources.get_mut(&source).expect("it was found, or made");
+        source.watches.insert(id);
+        if source.is_created {
+            self.introduce(id);
+        }
+    }
+
+    /// Takes a watch off its source, and closes the source if that was its last watch.
+    fn part(&mut self, id: WatchId) {
+        let source = self.watches.get_mut(&id).and_then(|watch| watch.source.take());
+        let Some(source) = source else { return };
+        if let Some(known) = self.sources.get_mut(&source) {
+            known.watches.remove(&id);
+            if known.watches.is_empty() {
+                self.close(source);
+            }
+        }
+    }
+
+    fn close(&mut self, id: SourceId) {
+        let Some(source) = self.sources.remove(&id) else { return };
+        for watch in source.watches {
+            if let Some(watch) = self.watches.get_mut(&watch) {
+                watch.source = None;
+            }
+        }
+        if let Some(sources) = self.kinds.get_mut(&source.kind) {
+            sources.retain(|other| *other != id);
+            if sources.is_empty() {
+                self.kinds.remove(&source.kind);
+            }
+        }
+        self.steps.push_back(Step::Close(id));
+    }
+
+    /// Handles the message that a member has created a source's watch. It comes again after each
+    /// break of the connection.
+    fn begin(&mut self, id: SourceId, revision: i64) {
+        let Some(source) = self.sources.get_mut(&id) else { return };
+        source.is_created = true;
+        let from = *source.from.get_or_insert(revision + 1);
+        source.done = source.done.max(from - 1);
+        source.goal = revision;
+        if !source.is_current() {
+            self.steps.push_back(Step::AskProgress(id));
+        }
+        for watch in source.watches.clone() {
+            if let Some(known) = self.watches.get_mut(&watch)
+                && known.next == 0
+            {
+                known.next = from.max(known.floor + 1);
+            }
+            self.introduce(watch);
+        }
+    }
+
+    /// Tells a client that its watch exists, unless it knows.
+    fn introduce(&mut self, id: WatchId) {
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        if std::mem::replace(&mut watch.is_told, true) {
+            return;
+        }
+        // A client that reconnects continues after this revision.
+        let revision = if watch.is_open { watch.floor.max(watch.next - 1) } else { self.seen };
+        let header = pb::ResponseHeader { revision, ..self.header };
+        let answer = pb::WatchResponse {
+            header: Some(header),
+            watch_id: id.1,
+            created: true,
+            ..Default::default()
+        };
+        self.tell(id.0, &answer);
+    }
+
+    /// Passes events on to the watches of a source. They arrive in the order of their revisions,
+    /// and those of one revision arrive together.
+    fn bring(&mut self, id: SourceId, header: &pb::ResponseHeader, events: &[Event]) {
+        let Some(source) = self.sources.get_mut(&id) else { return };
+        let Some(newest) = events.iter().map(revision).max() else { return };
+        (source.last, source.done) = (source.last.max(newest), source.done.max(newest));
+        let watches = source.watches.clone();
+        self.saved += (watches.len() as u64).saturating_sub(1);
+        let all = encode(events);
+        let oldest = events.iter().map(revision).min().unwrap_or(newest);
+        let mut streams = BTreeSet::new();
+        for (stream, watch_id) in watches {
+            let Some(watch) = self.watches.get_mut(&(stream, watch_id)) else { continue };
+            let news = match watch.next {
+                next if next > newest => continue,
+                next if next <= oldest => all.clone(),
+                next => {
+                    let news = events.iter().filter(|event| revision(event) >= next);
+                    encode(&news.cloned().collect::<Vec<_>>())
+                }
+            };
+            watch.next = newest + 1;
+            let head = pb::WatchResponse { header: Some(*header), watch_id, ..Default::default() };
+            let mut message = PayloadBuilder::sharing(BytesMut::new());
+            message.extend_from_slice(&head.encode_to_vec());
+            message.share(&news);
+            self.steps.push_back(Step::Tell(stream, message.finish().0));
+            streams.insert(stream);
+        }
+        streams.into_iter().for_each(|stream| self.answer_progress(stream));
+    }
+
+    /// Notes that a source has delivered everything up to a revision.
+    fn progress(&mut self, id: SourceId, header: pb::ResponseHeader) {
+        let Some(source) = self.sources.get_mut(&id) else { return };
+        let revision = header.revision;
+        source.done = source.done.max(revision);
+        let mut streams = BTreeSet::new();
+        for (stream, watch_id) in source.watches.clone() {
+            let Some(watch) = self.watches.get_mut(&(stream, watch_id)) else { continue };
+            // A watch that starts later has no progress yet.
+            if watch.next == 0 || watch.next > revision + 1 {
+                continue;
+            }
+            watch.next = revision + 1;
+            streams.insert(stream);
+            if watch.wants_progress {
+                let header = Some(header);
+                self.tell(stream, &pb::WatchResponse { header, watch_id, ..Default::default() });
+            }
+        }
+        streams.into_iter().for_each(|stream| self.answer_progress(stream));
+    }
+
+    /// Answers a client's question for progress, once all its watches are far enough.
+    fn answer_progress(&mut self, stream: StreamId) {
+        let asked = self.clients.get(&stream).and_then(|client| client.asked);
+        let Some(asked) = asked else { return };
+        let of_client = self.watches.range((stream, i64::MIN)..=(stream, i64::MAX));
+        let told = of_client.map(|(_, watch)| watch.next - 1).min().unwrap_or(asked);
+        if told < asked {
+            return;
+        }
+        if let Some(client) = self.clients.get_mut(&stream) {
+            client.asked = None;
+        }
+        // A watch that starts in the future must not raise the revision in the answer.
+        let header = pb::ResponseHeader { revision: told.min(self.seen), ..self.header };
+        let answer = pb::WatchResponse { header: Some(header), watch_id: -1, ..Default::default() };
+        self.tell(stream, &answer);
+    }
+
+    /// Moves watches that have caught up to the main source.
+    fn merge(&mut self, id: SourceId) {
+        let Some(source) = self.sources.get(&id) else { return };
+        let Some(first) = self.main(&source.kind) else { return };
+        let (main, all) = (&self.sources[&first], &self.kinds[&source.kind]);
+        let mut moved = Vec::new();
+        for other in all.iter().filter(|other| **other != first) {
+            let other = &self.sources[other];
+            let fits = |id: &&WatchId| {
+                self.watches
+                    .get(*id)
+                    .is_some_and(|watch| watch.is_told && Watches::fits(watch, main))
+            };
+            moved.extend(other.watches.iter().filter(fits).copied());
+        }
+        for id in moved {
+            self.part(id);
+            if let (Some(watch), Some(main)) =
+                (self.watches.get_mut(&id), self.sources.get_mut(&first))
+            {
+                watch.source = Some(first);
+                main.watches.insert(id);
+            }
+        }
+    }
+
+    /// Ends the watches of a source that a member has refused or ended, except those that a
+    /// compaction does not affect (law 5).
+    fn end(&mut self, id: SourceId, why: &pb::WatchResponse) {
+        let watches = self.sources.get(&id).map(|source| source.watches.clone());
+        self.close(id);
+        for (stream, watch_id) in watches.unwrap_or_default() {
+            let next = self.watches.get(&(stream, watch_id)).map_or(0, |watch| watch.next);
+            if why.compact_revision != 0 && next >= why.compact_revision {
+                self.join((stream, watch_id));
+                continue;
+            }
+            let Some(watch) = self.watches.remove(&(stream, watch_id)) else { continue };
+            if !watch.is_told {
+                self.refuse(stream, why);
+                continue;
+            }
+            let answer = pb::WatchResponse {
+                header: why.header,
+                watch_id,
+                canceled: true,
+                compact_revision: why.compact_revision,
+                cancel_reason: why.cancel_reason.clone(),
+                ..Default::default()
+            };
+            self.tell(stream, &answer);
+        }
+    }
+
+    /// Refuses a client's request for a watch.
+    fn refuse(&mut self, stream: StreamId, why: &pb::WatchResponse) {
+        let answer = pb::WatchResponse {
+            header: Some(why.header.unwrap_or(self.header)),
+            watch_id: -1,
+            created: true,
+            canceled: true,
+            compact_revision: why.compact_revision,
+            cancel_reason: why.cancel_reason.clone(),
+            ..Default::default()
+        };
+        self.tell(stream, &answer);
+    }
+
+    fn tell(&mut self, stream: StreamId, answer: &pb::WatchResponse) {
+        let mut answer = answer.clone();
+        answer.header.get_or_insert(self.header);
+        self.steps.push_back(Step::Tell(stream, Bytes::from(answer.encode_to_vec()).into()));
+    }
+}
+
+fn refusal(reason: &str) -> pb::WatchResponse {
+    pb::WatchResponse { cancel_reason: reason.to_owned(), ..Default::default() }
+}
+
+fn revision(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// The part of an encoded response that has the events. The encoded parts of a message can be
+/// concatenated.
+fn encode(events: &[Event]) -> Bytes {
+    pb::WatchResponse { events: events.to_vec(), ..Default::default() }.encode_to_vec().into()
+}
+
+#[cfg(test)]
+mod tests;

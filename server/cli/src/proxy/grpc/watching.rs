@@ -1,0 +1,237 @@
+//! Connects [`Watches`] with the calls of clients on one side, and with calls to members on the
+//! other.
+//!
+//! Laws:
+//!  1. If the connection of a source breaks, the source continues at another member, after the last
+//!     revision that it has delivered.
+//!  2. If there is no leader for longer than an election takes, the watch calls of clients that
+//!     require a leader end. Other clients wait.
+//!  3. If a member refuses a source permanently, for example because of an expired token, the calls
+//!     of its watches end with the reason.
+//!
+//! Worked example: a member with 40 sources is killed. Each source continues at another member, and
+//! no client notices.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_client::client::Queue;
+use holdfast_client::link::Fault;
+use holdfast_net::call::{self, Call, Method, Reply, StreamId};
+use holdfast_net::grpc::Taken;
+use holdfast_net::proto::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use prost::Message;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, spawn_local};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::calls::{CallInput, Proxy, broken, metadata};
+use super::watches::{SourceId, Step, Watches};
+
+/// How long members may be without a leader, or out of reach, before the calls that require a
+/// leader end.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+
+/// The pause between two attempts to continue a source.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a source is asked for its progress, if its watches are to move to the main source, or
+/// if a client waits for the answer.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// The most requests to a member that can wait to be sent.
+const ASKS_MAX: usize = 16;
+
+/// The watches of clients, and the running sources.
+#[derive(Default)]
+pub struct Watching {
+    watches: RefCell<Watches>,
+    sources: RefCell<BTreeMap<SourceId, Source>>,
+}
+
+struct Source {
+    task: AbortHandle,
+    /// Sends further requests to the member. The call ends when this is dropped.
+    asks: Option<mpsc::Sender<Bytes>>,
+}
+
+impl Watching {
+    /// The header of the newest answer.
+    pub fn header(&self) -> pb::ResponseHeader {
+        self.watches.borrow().header()
+    }
+
+    /// Records the header of an answer.
+    pub fn note(&self, header: &pb::ResponseHeader) {
+        self.watches.borrow_mut().note(header);
+    }
+
+    /// The number of clients' watches, and the number of sources.
+    pub fn counts(&self) -> (usize, usize) {
+        self.watches.borrow().counts()
+    }
+
+    /// The number of answers with events that members did not have to send.
+    pub fn saved(&self) -> u64 {
+        self.watches.borrow().saved()
+    }
+
+    fn ask(&self, source: SourceId, request: RequestUnion) {
+        let request = pb::WatchRequest { request_union: Some(request) }.encode_to_vec();
+        let sources = self.sources.borrow();
+        if let Some(asks) = sources.get(&source).and_then(|source| source.asks.as_ref()) {
+            // A lost request does no harm: it is repeated soon, or the connection is made again.
+            drop(asks.try_send(request.into()));
+        }
+    }
+}
+
+/// Removes a client's watches when its call ends for any reason.
+struct Leaves(Rc<Proxy>, StreamId);
+
+impl Drop for Leaves {
+    fn drop(&mut self) {
+        self.0.watching.watches.borrow_mut().leave(self.1);
+        self.0.settle();
+    }
+}
+
+impl Proxy {
+    /// Serves a client's watch call.
+    pub(super) async fn watch(
+        self: &Rc<Proxy>,
+        call: &Call,
+        line: &mut CallInput,
+    ) -> Result<(), Status> {
+        let stream = call.stream;
+        let _leaves = Leaves(self.clone(), stream);
+        loop {
+            let awaits_progress = self.watching.watches.borrow().awaits_progress(stream);
+            tokio::select! {
+                biased;
+                message = line.messages.recv() => {
+                    let Some(message) = message else { return Ok(()) };
+                    let request = pb::WatchRequest::decode(message).map_err(broken)?;
+                    let mut watches = self.watching.watches.borrow_mut();
+                    match request.request_union {
+                        Some(RequestUnion::CreateRequest(ask)) => {
+                            watches.create(stream, call.metadata.token.clone(), ask);
+                        }
+                        Some(RequestUnion::CancelRequest(ask)) => watches.cancel(stream, ask.watch_id),
+                        Some(RequestUnion::ProgressRequest(_)) => watches.ask_progress(stream),
+                        None => {}
+                    }
+                }
+                () = line.room.notified() => self.watching.watches.borrow_mut().drain(stream),
+                () = sleep(ASK_EVERY), if awaits_progress => {
+                    self.watching.watches.borrow_mut().ask_again(stream);
+                }
+            }
+            self.settle();
+        }
+    }
+
+    /// Carries out the steps of [`Watches`].
+    fn settle(self: &Rc<Proxy>) {
+        loop {
+            let step = self.watching.watches.borrow_mut().step();
+            match step {
+                None => return,
+                Some(Step::Tell(stream, message)) => {
+                    let reply = Reply::Message { stream, message, last: false };
+                    if self.streams.reply(reply) == Taken::Full {
+                        self.watching.watches.borrow_mut().fill(stream);
+                    }
+                }
+                Some(Step::Open(id)) => {
+                    let task = spawn_local(self.clone().follow(id)).abort_handle();
+                    self.watching.sources.borrow_mut().insert(id, Source { task, asks: None });
+                }
+                Some(Step::Close(id)) => {
+                    let source = self.watching.sources.borrow_mut().remove(&id);
+                    if let Some(source) = source {
+                        source.task.abort();
+                    }
+                }
+                Some(Step::AskProgress(id)) => {
+                    let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+                    self.watching.ask(id, request);
+                }
+            }
+        }
+    }
+
+    /// Runs a source until it is closed.
+    async fn follow(self: Rc<Proxy>, id: SourceId) {
+        let mut lost = Some(Instant::now());
+        loop {
+            let Err(status) = self.hear(id, &mut lost).await;
+            if is_final(&status) {
+                let streams = self.watching.watches.borrow_mut().lose(id);
+                streams.into_iter().for_each(|stream| self.end(stream, Err(status.clone())));
+                return self.settle();
+            }
+            // The time counts from here, not from the last answer: a member may have been silent
+            // for hours before its connection broke.
+            if lost.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX {
+                let streams = self.watching.watches.borrow().streams(id);
+                for stream in self.that_require_leader(streams) {
+                    self.end(stream, Err(Status::unavailable("etcdserver: no leader")));
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Receives answers from a member until the call ends. `lost` is the time since which no member
+    /// answers.
+    async fn hear(
+        self: &Rc<Proxy>,
+        id: SourceId,
+        lost: &mut Option<Instant>,
+    ) -> Result<Infallible, Status> {
+        let request = self.watching.watches.borrow().request(id);
+        let (token, mut request) = request.ok_or_else(|| Status::cancelled("it is closed"))?;
+        self.space.watch(&mut request);
+        let (asks, queue) = mpsc::channel(ASKS_MAX);
+        if let Some(source) = self.watching.sources.borrow_mut().get_mut(&id) {
+            source.asks = Some(asks);
+        }
+        self.watching.ask(id, RequestUnion::CreateRequest(request));
+        let given = call::Metadata { require_leader: true, token, ..Default::default() };
+        let metadata = metadata(&given)?;
+        let link = self.upstream.link().await?;
+        let answers = link.converse(Method::Watch.path(), metadata, Queue(queue)).await;
+        let mut answers = answers.map_err(|fault| fault.status)?;
+        loop {
+            let is_second = self.watching.watches.borrow().is_second(id);
+            let answer = tokio::select! {
+                biased;
+                answer = answers.message() => answer.map_err(|status| Fault::of(status).status)?,
+                () = sleep(ASK_EVERY), if is_second => {
+                    let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+                    self.watching.ask(id, request);
+                    continue;
+                }
+            };
+            let answer =
+                answer.ok_or_else(|| Status::unavailable("the member has ended the call"))?;
+            let mut answer = pb::WatchResponse::decode(answer).map_err(broken)?;
+            *lost = None;
+            self.space.events(&mut answer.events);
+            self.watching.watches.borrow_mut().hear(id, answer);
+            self.settle();
+        }
+    }
+}
+
+/// Whether another attempt would fail, too (law 3). The rule is that of etcd's client.
+fn is_final(status: &Status) -> bool {
+    !matches!(status.code(), Code::Unavailable | Code::Internal)
+}

@@ -1,0 +1,130 @@
+//! Lists the part of an archive that a member needs to continue it.
+//!
+//! Law: the number of requests does not depend on the pieces of the log before the wanted entry,
+//! of which there may be hundreds of thousands.
+//!
+//! Worked example: an archive has one timeline. One request shows that there is no other. Four more
+//! list its owners, its snapshots, its completion records, and the log after the newest snapshot.
+
+use futures_util::StreamExt;
+use holdfast_archive::catalog::Listing;
+use holdfast_archive::name::{BASES, COMPLETE, Content, OWNERS, Timeline};
+use holdfast_core::id::Index;
+
+use super::{Contents, Folder};
+
+impl Folder {
+    /// Lists what [`Listing::surveyed`] selects.
+    ///
+    /// # Errors
+    /// The directory or bucket cannot be read.
+    pub(crate) async fn survey(&self, scope: Option<(Timeline, Index)>) -> Result<Listing, String> {
+        let timelines = match scope {
+            Some((timeline, _)) => vec![timeline],
+            None => [Timeline::FIRST].into_iter().chain(self.later_timelines().await?).collect(),
+        };
+        let mut all = Listing::default();
+        for timeline in timelines {
+            let mut contents = Contents::default();
+            for folder in [OWNERS, BASES, COMPLETE] {
+                let folder = self.at(&format!("{}{folder}", timeline.folder()));
+                self.collect(self.place.store.list(Some(&folder)), &mut contents).await?;
+            }
+            let bases = contents.found.iter().filter_map(|found| match found.object.name.content {
+                Content::Base(end) => Some(end.at.index),
+                _ => None,
+            });
+            let after = scope.map_or(bases.max().unwrap_or_default(), |(_, after)| after);
+            contents.found.extend(self.list(Some((timeline, after))).await?.found);
+            all.objects.extend(contents.found.iter().map(|found| found.object));
+            all.owners.extend(contents.owners);
+        }
+        Ok(all)
+    }
+
+    /// The timelines that have a folder of their own.
+    async fn later_timelines(&self) -> Result<Vec<Timeline>, String> {
+        let store = &self.place.store;
+        let timeline = |folder: &str| {
+            let timeline = Timeline(folder.parse().ok()?);
+            (timeline.folder() == format!("{folder}/")).then_some(timeline)
+        };
+        if self.is_directory() {
+            let listed = store.list_with_delimiter(Some(&self.path)).await;
+            let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
+            return Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect());
+        }
+        // Some stores walk through all objects to list folders. But digits sort before the letters
+        // of the first timeline's folders, so the first object of each timeline is enough.
+        let (mut timelines, mut listed) = (Vec::new(), store.list(Some(&self.path)));
+        while let Some(meta) = listed.next().await {
+            let meta = meta.map_err(|error| self.place.failed(&error))?;
+            let name = self.name_of(&meta.location);
+            if name.bytes().next() > Some(b'9') {
+                break;
+            }
+            let found = name.split_once('/').and_then(|(folder, _)| timeline(folder));
+            if let Some(found) = found.filter(|found| !timelines.contains(found)) {
+                timelines.push(found);
+                // `0` is the character after the slash.
+                listed =
+                    store.list_with_offset(Some(&self.path), &self.at(&format!("{}0", found.0)));
+            }
+        }
+        Ok(timelines)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use holdfast_archive::name::{Moment, Name, Owner};
+    use holdfast_core::id::{ClusterId, Position};
+    use object_store::ObjectStoreExt;
+    use object_store::memory::InMemory;
+
+    use super::*;
+    use crate::archive::location::ArchiveLocation;
+
+    fn names(listing: Listing) -> Vec<String> {
+        let objects = listing.objects.iter().map(|object| object.name.to_string());
+        let mut names: Vec<_> =
+            objects.chain(listing.owners.iter().map(Owner::to_string)).collect();
+        names.sort();
+        names
+    }
+
+    #[tokio::test]
+    async fn a_survey_is_a_part_of_the_whole_listing() {
+        for url in ["s3://bucket", "/directory"] {
+            let store = Arc::new(InMemory::new());
+            let folder = ArchiveLocation { store, folder: "a".into(), url: url.into() };
+            let folder = folder.of(ClusterId(7));
+            let end = |index| Moment { at: Position::new(index, 1), ..Moment::default() };
+            for timeline in [1, 2, 3, 10, 20, 21].map(Timeline) {
+                let logs = (1..9).map(|last| Content::Log { first: Index(last), end: end(last) });
+                let others =
+                    [Content::Base(end(1)), Content::Base(end(5)), Content::Complete(end(8))];
+                for content in logs.chain(others) {
+                    let name = Name { timeline, content };
+                    folder.put(&name, Bytes::new(), false).await.expect("is written");
+                }
+                folder.sign(&[Owner { timeline, birth: 1 }]).await.expect("is written");
+            }
+            for other in ["02/notes", "2", "2.txt", "2x/notes", "notes"] {
+                let path = folder.at(other);
+                folder.place.store.put(&path, Bytes::new().into()).await.expect("is written");
+            }
+            let all = folder.list(None).await.expect("is listed").listing();
+            for (scope, count) in [(None, 6 * 7), (Some((Timeline(2), Index(2))), 10)] {
+                let surveyed = names(folder.survey(scope).await.expect("is listed"));
+                assert_eq!(
+                    (surveyed.len(), &surveyed),
+                    (count, &names(all.clone().surveyed(scope)))
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Time limits that count only the time in which a connection moves no byte.
+//!
+//! Law: time counts only while somebody waits. A reader that pauses for an hour causes no timeout.
+//!
+//! Worked example: with a limit of 30 seconds, 16 MiB go through an uplink of 10 kB a second in
+//! half an hour. A server that stops sending in the middle of an object causes an error after 30
+//! seconds.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Counts the bytes of one connection.
+#[derive(Clone)]
+pub struct Meter {
+    limit: Duration,
+    read: Arc<AtomicU64>,
+    written: Arc<AtomicU64>,
+}
+
+impl Meter {
+    pub fn new(limit: Duration) -> Meter {
+        Meter { limit, read: Arc::default(), written: Arc::default() }
+    }
+
+    pub fn on(&self, stream: TcpStream) -> Metered {
+        Metered { stream, meter: self.clone() }
+    }
+
+    /// Waits for `work` as long as bytes move.
+    pub async fn while_moving<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
+        self.wait(work, 0).await
+    }
+
+    /// Waits for the answer to a request. Bytes that have left this machine may still wait in a
+    /// proxy or in the server's kernel, where their progress is not visible. So each MiB that was
+    /// sent adds the limit once more, up to [`BUFFERED_MIB_MAX`].
+    pub async fn while_sending<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
+        self.wait(work, BUFFERED_MIB_MAX << 20).await
+    }
+
+    async fn wait<T>(&self, work: impl Future<Output = T>, buffered_max: u64) -> io::Result<T> {
+        let moved = || (self.read.load(Relaxed), self.written.load(Relaxed));
+        let (mut work, mut idle) = (pin!(work), 0);
+        loop {
+            let before = moved();
+            if let Ok(done) = timeout(self.limit / CHECKS, &mut work).await {
+                return Ok(done);
+            }
+            idle = if moved() == before { idle + 1 } else { 0 };
+            let further = (before.1.min(buffered_max) * u64::from(CHECKS)) >> 20;
+            if u64::from(idle) >= u64::from(CHECKS) + further {
+                let why = format!("no byte has moved for {:?}", self.limit / CHECKS * idle);
+                return Err(io::Error::new(io::ErrorKind::TimedOut, why));
+            }
+        }
+    }
+}
+
+/// A connection whose bytes are counted.
+pub struct Metered {
+    stream: TcpStream,
+    meter: Meter,
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.meter.read.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.meter.written.fetch_add(written as u64, Relaxed);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts))?;
+        self.meter.written.fetch_add(written as u64, Relaxed);
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// How often progress is checked within the limit.
+const CHECKS: u32 = 10;
+
+/// About the largest buffer that Linux gives a socket by default.
+const BUFFERED_MIB_MAX: u64 = 4;

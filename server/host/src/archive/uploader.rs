@@ -1,0 +1,266 @@
+//! The depot of a real member: a thread that writes the archive's objects to a directory or bucket.
+//!
+//! Laws:
+//!  1. The driver's thread never waits for this thread.
+//!  2. The member's messages report the first failure, and the first success after it. They do so
+//!     for each [`Topic`] separately. The metrics count every failure.
+//!  3. A snapshot takes bounded memory, whatever its size.
+//!  4. No order has a time limit, because a slow store may need any time. A request to a bucket
+//!     fails by itself when it makes no progress.
+//!
+//! Worked example: the bucket cannot be reached for a minute. The messages are one warning, and
+//! then "the archive can be written again".
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use holdfast_archive::archiver::{Done, Order};
+use holdfast_archive::name::Name;
+use holdfast_archive::time::Time;
+use holdfast_core::mvcc::Budget;
+use holdfast_member::archive::ArchiveStore;
+use holdfast_member::backup::making::Making;
+use holdfast_member::edge::ThreadWake;
+use holdfast_storage::snapshot::Snapshot;
+use object_store::buffered::BufWriter;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tracing::{info, warn};
+
+use super::keys::{PublicKeys, Sealing};
+use super::location::Folder;
+
+/// The pause between two attempts to open the archive.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Most records and bytes that one step of a snapshot reads.
+const STEP: (usize, usize) = (4096, 1 << 20);
+
+/// The nice value of the thread: below the threads that serve clients.
+const PRIORITY: i32 = 5;
+
+type Finished = Arc<Mutex<Vec<Done>>>;
+
+/// The depot of a real member.
+pub struct ArchiveThread {
+    /// Orders for the thread. An order for a snapshot comes with the snapshot's content.
+    orders: UnboundedSender<(Order, Option<Snapshot>)>,
+    done: Finished,
+}
+
+impl ArchiveThread {
+    /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
+    ///
+    /// # Errors
+    /// The system gives no thread or no event loop.
+    pub fn start(
+        open: impl Fn() -> Result<Folder, String> + Send + 'static,
+        keys: Option<PublicKeys>,
+        wake: ThreadWake,
+    ) -> io::Result<ArchiveThread> {
+        let (orders, taken) = unbounded_channel();
+        let done = Finished::default();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let shared = done.clone();
+        let run = move || {
+            // If the system refuses this, the priority stays equal.
+            let _ = rustix::process::setpriority_process(None, PRIORITY);
+            let folder = wait_for(open);
+            let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
+            runtime.block_on(Arc::new(work).run(taken));
+            // A name server that does not answer must not hold up the end of the process.
+            runtime.shutdown_background();
+        };
+        std::thread::Builder::new().name("archive".to_owned()).spawn(run)?;
+        Ok(ArchiveThread { orders, done })
+    }
+}
+
+/// Opens the archive, however long that takes. Meanwhile the member serves clients.
+fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
+    let mut is_told = false;
+    loop {
+        match open() {
+            Ok(folder) => return folder,
+            Err(error) if !is_told => warn!(error, "the archive cannot be reached yet"),
+            Err(_) => {}
+        }
+        is_told = true;
+        std::thread::sleep(RETRY);
+    }
+}
+
+impl ArchiveStore for ArchiveThread {
+    fn time(&self) -> Time {
+        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {
+        let state = matches!(order, Order::Save(_)).then(state);
+        // This only fails if the thread has panicked, which the panic hook has reported. Then the
+        // archive lags, and the metrics show it.
+        let _ = self.orders.send((order, state));
+    }
+
+    fn take_done(&mut self, done: &mut Vec<Done>) {
+        done.append(&mut self.done.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+/// The thread's state.
+struct Work {
+    folder: Folder,
+    keys: Option<PublicKeys>,
+    done: Finished,
+    wake: ThreadWake,
+    /// Whether the last request has failed, for each topic.
+    fails: [AtomicBool; 4],
+}
+
+/// Requests that can fail while the others work.
+#[derive(Clone, Copy)]
+enum Topic {
+    Listings,
+    Writes,
+    Snapshots,
+    Deletes,
+}
+
+impl Work {
+    async fn run(self: Arc<Work>, mut orders: UnboundedReceiver<(Order, Option<Snapshot>)>) {
+        while let Some((order, state)) = orders.recv().await {
+            let work = self.clone();
+            // A snapshot may take long, and pieces of the log are written meanwhile.
+            tokio::spawn(async move {
+                let done = work.carry_out(order, state).await;
+                work.done.lock().unwrap_or_else(PoisonError::into_inner).extend(done);
+                (work.wake)();
+            });
+        }
+    }
+
+    async fn carry_out(&self, order: Order, state: Option<Snapshot>) -> Vec<Done> {
+        let done = match order {
+            Order::List(after) => {
+                let listed = self.folder.list(after).await;
+                Done::Listed(self.told(Topic::Listings, listed.map(|contents| contents.listing())))
+            }
+            Order::Survey(scope) => {
+                Done::Surveyed(self.told(Topic::Listings, self.folder.survey(scope).await))
+            }
+            Order::Write { name, segment, replaces } => {
+                let written = self.write(&name, segment.encode()).await;
+                return self.replace(written, replaces.as_slice()).await;
+            }
+            Order::Complete { name, replaces } => {
+                let written = self.folder.put(&name, Bytes::new(), false).await;
+                return self.replace(written.map(|()| 0), &replaces).await;
+            }
+            Order::Remove(names) => {
+                Done::Removed(self.told(Topic::Deletes, self.folder.remove(&names).await))
+            }
+            Order::Sign(owners) => {
+                Done::Signed(self.told(Topic::Writes, self.folder.sign(&owners).await))
+            }
+            Order::Save(name) => {
+                let state = state.expect("a snapshot has a content");
+                Done::Saved(self.told(Topic::Snapshots, self.save(&name, state).await))
+            }
+        };
+        vec![done]
+    }
+
+    /// Removes the objects that a new one replaces, if that one was written.
+    async fn replace(&self, written: Result<u64, String>, replaced: &[Name]) -> Vec<Done> {
+        let written = self.told(Topic::Writes, written);
+        let is_left = written.is_ok()
+            && !replaced.is_empty()
+            && self.told(Topic::Deletes, self.folder.remove(replaced).await).is_err();
+        [Done::Written(written)].into_iter().chain(is_left.then_some(Done::Left)).collect()
+    }
+
+    async fn write(&self, name: &Name, content: Bytes) -> Result<u64, String> {
+        let mut sealing = Sealing::begin(self.keys.as_ref());
+        let content = [sealing.add(content), sealing.end()].concat();
+        let bytes = content.len() as u64;
+        self.folder.put(name, content.into(), self.keys.is_some()).await?;
+        Ok(bytes)
+    }
+
+    async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
+        // If the store cannot be reached, reading all data first would be wasted.
+        self.folder.list(Some((name.timeline, name.end().at.index))).await?;
+        let mut writer = self.folder.write(name, self.keys.is_some());
+        let bytes = match self.make(state, &mut writer).await {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                // If the abort fails, too, the parts stay until a rule of the bucket removes them.
+                drop(writer.abort().await);
+                return Err(error);
+            }
+        };
+        // After the shutdown has begun, the writer takes no more data, and cannot be aborted.
+        writer.shutdown().await.map_err(|error| error.to_string())?;
+        info!(%name, bytes, "wrote a snapshot to the archive");
+        Ok(bytes)
+    }
+
+    /// Writes the snapshot while it is made.
+    async fn make(&self, state: Snapshot, writer: &mut BufWriter) -> Result<u64, String> {
+        let unreadable = |_| "this member cannot read its own data".to_owned();
+        let mut making = Making::new(state).map_err(unreadable)?;
+        let mut sealing = Sealing::begin(self.keys.as_ref());
+        let mut bytes = 0;
+        loop {
+            let made = making.next(&mut Budget::new(STEP.0, STEP.1)).map_err(unreadable)?;
+            let Some(piece) = made else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            bytes += self.store(writer, sealing.add(piece.blob)).await?;
+            if piece.is_last {
+                break;
+            }
+        }
+        bytes += self.store(writer, sealing.end()).await?;
+        Ok(bytes)
+    }
+
+    async fn store(&self, writer: &mut BufWriter, part: Bytes) -> Result<u64, String> {
+        let bytes = part.len() as u64;
+        if bytes > 0 {
+            writer.put(part).await.map_err(|error| error.to_string())?;
+        }
+        Ok(bytes)
+    }
+
+    /// Reports the first failure, and the first success after it (law 2).
+    fn told<T>(&self, topic: Topic, result: Result<T, String>) -> Result<T, ()> {
+        let failed = self.fails[topic as usize].swap(result.is_err(), Ordering::Relaxed);
+        let (failure, recovery) = match topic {
+            Topic::Listings => (
+                "the archive cannot be written, because it cannot be listed",
+                "the archive can be listed again",
+            ),
+            Topic::Writes => ("the archive cannot be written", "the archive can be written again"),
+            Topic::Snapshots => (
+                "no snapshot can be written to the archive",
+                "snapshots can be written to the archive again",
+            ),
+            Topic::Deletes => (
+                "objects of the archive cannot be deleted, so it grows beyond its limits",
+                "objects of the archive can be deleted again",
+            ),
+        };
+        match &result {
+            Err(error) if !failed => warn!(error, "{failure}"),
+            Ok(_) if failed => info!("{recovery}"),
+            _ => {}
+        }
+        result.map_err(drop)
+    }
+}

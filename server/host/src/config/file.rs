@@ -1,0 +1,304 @@
+//! Reads `--config-file`: etcd's settings in a YAML or JSON file, in place of all flags and
+//! variables.
+//!
+//! `yaml.rs` has the syntax, and `keys.rs` the names of the keys.
+//!
+//! Laws:
+//!  1. Every value that etcd accepts is accepted. A value may also have the form that its flag
+//!     takes: `5s`, a list as one text, `"100"`.
+//!  2. The error for a refused value names its file, line and key.
+//!  3. A key without effect causes a warning, unless it has no value. etcd does not warn.
+//!
+//! Worked example: line 9 of `etcd.yml`, `client-cert-auth: ja` below `client-transport-security:`,
+//! is refused with
+//! `etcd.yml:9: client-transport-security.client-cert-auth: "ja" is not true or false`.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::flags::{Flag, Kind, Support};
+use super::scan::{Values, check};
+use super::{ConfigError, value};
+use keys::Key;
+use yaml::{Setting, Value};
+
+/// The configuration file that values come from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The path of the file.
+    pub path: String,
+    /// The line of each flag that the file sets.
+    lines: BTreeMap<&'static str, usize>,
+}
+
+impl Origin {
+    /// Adds to an error the line of the flag that its message names first.
+    pub fn explain(&self, mut error: ConfigError) -> ConfigError {
+        let named = |flag: &str| {
+            let (_, rest) = error.message.split_once(&format!("--{flag}"))?;
+            let goes_on = |next: char| next.is_ascii_alphanumeric() || next == '-';
+            (!rest.starts_with(goes_on)).then_some(rest.len())
+        };
+        let places = self.lines.iter().filter_map(|(flag, line)| Some((named(flag)?, line)));
+        error.exit_code = 1;
+        if let Some((_, line)) = places.max() {
+            error.message = format!("{} ({}:{line})", error.message, self.path);
+        }
+        error
+    }
+}
+
+/// The values of a file.
+pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, ConfigError> {
+    let text =
+        text(bytes).map_err(|why| ConfigError::unfit(format!("--config-file {path}: {why}")))?;
+    let document = yaml::parse(&text).map_err(|flaw| at(path, flaw.line, &flaw.what))?;
+    let mut taken = FileSettings::default();
+    for setting in &document.settings {
+        taken
+            .take(setting)
+            .map_err(|why| at(path, setting.line, &format!("{}: {why}", shown(&setting.key))))?;
+    }
+    let mut warnings = taken.warnings(path);
+    warnings.extend(document.repeated.iter().map(|twice| {
+        format!(
+            "{path}:{}: {} is also in line {}, whose value counts",
+            twice.first, twice.key, twice.last
+        )
+    }));
+    if let Some(line) = document.second {
+        warnings.push(format!("{path}:{line}: a second document begins here, which is not read"));
+    }
+    warnings.truncate(WARNINGS_MAX);
+    let mut values = Values { warnings, ..Values::default() };
+    for (flag, value) in taken.values {
+        values.set(flag, &value);
+    }
+    values.client_common_names = taken.client_common_names;
+    values.origin = Some(Origin { path: path.to_owned(), lines: taken.lines });
+    Ok(values)
+}
+
+fn text(bytes: io::Result<Vec<u8>>) -> Result<String, String> {
+    let bytes = bytes.map_err(|error| format!("the file cannot be read: {error}"))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!(
+            "the file has {} bytes, at most {FILE_BYTES_MAX} are read",
+            bytes.len()
+        ));
+    }
+    let text = String::from_utf8(bytes);
+    let text =
+        text.map_err(|_| "the file is no text in UTF-8: save it in that encoding".to_owned())?;
+    // Some editors on Windows put a byte order mark first, and text from web pages can have
+    // no-break spaces.
+    Ok(text.trim_start_matches('\u{feff}').replace('\u{a0}', " "))
+}
+
+/// A key for a message. A password without quotes can become a part of a key: `password:x: y` and
+/// `password: {x: y}`.
+fn shown(key: &str) -> String {
+    match key.split_once("password.") {
+        Some((above, _)) => format!("{above}password"),
+        None => holdfast_tls::secrets::argument(key),
+    }
+}
+
+fn at(path: &str, line: usize, what: &str) -> ConfigError {
+    ConfigError::unfit(format!("{path}:{line}: {what}"))
+}
+
+/// The settings that have been read so far.
+#[derive(Default)]
+struct FileSettings {
+    values: Vec<(&'static Flag, String)>,
+    lines: BTreeMap<&'static str, usize>,
+    client_common_names: String,
+    /// Values under old names, which count only if the new name is not given.
+    renamed: Vec<(&'static Flag, String, usize)>,
+    dead: Vec<String>,
+    told: Vec<(usize, String)>,
+}
+
+impl FileSettings {
+    fn take(&mut self, setting: &Setting) -> Result<(), String> {
+        let Setting { key, line, value } = setting;
+        if *value == Value::Nothing {
+            return Ok(());
+        }
+        match keys::find(key) {
+            Key::Flag(flag) => {
+                if let Some(text) = text_of(flag, value)? {
+                    self.values.push((flag, text));
+                    self.lines.insert(flag.name, *line);
+                }
+            }
+            Key::Renamed(flag) => match text_of(flag, value) {
+                Ok(Some(text)) if flag.standing == Support::Served => {
+                    self.renamed.push((flag, text, *line));
+                }
+                _ => self.dead.push(format!("{key} (line {line})")),
+            },
+            Key::ClientCommonNames => self.client_common_names = one_text(value),
+            Key::Elsewhere(key) => {
+                self.told.push((
+                    *line,
+                    format!("{} has no effect here, as in etcd: its key is {key}", setting.key),
+                ));
+            }
+            Key::Unserved(why) => {
+                self.told.push((*line, format!("{key} has no effect here: {why}")));
+            }
+            Key::Dead => self.dead.push(format!("{key} (line {line})")),
+            Key::Unknown => {
+                if let Some((above, _)) = key.rsplit_once('.')
+                    && let Key::Flag(flag) = keys::find(above)
+                {
+                    return Err(format!("{above} takes {}", wanted(flag)));
+                }
+                if keys::has_keys_below(key) {
+                    return Err(
+                        "this key takes other keys, in lines that begin with more spaces".into()
+                    );
+                }
+                let meant = keys::nearest(key).map(|key| format!(": did you mean {key}?"));
+                let meant = meant.unwrap_or_default();
+                let key = shown(key);
+                self.told
+                    .push((*line, format!("the unknown key {key} is ignored, as by etcd{meant}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes over the values under old names, and returns the warnings: one line for each value
+    /// without effect, but only one line for all keys that have no effect in etcd 3.7 either.
+    fn warnings(&mut self, path: &str) -> Vec<String> {
+        for (flag, text, line) in std::mem::take(&mut self.renamed) {
+            if self.lines.contains_key(flag.name) {
+                self.dead.push(format!("experimental-{} (line {line})", flag.name));
+                continue;
+            }
+            self.told.push((
+                line,
+                format!("experimental-{0} is now {0}, and is read as that", flag.name),
+            ));
+            self.lines.insert(flag.name, line);
+            self.values.push((flag, text));
+        }
+        let told = self.told.iter().map(|(line, what)| format!("{path}:{line}: {what}"));
+        let mut warnings: Vec<String> = told.collect();
+        if !self.dead.is_empty() {
+            let dead = self.dead.join(", ");
+            warnings.push(format!("{path}: these keys have no effect, as in etcd 3.7: {dead}"));
+        }
+        warnings
+    }
+}
+
+/// A value in the form that its flag takes; `None` if it means the default.
+fn text_of(flag: &'static Flag, value: &Value) -> Result<Option<String>, String> {
+    let text = match value {
+        Value::Nothing => return Ok(None),
+        Value::List(items) if takes_list(flag) => items.join(","),
+        Value::List(_) => return Err(format!("this key takes {}", wanted(flag))),
+        Value::Text(text) => match flag.kind {
+            Kind::Switch => switch(text),
+            Kind::Count | Kind::Signed => whole(text),
+            Kind::Duration
+                if whole(text).bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') =>
+            {
+                format!("{}ns", whole(text))
+            }
+            _ => text.clone(),
+        },
+    };
+    let is_default = match flag.kind {
+        Kind::State | Kind::Urls => text.is_empty(),
+        _ => flag.name == "self-signed-cert-validity" && text == "0",
+    };
+    if is_default {
+        return Ok(None);
+    }
+    if check(flag, &text).is_err() {
+        return Err(match flag.kind {
+            Kind::Urls => check(flag, &text).expect_err("it has just failed"),
+            _ => format!("{:?} is not {}", one_text(value), wanted(flag)),
+        });
+    }
+    Ok(Some(text))
+}
+
+fn one_text(value: &Value) -> String {
+    match value {
+        Value::Nothing => String::new(),
+        Value::Text(text) => text.clone(),
+        Value::List(items) => items.join(","),
+    }
+}
+
+fn takes_list(flag: &Flag) -> bool {
+    flag.kind == Kind::Urls || LISTS.contains(&flag.name)
+}
+
+fn wanted(flag: &Flag) -> &'static str {
+    match flag.kind {
+        _ if takes_list(flag) => "a list, or one text with commas",
+        Kind::Text => "one text",
+        Kind::Switch => "true or false",
+        Kind::Count => "a whole number that is not negative",
+        Kind::Signed => "a whole number",
+        Kind::Duration => "a duration: nanoseconds, or a text such as 5s",
+        Kind::Urls => "a list of URLs",
+        Kind::State => "new or existing",
+        Kind::Stage => "write-only, write-only-skip-check, write-only-drop-data or gone",
+    }
+}
+
+/// YAML 1.1, which etcd reads, has more words for true and false than Go.
+fn switch(text: &str) -> String {
+    let known = match text.to_ascii_lowercase().as_str() {
+        "yes" | "y" | "on" => "true",
+        "no" | "n" | "off" => "false",
+        _ => text,
+    };
+    known.to_owned()
+}
+
+/// Brings a whole number into the form that flags take. Programs write large numbers as
+/// `8.589934592e+09`, and people put spaces around them.
+fn whole(text: &str) -> String {
+    let text = text.trim();
+    let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 9e15;
+    match text.parse::<f64>().ok().filter(exact) {
+        Some(number) if text.contains(['.', 'e', 'E']) && value::signed(text).is_err() => {
+            format!("{number:.0}")
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Flags whose values can be lists in a file, in addition to lists of URLs.
+const LISTS: [&str; 9] = [
+    "cipher-suites",
+    "client-cert-allowed-hostname",
+    "cors",
+    "discovery-endpoints",
+    "host-whitelist",
+    "initial-cluster",
+    "log-outputs",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+];
+
+/// The largest file that is read: a hundred times the size of one with every key and its
+/// explanation.
+const FILE_BYTES_MAX: usize = 1 << 20;
+
+/// The most warnings about one file.
+const WARNINGS_MAX: usize = 50;
+
+pub(super) mod keys;
+#[cfg(test)]
+mod tests;
+pub(super) mod yaml;

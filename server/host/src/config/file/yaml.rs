@@ -1,0 +1,465 @@
+//! Turns a YAML or JSON text into a list of settings, such as `client-transport-security.cert-file`
+//! in line 7 with the value `server.crt`.
+//!
+//! The crate `saphyr-parser` reads the syntax. This module turns its events into settings, and its
+//! errors into messages for the author of the file.
+//!
+//! `file.rs` interprets the values. All documents after the first are ignored.
+//!
+//! Laws: (1) every text gives a [`Document`] or a [`Flaw`] with its line; (2) the depth and the
+//! number of values are limited, including values that aliases repeat (`&a` and `*a`); (3) if a key
+//! occurs twice, its last value counts, and the result names the repeated key.
+//!
+//! Worked example: `log-outputs: [stdout, a.log]` is the setting `log-outputs` with a list of two
+//! texts.
+
+use std::collections::BTreeMap;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+
+/// The content of a text.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Document {
+    /// Its values, in their order.
+    pub settings: Vec<Setting>,
+    /// Keys that occur more than once.
+    pub repeated: Vec<Repeated>,
+    /// The line where a second document begins, which is not read.
+    pub second: Option<usize>,
+}
+
+/// A value with its place.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Setting {
+    /// The keys that lead to it, joined by dots.
+    pub key: String,
+    /// The line of its key, from 1.
+    pub line: usize,
+    /// The value.
+    pub value: Value,
+}
+
+/// The value of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// `key:`, `key: ~` or `key: null`.
+    Nothing,
+    /// One value, without its quotes.
+    Text(String),
+    /// `[a, b]`, or lines that begin with a dash.
+    List(Vec<String>),
+}
+
+/// A key that occurs more than once.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Repeated {
+    /// The whole key.
+    pub key: String,
+    /// The line whose value does not count.
+    pub first: usize,
+    /// The line whose value counts.
+    pub last: usize,
+}
+
+/// Why a text cannot be read.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Flaw {
+    /// The line, from 1.
+    pub line: usize,
+    /// What is wrong, and what to do.
+    pub what: String,
+}
+
+/// Reads a text.
+///
+/// # Errors
+/// The first part of the text that is no setting.
+pub fn parse(text: &str) -> Result<Document, Flaw> {
+    let mut reader = Reader {
+        text,
+        events: Parser::new_from_str(text),
+        named: BTreeMap::new(),
+        open: Vec::new(),
+        again: Vec::new(),
+        repeats: 0,
+        found: Document::default(),
+    };
+    loop {
+        match reader.next()? {
+            (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
+            (Event::StreamEnd, _) => return Ok(reader.found),
+            (Event::MappingStart(..), _) => {
+                reader.mapping("", 0)?;
+                reader.found.second = reader.rest()?;
+                return Ok(reader.found);
+            }
+            (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => {}
+            (_, line) => {
+                let what = "only lines of the form \"key: value\" can stand here, with a space after the colon";
+                return Err(Flaw { line, what: what.into() });
+            }
+        }
+    }
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    events: Parser<'a, StrInput<'a>>,
+    /// The events of each value with an anchor (`&a`), by the parser's number for the anchor.
+    named: BTreeMap<usize, Vec<Placed<'a>>>,
+    /// The anchored values that have not ended, each with the number of open lists and mappings in
+    /// it.
+    open: Vec<(usize, usize)>,
+    /// The events of an alias (`*a`) that are still to be returned, the next one last.
+    again: Vec<Placed<'a>>,
+    /// The number of events that aliases have repeated.
+    repeats: usize,
+    found: Document,
+}
+
+/// An event and its line.
+type Placed<'a> = (Event<'a>, usize);
+
+impl<'a> Reader<'a> {
+    /// The next event and its line. An alias repeats the events of its value, with their original
+    /// lines.
+    fn next(&mut self) -> Result<Placed<'a>, Flaw> {
+        loop {
+            let (event, line) = match self.again.pop() {
+                Some(next) => next,
+                None => {
+                    let next = self.read()?;
+                    self.remember(&next);
+                    next
+                }
+            };
+            let Event::Alias(name) = event else { return Ok((event, line)) };
+            let value =
+                self.named.get(&name).filter(|_| self.open.iter().all(|(of, _)| *of != name));
+            let value =
+                value.ok_or_else(|| Flaw { line, what: "a value contains itself".into() })?;
+            self.repeats += value.len();
+            if self.repeats > REPEATS_MAX {
+                return Err(Flaw { line, what: "too many values are used again (*)".into() });
+            }
+            self.again.extend(value.iter().rev().cloned());
+        }
+    }
+
+    /// The parser's next event and its line.
+    fn read(&mut self) -> Result<Placed<'a>, Flaw> {
+        match self.events.next_event() {
+            Some(Ok((event, span))) => Ok((event, span.start.line())),
+            Some(Err(error)) => Err(self.explain(error.marker().line(), error.info())),
+            None => Ok((Event::StreamEnd, 0)),
+        }
+    }
+
+    /// Records the events of anchored values.
+    fn remember(&mut self, next: &Placed<'a>) {
+        let (name, begins, ends) = match &next.0 {
+            Event::Scalar(_, _, name, _) => (*name, false, false),
+            Event::SequenceStart(name, _) | Event::MappingStart(name, _) => (*name, true, false),
+            Event::SequenceEnd | Event::MappingEnd => (0, false, true),
+            _ => (0, false, false),
+        };
+        if name != 0 {
+            self.named.insert(name, Vec::new());
+            self.open.push((name, 0));
+        }
+        for (name, inside) in &mut self.open {
+            self.named.entry(*name).or_default().push(next.clone());
+            *inside = *inside + usize::from(begins) - usize::from(ends);
+        }
+        self.open.retain(|(_, inside)| *inside > 0);
+    }
+
+    /// The line of the next document, if there is one.
+    fn rest(&mut self) -> Result<Option<usize>, Flaw> {
+        loop {
+            match self.read()? {
+                (Event::DocumentStart(_), line) => return Ok(Some(line)),
+                (Event::StreamEnd, _) => return Ok(None),
+                _ => {}
+            }
+        }
+    }
+
+    /// Reads the rest of a mapping. `above` holds the keys that lead to it.
+    fn mapping(&mut self, above: &str, depth: usize) -> Result<(), Flaw> {
+        let mut lines: BTreeMap<String, usize> = BTreeMap::new();
+        let mut has_merged = false;
+        loop {
+            let (name, line) = match self.next()? {
+                (Event::MappingEnd, _) => return Ok(()),
+                (Event::Scalar(name, ScalarStyle::Plain, ..), line) if name == "<<" => {
+                    self.merge(above, depth, line)?;
+                    has_merged = true;
+                    continue;
+                }
+                (Event::Scalar(name, ..), line) => (name.into_owned(), line),
+                (_, line) => return Err(Flaw { line, what: "a key must be one word".into() }),
+            };
+            let key = if above.is_empty() { name } else { format!("{above}.{name}") };
+            if let Some(first) = lines.insert(key.clone(), line) {
+                self.forget(&key);
+                self.found.repeated.push(Repeated { key: key.clone(), first, last: line });
+            } else if has_merged {
+                self.forget(&key);
+            }
+            let value = match self.next()? {
+                (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => Value::Nothing,
+                (Event::Scalar(text, ..), _) => Value::Text(text.into_owned()),
+                (Event::SequenceStart(..), _) => Value::List(self.list(&key)?),
+                (Event::MappingStart(..), line) if depth == DEPTH_MAX => {
+                    return Err(Flaw { line, what: format!("{key}: too many levels") });
+                }
+                (Event::MappingStart(..), _) => {
+                    self.mapping(&key, depth + 1)?;
+                    continue;
+                }
+                (_, line) => return Err(Flaw { line, what: format!("{key}: there is no value") }),
+            };
+            if self.found.settings.len() == SETTINGS_MAX {
+                return Err(Flaw {
+                    line,
+                    what: format!("there are more than {SETTINGS_MAX} values"),
+                });
+            }
+            self.found.settings.push(Setting { key, line, value });
+        }
+    }
+
+    /// Reads a merge key (`<<: *a`), which inserts the keys of another mapping. Later keys replace
+    /// them.
+    fn merge(&mut self, above: &str, depth: usize, line: usize) -> Result<(), Flaw> {
+        match self.next()? {
+            (Event::MappingStart(..), _) if depth < DEPTH_MAX => self.mapping(above, depth + 1),
+            _ => Err(Flaw { line, what: "<<: only one mapping can stand here".into() }),
+        }
+    }
+
+    /// Reads the rest of a list.
+    fn list(&mut self, key: &str) -> Result<Vec<String>, Flaw> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd, _) => return Ok(items),
+                (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => {}
+                (Event::Scalar(text, ..), _) => items.push(text.into_owned()),
+                (_, line) => {
+                    let what = format!("{key}: a list can only have single values");
+                    return Err(Flaw { line, what });
+                }
+            }
+        }
+    }
+
+    /// Removes the earlier values of a key and of all keys below it.
+    fn forget(&mut self, key: &str) {
+        let is_below = |other: &str| {
+            other.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        self.found.settings.retain(|setting| !is_below(&setting.key));
+    }
+
+    /// Explains common mistakes in plain words, and all others in the words of the parser.
+    fn explain(&self, line: usize, cause: &str) -> Flaw {
+        let lines = || self.text.lines().enumerate().skip(line.saturating_sub(2)).take(2);
+        let indent = |text: &str| text[..text.len() - text.trim_start().len()].contains('\t');
+        if let Some((at, _)) = lines().find(|(_, text)| indent(text)) {
+            return Flaw {
+                line: at + 1,
+                what: "a tab begins this line: indent it with spaces".into(),
+            };
+        }
+        let lacks_space = |text: &str| {
+            let word = text.trim().split(':').next().unwrap_or_default();
+            text.contains(':')
+                && !text.contains(": ")
+                && !text.trim_end().ends_with(':')
+                && !word.is_empty()
+        };
+        if let Some((at, text)) = lines().find(|(_, text)| lacks_space(text)) {
+            let word = text.trim().split(':').next().unwrap_or_default();
+            // A line that begins with another word can be the rest of a password.
+            let is_key = |letter: char| letter.is_ascii_lowercase() || letter == '-';
+            let word = if word.chars().all(is_key) { word } else { holdfast_tls::secrets::HIDDEN };
+            return Flaw { line: at + 1, what: format!("write a space after \"{word}:\"") };
+        }
+        Flaw { line, what: format!("this is no YAML: {cause}") }
+    }
+}
+
+fn is_nothing(text: &str, style: ScalarStyle) -> bool {
+    style == ScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL")
+}
+
+/// The most levels of keys. etcd's own keys have at most four.
+const DEPTH_MAX: usize = 6;
+
+/// The most values. etcd has about 130 keys.
+const SETTINGS_MAX: usize = 1000;
+
+/// The most events that aliases may repeat. A key and its value are two events.
+const REPEATS_MAX: usize = 10 * SETTINGS_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(text: &str) -> String {
+        match parse(text) {
+            Err(flaw) => format!("{}! {}", flaw.line, flaw.what),
+            Ok(found) => {
+                let settings = found.settings.iter().map(|setting| {
+                    let value = match &setting.value {
+                        Value::Nothing => "-".to_owned(),
+                        Value::Text(text) => text.clone(),
+                        Value::List(items) => format!("{items:?}"),
+                    };
+                    format!("{} {}={value}", setting.line, setting.key)
+                });
+                let repeated = found.repeated.iter();
+                let repeated =
+                    repeated.map(|twice| format!("{}, {}: {}", twice.first, twice.last, twice.key));
+                settings.chain(repeated).collect::<Vec<_>>().join("; ")
+            }
+        }
+    }
+
+    /// Texts as people and programs write them, and the settings in them.
+    const TEXTS: &[(&str, &str)] = &[
+        ("", ""),
+        ("# nothing but a comment\n", ""),
+        ("---\n", ""),
+        ("name: m1\ndata-dir: /a b\n", "1 name=m1; 2 data-dir=/a b"),
+        ("name: 'm1' # one\r\nwal-dir:\r\ncors: \"*\"\r\n", "1 name=m1; 2 wal-dir=-; 3 cors=*"),
+        ("name:\tm1\t\n", "1 name=m1"),
+        ("a:\n  b: 1\n  c:\n    d: [x, 'y z']\ne: 2\n", "2 a.b=1; 4 a.c.d=[\"x\", \"y z\"]; 5 e=2"),
+        ("a:\n- x\n- y\n", "1 a=[\"x\", \"y\"]"),
+        (
+            "{\n\t\"name\": \"m1\",\n\t\"a\": {\"b\": true, \"c\": null}\n}\n",
+            "2 name=m1; 3 a.b=true; 3 a.c=-",
+        ),
+        ("a: 1\nb: 2\na: 3\n", "2 b=2; 3 a=3; 1, 3: a"),
+        ("a:\n  b: 1\n  c: 2\na:\n  b: 3\n", "5 a.b=3; 1, 4: a"),
+        ("a: ''\n", "1 a="),
+        ("a: null\nb: 'null'\n", "1 a=-; 2 b=null"),
+        ("a: |\n  x\n  y\n", "1 a=x\ny\n"),
+        ("a: &x 1\nb: *x\nc: [*x, 2]\n", "1 a=1; 2 b=1; 3 c=[\"1\", \"2\"]"),
+        ("a: &x\n  b: 1\nc: *x\n", "2 a.b=1; 2 c.b=1"),
+        (
+            "a: &x {b: &y [1, 2]}\nc: *x\nd: *y\n",
+            "1 a.b=[\"1\", \"2\"]; 1 c.b=[\"1\", \"2\"]; 3 d=[\"1\", \"2\"]",
+        ),
+        ("a: &x {b: 1, c: 2}\nd:\n  <<: *x\n  c: 3\n", "1 a.b=1; 1 a.c=2; 1 d.b=1; 4 d.c=3"),
+        ("a: 1\n---\nb: 2\n", "1 a=1"),
+    ];
+
+    #[test]
+    fn values_have_keys_and_lines() {
+        for (text, expected) in TEXTS {
+            assert_eq!(shown(text), *expected, "{text:?}");
+        }
+        assert_eq!(parse("a: 1\n---\nb: 2\n").expect("is read").second, Some(2));
+    }
+
+    const FLAWS: &[(&str, &str)] = &[
+        ("name: m1\n\tdata-dir: x\n", "2! a tab begins this line: indent it with spaces"),
+        ("a:\n\tb: 1\n", "2! a tab begins this line: indent it with spaces"),
+        ("name: m1\ndata-dir:x\n", "2! write a space after \"data-dir:\""),
+        (
+            "name:m1\n",
+            "1! only lines of the form \"key: value\" can stand here, with a space after the colon",
+        ),
+        (
+            "- a\n",
+            "1! only lines of the form \"key: value\" can stand here, with a space after the colon",
+        ),
+        ("a: 1\nb: *x\n", "2! this is no YAML: while parsing node, found unknown anchor"),
+        ("a: &x\n  b: *x\n", "2! a value contains itself"),
+        ("a: 1\n<<: 2\n", "2! <<: only one mapping can stand here"),
+        ("a: [[1]]\n", "1! a: a list can only have single values"),
+        (
+            "a: 'x\n",
+            "1! this is no YAML: while scanning a quoted scalar, found unexpected end of stream",
+        ),
+        ("a: {b: {c: {d: {e: {f: {g: {h: 1}}}}}}}\n", "1! a.b.c.d.e.f.g: too many levels"),
+    ];
+
+    #[test]
+    fn what_cannot_be_read_has_a_line_and_a_reason() {
+        for (text, expected) in FLAWS {
+            assert_eq!(shown(text), *expected, "{text:?}");
+        }
+        let many: String = (0..=SETTINGS_MAX).map(|at| format!("k{at}: 1\n")).collect();
+        assert_eq!(shown(&many), "1001! there are more than 1000 values");
+        let mut growing = String::from("k0: &k0 {a: 1}\n");
+        for at in 1..40 {
+            let of = format!("*k{}", at - 1);
+            growing += &format!("k{at}: &k{at} {{a: {of}, b: {of}}}\n");
+        }
+        assert!(shown(&growing).contains("! "), "it is refused");
+    }
+
+    /// Tests law 1 with texts made of all characters and words that have a meaning in YAML.
+    #[test]
+    fn no_text_panics() {
+        const PIECES: [&str; 32] = [
+            "a",
+            "b: ",
+            ": ",
+            "- ",
+            "\n",
+            "\n  ",
+            "\n\t",
+            "\r\n",
+            "[",
+            "]",
+            "{",
+            "}",
+            ",",
+            "'",
+            "\"",
+            "|",
+            ">",
+            "&x ",
+            "*x",
+            "!!str ",
+            "%YAML 1.2",
+            "---",
+            "...",
+            "#",
+            "\\",
+            "é",
+            "\u{feff}",
+            "\u{0}",
+            "? ",
+            "<<: ",
+            "~",
+            "@`",
+        ];
+        let mut state = 1_u32;
+        let mut next = || {
+            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            (state >> 16) as usize
+        };
+        for _ in 0..20_000 {
+            let text: String = (0..next() % 14).map(|_| PIECES[next() % PIECES.len()]).collect();
+            let lines = text.lines().count() + 1;
+            match parse(&text) {
+                Err(flaw) => assert!(
+                    (1..=lines).contains(&flaw.line) && !flaw.what.is_empty(),
+                    "{text:?}: {flaw:?}"
+                ),
+                Ok(found) => {
+                    assert!(
+                        found.settings.iter().all(|setting| setting.line <= lines),
+                        "{text:?}: {found:?}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The ids and the members that a new cluster gets from `--initial-cluster`.
+
+use holdfast_core::api::response::Member;
+use holdfast_core::id::{ClusterId, MemberId};
+use holdfast_member::identity::{cluster_id, member_id};
+
+use super::{Config, InitialMember};
+
+/// The id of a member in `--initial-cluster`.
+fn initial_id(member: &InitialMember, token: &str) -> MemberId {
+    member_id(member.peer_urls.iter().map(|url| url.as_str()), token)
+}
+
+/// The members that a new cluster starts with, in the order of their ids. Client URLs are missing
+/// until each member has published its own.
+pub fn initial_members(config: &Config) -> Vec<Member> {
+    let members = config.initial_cluster.iter().map(|member| Member {
+        id: initial_id(member, &config.initial_cluster_token),
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.iter().map(|url| url.to_string()).collect(),
+        client_urls: Vec::new(),
+        is_learner: false,
+    });
+    let mut members: Vec<Member> = members.collect();
+    members.sort_by_key(|member| member.id);
+    members
+}
+
+/// The ids of this member and its cluster, derived from the configuration.
+pub fn of(config: &Config) -> (MemberId, ClusterId) {
+    let token = &config.initial_cluster_token;
+    let own = config.initial_cluster.iter().find(|member| member.name == config.name);
+    let own = own.expect("a Config's initial cluster contains its name (law 2)");
+    let all = config.initial_cluster.iter().map(|member| initial_id(member, token));
+    (initial_id(own, token), cluster_id(all))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_member::identity::Hex;
+
+    use super::*;
+    use crate::config::Command;
+
+    fn config(args: &[&str]) -> Config {
+        let args: Vec<String> = args.iter().map(|arg| arg.to_string()).collect();
+        match Config::parse(&args, &[]).expect("is valid") {
+            Command::Run(config) => *config,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_default_member_is_the_one_of_the_tutorials() {
+        let (member, cluster) = of(&config(&[]));
+        assert_eq!(Hex::from(member).to_string(), "8e9e05c52164694d");
+        assert_eq!(Hex::from(cluster).to_string(), "cdf818194e3a8c32");
+    }
+
+    #[test]
+    fn every_member_derives_the_same_cluster() {
+        let list =
+            "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
+        let mut seen = Vec::new();
+        for (name, url) in
+            [("a", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2"), ("c", "http://127.0.0.1:3")]
+        {
+            let config = config(&["--name", name, "--initial-advertise-peer-urls", url, list]);
+            let (member, cluster) = of(&config);
+            let members = initial_members(&config);
+            assert!(members.is_sorted_by_key(|member| member.id));
+            let own = members.iter().find(|one| one.id == member).expect("is one of them");
+            assert_eq!((own.name.as_str(), own.peer_urls[0].as_str()), (name, url));
+            assert!(own.client_urls.is_empty());
+            seen.push((cluster, members));
+        }
+        assert_eq!(seen[0], seen[1]);
+        assert_eq!(seen[0], seen[2]);
+    }
+}

@@ -1,0 +1,411 @@
+//! Reads arguments and variables into one value for each flag, and checks the type of each value.
+//!
+//! `config.rs` checks whether the values fit together.
+//!
+//! Worked example: `--pre-vote false` switches pre-vote on, as in every Go program. The argument
+//! `false` remains, and is refused as `"false" is not a valid flag`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use holdfast_tls::secrets;
+
+use super::file::{self, Origin};
+use super::flags::{self, FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT, removed};
+use super::sections::cluster;
+use super::url::{self, MemberUrl};
+use super::{ConfigError, Machine, value};
+
+/// The request of a command line.
+pub enum Scanned {
+    /// `-h` or `--help`.
+    Help,
+    /// `--version`.
+    Version,
+    /// Anything else: start a member with these values.
+    Values(Values),
+}
+
+/// The value of each flag that was given. Each value is well-formed for its type.
+#[derive(Default)]
+pub struct Values {
+    pub(super) given: BTreeMap<&'static str, String>,
+    /// Warnings for the operator.
+    pub warnings: Vec<String>,
+    /// The configuration file that all values come from, if there is one.
+    pub origin: Option<Origin>,
+    /// The common names that clients' certificates may have. Only a file can set them.
+    pub client_common_names: String,
+}
+
+/// Reads the arguments and then the variables, or instead the file that they name.
+pub fn scan(
+    args: &[String],
+    env: &[(String, String)],
+    machine: &Machine<'_>,
+) -> Result<Scanned, ConfigError> {
+    let mut values = Values::default();
+    let mut at = 0;
+    while let Some((name, inline)) = args.get(at).map(|arg| split(arg)).transpose()?.flatten() {
+        at += 1;
+        if matches!(name, "h" | "help") {
+            return Ok(Scanned::Help);
+        }
+        let flag = known(name, &mut values.warnings)?;
+        let value = match inline {
+            Some(value) => value,
+            None if flag.kind == Kind::Switch => "true",
+            None => {
+                at += 1;
+                let value = args.get(at - 1).map(String::as_str);
+                value.ok_or_else(|| usage(format!("flag needs an argument: -{name}")))?
+            }
+        };
+        check(flag, value).map_err(|error| usage(malformed(flag, value, &error)))?;
+        values.set(flag, value);
+    }
+    // A bare `--` ends the flags.
+    at += usize::from(args.get(at).is_some_and(|arg| arg == "--"));
+    if let Some(stray) = args.get(at) {
+        return Err(stray_argument(stray, &args[..at]));
+    }
+    if values.switch("version") {
+        return Ok(Scanned::Version);
+    }
+    match values.file(env) {
+        Some(path) => {
+            values = values.replaced_by(file::read(&path, (machine.read)(Path::new(&path)))?)
+        }
+        None => values.read_environment(env)?,
+    }
+    values.warn_of_flags();
+    Ok(Scanned::Values(values))
+}
+
+/// The name of a flag and the value after `=`; `None` if the argument is no flag.
+fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, ConfigError> {
+    let Some(name) = arg.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
+        return Ok(None);
+    };
+    let name = name.strip_prefix('-').unwrap_or(name);
+    if name.is_empty() {
+        return Ok(None);
+    }
+    if name.starts_with('-') || name.starts_with('=') {
+        return Err(usage(format!("bad flag syntax: {}", secrets::argument(arg))));
+    }
+    Ok(Some(match name.split_once('=') {
+        Some((name, value)) => (name, Some(value)),
+        None => (name, None),
+    }))
+}
+
+/// The flag with this name, or with this old name from etcd 3.6, which manifests still use.
+fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
+    if let Some(flag) = flags::find(name) {
+        return Ok(flag);
+    }
+    if let Some(flag) = removed::renamed(name).and_then(flags::find) {
+        warnings.push(format!("--{name} is now --{}, and is read as that", flag.name));
+        return Ok(flag);
+    }
+    match removed::removed_in(name) {
+        Some((version, advice)) => {
+            Err(usage(format!("flag -{name} was removed from etcd in {version}: {advice}")))
+        }
+        None => {
+            let meant = flags::nearest_flag(name);
+            let meant = meant.map(|meant| format!(": did you mean --{meant}?"));
+            let meant = meant.unwrap_or_default();
+            let name = secrets::argument(name);
+            Err(usage(format!("flag provided but not defined: -{name}{meant}")))
+        }
+    }
+}
+
+/// Checks the type of a value. The errors are Go's.
+pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
+    match flag.kind {
+        // etcd does not look at the values of flags that it ignores.
+        _ if flag.standing == Support::Ignored => Ok(()),
+        Kind::Text => Ok(()),
+        Kind::Switch => value::switch(value).map(drop),
+        Kind::Count => value::count(value).map(drop),
+        Kind::Signed => value::signed(value).map(drop),
+        Kind::Duration => value::duration_ns(value).map(drop),
+        Kind::State if cluster::is_state(value) => Ok(()),
+        Kind::State => Err("invalid value, use new or existing".into()),
+        Kind::Stage if flags::STAGES.contains(&value) => Ok(()),
+        Kind::Stage => Err(format!("invalid value {value:?}")),
+        Kind::Urls => url::list(value).map(drop),
+    }
+}
+
+/// Whether a flag without effect is empty or has its default value, so that no warning is needed.
+/// Templates leave many flags empty.
+pub(super) fn asks_for_nothing(flag: &Flag, value: &str) -> bool {
+    match flag.kind {
+        Kind::Switch => value::switch(value) == value::switch(flag.default),
+        Kind::Count => value::count(value) == value::count(flag.default),
+        Kind::Duration => match value::duration_ns(value) {
+            Ok(0) if ZERO_IS_DEFAULT.contains(&flag.name) => true,
+            asked => asked == value::duration_ns(flag.default),
+        },
+        _ if value.is_empty() => !NEVER_EMPTY.contains(&flag.name),
+        _ => value == flag.default,
+    }
+}
+
+fn usage(message: String) -> ConfigError {
+    ConfigError::usage(format!("{message}\nRun 'holdfast --help' for the flags that are served."))
+}
+
+fn malformed(flag: &Flag, value: &str, error: &str) -> String {
+    match flag.kind {
+        Kind::Switch => format!("invalid boolean value {value:?} for -{}: {error}", flag.name),
+        _ => format!("invalid value {value:?} for flag -{}: {error}", flag.name),
+    }
+}
+
+fn invalid(variable: &str, value: &str, error: &str) -> ConfigError {
+    ConfigError::unfit(format!("invalid value {value:?} for {variable}: {error}"))
+}
+
+fn stray_argument(stray: &str, before: &[String]) -> ConfigError {
+    // A password with a space in it, or after `=` and a space, becomes an argument of its own.
+    let flag = before.iter().rev().find(|word| word.starts_with('-'));
+    let flag = flag.and_then(|flag| flag.split('=').next());
+    let stray = secrets::argument(stray);
+    match flag {
+        Some(flag) if secrets::is_secret_name(flag) || flag.ends_with("-user") => {
+            ConfigError::unfit(format!(
+                "the argument after the value of {flag} is not a valid flag"
+            ))
+        }
+        _ if before.is_empty() => ConfigError::unfit(format!(
+            "{stray:?} is not a valid flag: the first word may be ctl, util, gateway or grpc-proxy, and --help lists the flags"
+        )),
+        _ => ConfigError::unfit(format!("{stray:?} is not a valid flag")),
+    }
+}
+
+impl Values {
+    /// Sets a value that [`check`] has accepted.
+    pub(super) fn set(&mut self, flag: &'static Flag, value: &str) {
+        // An empty list of URLs changes nothing, as in etcd. Neither does an empty text for one of
+        // Holdfast's own flags with the default `auto`.
+        if value.is_empty() && (flag.kind == Kind::Urls || flag.default == "auto") {
+            self.given.entry(flag.name).or_insert_with(|| flag.default.to_owned());
+            return;
+        }
+        self.given.insert(flag.name, value.to_owned());
+    }
+
+    /// The path of the file that replaces flags and variables.
+    fn file(&self, env: &[(String, String)]) -> Option<String> {
+        let variable = env.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
+        let by_variable = variable.map(|(_, path)| path.as_str());
+        let path = Some(self.text("config-file")).filter(|path| !path.is_empty()).or(by_variable);
+        path.filter(|path| !path.is_empty()).map(str::to_owned)
+    }
+
+    /// The values of a file, with a warning about the flags that the file replaces.
+    fn replaced_by(self, mut file: Values) -> Values {
+        let mut lost = Vec::new();
+        for (name, value) in self.given {
+            if FOR_THE_PROCESS.contains(&name) {
+                file.given.entry(name).or_insert(value);
+            } else if name != "config-file" && name != "version" {
+                lost.push(format!("--{name}"));
+            }
+        }
+        if !lost.is_empty() {
+            let lost = lost.join(", ");
+            file.warnings
+                .push(format!("{lost}: without effect, because --config-file replaces all flags"));
+        }
+        file
+    }
+
+    fn read_environment(&mut self, env: &[(String, String)]) -> Result<(), ConfigError> {
+        let by_flag: BTreeSet<&str> = self.given.keys().copied().collect();
+        let (mut used, mut old) = (Vec::new(), Vec::new());
+        let given =
+            env.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
+        for (variable, value) in given {
+            let name = flags::of_variable(variable).unwrap_or_default();
+            if let Some(flag) = removed::renamed(&name).and_then(flags::find) {
+                old.push((flag, variable, value));
+                continue;
+            }
+            match flags::find(&name) {
+                None => self.warnings.push(unknown_variable(variable)),
+                Some(flag) if flag.name == "version" => {
+                    self.warnings.push(format!("environment variable {variable} is ignored"));
+                }
+                Some(flag) if by_flag.contains(flag.name) => {
+                    return Err(ConfigError {
+                        message: format!("{CONFLICT}: {variable}"),
+                        exit_code: 1,
+                    });
+                }
+                Some(flag) => used.push((flag, variable, value)),
+            }
+        }
+        for (flag, variable, value) in used {
+            check(flag, value).map_err(|error| invalid(variable, value, &error))?;
+            self.set(flag, value);
+        }
+        for (flag, variable, value) in old {
+            self.take_old(flag, variable, value);
+        }
+        Ok(())
+    }
+
+    /// Takes a variable with the name that a flag had in etcd 3.6. etcd 3.7 does not read it, so it
+    /// never prevents a start.
+    fn take_old(&mut self, flag: &'static Flag, variable: &str, value: &str) {
+        let new = flags::variable(flag.name);
+        let why = match check(flag, value) {
+            _ if self.given.contains_key(flag.name) => format!("--{} or {new} is set", flag.name),
+            Err(error) => format!("invalid value {value:?}: {error}"),
+            Ok(()) => {
+                self.warnings.push(format!("{variable} is now {new}, and is read as that"));
+                return self.set(flag, value);
+            }
+        };
+        self.warnings.push(format!("{variable} has no effect, as in etcd 3.7: {why}"));
+    }
+
+    /// One line for each flag that is accepted without effect.
+    fn warn_of_flags(&mut self) {
+        for flag in FLAGS.iter().filter(|flag| self.given.contains_key(flag.name)) {
+            let deprecated = flags::DEPRECATED.iter().find(|(name, _)| *name == flag.name);
+            if let Some((_, sentence)) = deprecated {
+                self.warnings.push((*sentence).to_owned());
+                continue;
+            }
+            match flag.standing {
+                Support::Accepted if asks_for_nothing(flag, self.text(flag.name)) => {}
+                Support::Accepted => self
+                    .warnings
+                    .push(format!("--{} is accepted and has no effect: {}", flag.name, flag.help)),
+                Support::Ignored => self.warnings.push(format!(
+                    "--{} is no longer supported and ignored, as by etcd",
+                    flag.name
+                )),
+                Support::Served => {}
+            }
+        }
+    }
+
+    /// Whether a flag or its variable was given.
+    pub fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
+    /// The value given, or the default.
+    pub fn text(&self, name: &str) -> &str {
+        self.given.get(name).map_or_else(|| default(name), String::as_str)
+    }
+
+    /// Whether a flag has its default value, given or not.
+    pub fn is_default(&self, name: &str) -> bool {
+        self.text(name) == default(name)
+    }
+
+    /// A switch.
+    pub fn switch(&self, name: &str) -> bool {
+        value::switch(self.text(name)).expect(CHECKED)
+    }
+
+    /// A number.
+    pub fn count(&self, name: &str) -> u64 {
+        value::count(self.text(name)).expect(CHECKED)
+    }
+
+    /// A number; 0 means the default, as in etcd.
+    pub fn count_above_zero(&self, name: &str) -> u64 {
+        match self.count(name) {
+            0 => value::count(default(name)).expect(CHECKED),
+            given => given,
+        }
+    }
+
+    /// A number that counts things in memory.
+    pub fn size(&self, name: &str) -> usize {
+        usize::try_from(self.count(name)).unwrap_or(usize::MAX)
+    }
+
+    /// A number that may be negative.
+    pub fn signed(&self, name: &str) -> i64 {
+        value::signed(self.text(name)).expect(CHECKED)
+    }
+
+    /// A duration.
+    pub fn duration_ns(&self, name: &str) -> i64 {
+        value::duration_ns(self.text(name)).expect(CHECKED)
+    }
+
+    /// A list of URLs.
+    pub fn urls(&self, name: &str) -> Vec<MemberUrl> {
+        url::list(self.text(name)).expect(CHECKED)
+    }
+}
+
+fn unknown_variable(variable: &str) -> String {
+    let name = variable.trim_start_matches("ETCD_").replace('_', "-");
+    let meant = flags::nearest_flag(&name).map(flags::variable);
+    let meant = meant.map(|meant| format!(": did you mean {meant}?")).unwrap_or_default();
+    format!("unrecognized environment variable {variable}{meant}")
+}
+
+/// Flags that count even if there is a file, as in etcd.
+const FOR_THE_PROCESS: [&str; 2] = ["raft-read-timeout", "raft-write-timeout"];
+
+fn default(name: &str) -> &'static str {
+    flags::find(name).expect("the flag is in the table").default
+}
+
+const CHECKED: &str = "check() and a test of the defaults accept only what parses";
+
+const CONFLICT: &str = "conflicting environment variable is shadowed by corresponding command-line \
+                        flag (either unset environment variable or disable flag))";
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::config::{Command, Config};
+
+    fn run_with(args: &[&str], env: &[(&str, &str)]) -> Config {
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        let env = env.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+        match Config::parse(&args, &env.collect::<Vec<_>>()) {
+            Ok(Command::Run(config)) => *config,
+            other => panic!("{args:?}: {other:?}"),
+        }
+    }
+
+    /// etcd 3.7 does not read the old variables. So they must neither prevent a start nor replace
+    /// the values of the new ones.
+    #[test]
+    fn variables_of_etcd_3_6_count_where_nothing_else_does() {
+        const OLD: &str = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL";
+        const NEW: &str = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL";
+        for (args, env, seconds, warning) in [
+            (&[][..], &[(OLD, "5s")][..], 5, "is read as that"),
+            (&[], &[(OLD, "5s"), (NEW, "7s")], 7, "has no effect, as in etcd 3.7"),
+            (&[], &[(NEW, "7s"), (OLD, "5s")], 7, "has no effect, as in etcd 3.7"),
+            (&["--watch-progress-notify-interval=9s"], &[(OLD, "5s")], 9, "has no effect"),
+            (&[], &[(OLD, "soon")], 600, "has no effect, as in etcd 3.7: invalid value \"soon\""),
+        ] {
+            let config = run_with(args, env);
+            assert_eq!(config.watch_progress_interval.as_secs(), seconds, "{args:?} {env:?}");
+            assert!(config.warnings[0].contains(warning), "{:?}", config.warnings);
+        }
+        let both =
+            [("ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME", "1h"), ("ETCD_CORRUPT_CHECK_TIME", "2h")];
+        assert_eq!(run_with(&[], &both).hash_checks.every, Some(Duration::from_secs(7200)));
+    }
+}

@@ -1,0 +1,114 @@
+//! Reads `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
+//!
+//! The files with the keys are read when the member starts.
+//!
+//! Worked example: `jwt,sign-method=RS256,pub-key=a,priv-key=b,ttl=10m` signs with RSA. `simple`
+//! and the empty text have no options.
+
+use std::time::Duration;
+
+use holdfast_member::auth::jwt::JwtOptions;
+use holdfast_member::auth::{BCRYPT_COST, SIMPLE_TTL};
+use holdfast_tls::secrets::HIDDEN;
+
+use crate::config::scan::Values;
+use crate::config::{ConfigError, value};
+
+/// The flags of authentication, with keys as file names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthFlags {
+    /// `--auth-token`
+    pub token: TokenFlag,
+    /// `--auth-token-ttl`, for simple tokens.
+    pub token_ttl: Duration,
+    /// `--bcrypt-cost`, within the range of bcrypt.
+    pub bcrypt_cost: u32,
+}
+
+/// The kinds of `--auth-token`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenFlag {
+    /// `simple`
+    Simple,
+    /// `jwt,…`
+    Jwt(JwtOptions),
+    /// The empty text: no tokens.
+    Nothing,
+}
+
+pub(in crate::config) fn read(
+    values: &Values,
+    warnings: &mut Vec<String>,
+) -> Result<AuthFlags, ConfigError> {
+    let given = values.count("bcrypt-cost");
+    let bcrypt_cost = match u32::try_from(given).ok().filter(|cost| COSTS.contains(cost)) {
+        Some(cost) => cost,
+        None => {
+            warnings.push(format!(
+                "use default bcrypt cost instead of the invalid given cost: --bcrypt-cost {given} \
+                 is not between {} and {}, and {BCRYPT_COST} is taken",
+                COSTS.start(),
+                COSTS.end()
+            ));
+            BCRYPT_COST
+        }
+    };
+    let token_ttl = match values.count("auth-token-ttl") {
+        0 => SIMPLE_TTL,
+        seconds => Duration::from_secs(seconds),
+    };
+    let token = token(values.text("auth-token"), warnings).map_err(ConfigError::unfit)?;
+    Ok(AuthFlags { token, token_ttl, bcrypt_cost })
+}
+
+/// The costs that bcrypt supports.
+const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
+
+/// No error quotes the text, which can contain a key in place of its file.
+fn token(text: &str, warnings: &mut Vec<String>) -> Result<TokenFlag, String> {
+    let refused = |why: String| format!("auth: invalid auth options: --auth-token: {why}");
+    let mut parts = text.split(',');
+    let kind = parts.next().unwrap_or_default();
+    let mut options: Vec<(&str, &str)> = Vec::new();
+    for (number, part) in (1..).zip(parts) {
+        let pair = part.split_once('=').filter(|(_, value)| !value.contains('='));
+        let (name, value) =
+            pair.ok_or_else(|| refused(format!("option {number} is not name=value")))?;
+        if options.iter().any(|(known, _)| *known == name) {
+            return Err(refused(format!("option {number} is given twice")));
+        }
+        options.push((name, value));
+    }
+    match kind {
+        "simple" => Ok(TokenFlag::Simple),
+        "" => Ok(TokenFlag::Nothing),
+        "jwt" => jwt(&options, warnings).map(TokenFlag::Jwt).map_err(refused),
+        _ => Err(refused("it begins with neither simple nor jwt".to_owned())),
+    }
+}
+
+fn jwt(options: &[(&str, &str)], warnings: &mut Vec<String>) -> Result<JwtOptions, String> {
+    let mut jwt = JwtOptions::default();
+    for (name, value) in options {
+        match *name {
+            "sign-method" => jwt.sign_method = (*value).to_owned(),
+            "pub-key" => jwt.pub_key = (*value).to_owned(),
+            "priv-key" => jwt.priv_key = (*value).to_owned(),
+            "ttl" if value.is_empty() => {}
+            "ttl" => {
+                let ns = value::duration_ns(value).map_err(|_| "ttl is no duration such as 10m")?;
+                // With a negative `ttl`, tokens have expired as soon as they are made, as in etcd.
+                jwt.ttl = Some(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)));
+            }
+            name => {
+                // The end of a key in base64 looks like an option without a value.
+                let name = if value.is_empty() { HIDDEN } else { name };
+                warnings.push(format!("unknown JWT options: {name}"));
+            }
+        }
+    }
+    if jwt.sign_method.is_empty() {
+        return Err("sign-method is missing".to_owned());
+    }
+    Ok(jwt)
+}

@@ -1,0 +1,257 @@
+//! Reads the TLS flags for clients and for peers.
+//!
+//! The files are read when the member starts, and again when they change.
+//!
+//! Laws: (1) a URL with `https` needs a certificate, which is given or made; (2) a URL that does
+//! not use the given certificate causes a warning, as in etcd.
+//!
+//! Worked example: with `--cert-file=a --key-file=b --trusted-ca-file=c`, clients must present
+//! certificates, but their common names are not used as user names. They are with
+//! `--client-cert-auth`.
+
+use std::path::{Path, PathBuf};
+
+use holdfast_tls::names::Allowed;
+use holdfast_tls::suites::Protocol;
+use holdfast_tls::{KeyFiles, Side, TlsOptions, TlsSettings};
+
+use crate::config::scan::Values;
+use crate::config::{Config, ConfigError, MemberUrl};
+
+/// The TLS flags of both kinds of connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFlags {
+    /// Connections with clients.
+    pub clients: TlsOptions,
+    /// Connections with other members.
+    pub peers: TlsOptions,
+}
+
+pub(in crate::config) fn read(
+    values: &Values,
+    warnings: &mut Vec<String>,
+) -> Result<TlsFlags, ConfigError> {
+    let (oldest, newest) = (values.text("tls-min-version"), values.text("tls-max-version"));
+    let protocol = Protocol::parse(oldest, newest, values.text("cipher-suites"), warnings);
+    let protocol = protocol.map_err(ConfigError::unfit)?;
+    let validity_years = values.count("self-signed-cert-validity");
+    // As in etcd, the flag only matters if a certificate is made.
+    if validity_years == 0 && (values.switch("auto-tls") || values.switch("peer-auto-tls")) {
+        return Err(ConfigError::unfit(
+            "selfSignedCertValidity is invalid,it should be greater than 0: --self-signed-cert-validity is 0",
+        ));
+    }
+    let path =
+        |flag: &str| Some(values.text(flag)).filter(|text| !text.is_empty()).map(PathBuf::from);
+    let allowed =
+        Allowed::parse(&values.client_common_names, values.text("client-cert-allowed-hostname"));
+    let clients = TlsOptions {
+        side: Side::Clients,
+        own: key_files(values, "cert-file", "key-file")?,
+        // A member never connects to clients.
+        outgoing: None,
+        trusted_ca: path("trusted-ca-file"),
+        revoked: path("client-crl-file"),
+        cert_auth: values.switch("client-cert-auth"),
+        allowed: allowed.map_err(ConfigError::unfit)?,
+        checks_address: false,
+        auto: values.switch("auto-tls"),
+        validity_years,
+        protocol: protocol.clone(),
+    };
+    let common_names = values.text("peer-cert-allowed-cn");
+    let allowed = Allowed::parse(common_names, values.text("peer-cert-allowed-hostname"));
+    let peers = TlsOptions {
+        side: Side::Peers,
+        own: key_files(values, "peer-cert-file", "peer-key-file")?,
+        outgoing: key_files(values, "peer-client-cert-file", "peer-client-key-file")?,
+        trusted_ca: path("peer-trusted-ca-file"),
+        revoked: path("peer-crl-file"),
+        cert_auth: values.switch("peer-client-cert-auth"),
+        allowed: allowed.map_err(ConfigError::unfit)?,
+        checks_address: !values.switch("peer-skip-client-san-verification"),
+        auto: values.switch("peer-auto-tls"),
+        validity_years,
+        protocol,
+    };
+    // Metrics are often served without TLS while clients use TLS, so such URLs cause no warning.
+    let mut metrics = values.urls("listen-metrics-urls");
+    metrics.retain(MemberUrl::is_secure);
+    if let Some(url) = metrics.first().filter(|_| clients.own.is_none() && !clients.auto) {
+        return Err(ConfigError::unfit(format!(
+            "client TLS key/cert (--cert-file, --key-file) must be provided for metrics \
+             secure url {url}"
+        )));
+    }
+    let (grpc, http) = (values.urls("listen-client-urls"), values.urls("listen-client-http-urls"));
+    check(&clients, &[grpc, http, metrics].concat(), warnings)?;
+    check(&peers, &values.urls("listen-peer-urls"), warnings)?;
+    Ok(TlsFlags { clients, peers })
+}
+
+fn key_files(values: &Values, cert: &str, key: &str) -> Result<Option<KeyFiles>, ConfigError> {
+    match (values.text(cert), values.text(key)) {
+        ("", "") => Ok(None),
+        (certificate, secret) if !certificate.is_empty() && !secret.is_empty() => {
+            Ok(Some(KeyFiles { certificate: certificate.into(), key: secret.into() }))
+        }
+        (certificate, secret) => Err(ConfigError::unfit(format!(
+            "KeyFile and CertFile must both be present[key: {secret}, cert: {certificate}]: \
+             give both --{cert} and --{key}"
+        ))),
+    }
+}
+
+/// Checks laws 1 and 2.
+fn check(
+    options: &TlsOptions,
+    urls: &[MemberUrl],
+    warnings: &mut Vec<String>,
+) -> Result<(), ConfigError> {
+    let side = options.side.name();
+    if options.auto && options.own.is_some() {
+        warnings.push(format!("ignoring {side} auto TLS since certs given"));
+    } else if options.auto && options.demands_certificate() {
+        let [auto, auth, ca] =
+            ["auto-tls", "client-cert-auth", "trusted-ca-file"].map(|flag| options.side.flag(flag));
+        warnings.push(format!(
+            "{auto} asks nobody for a certificate, as in etcd: {auth} and {ca} have no effect beside it"
+        ));
+    }
+    for url in urls {
+        if url.is_secure() && options.own.is_none() && !options.auto {
+            let [cert, key] = ["cert-file", "key-file"].map(|flag| options.side.flag(flag));
+            return Err(ConfigError::unfit(format!(
+                "TLS key/cert ({cert}, {key}) must be provided for {side} url {url} with HTTPS scheme"
+            )));
+        }
+        if !url.is_secure() && options.own.is_some() {
+            warnings.push(format!(
+                "scheme is http or unix while key and cert files are present; ignoring key and cert files: {url}"
+            ));
+        }
+        if !url.is_secure() && options.cert_auth {
+            let flag = options.side.flag("client-cert-auth");
+            warnings.push(format!(
+                "scheme is http or unix while {flag} is enabled; ignoring client cert auth for this URL: {url}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl TlsSettings for Config {
+    fn wanted(&self, side: Side) -> Option<(&TlsOptions, Vec<String>)> {
+        let has_tls = |urls: &[MemberUrl]| urls.iter().any(MemberUrl::is_secure);
+        let (options, urls, is_needed) = match side {
+            Side::Clients => {
+                let urls = [&self.listen_client[..], &self.http.listen, &self.listen_metrics];
+                (&self.tls.clients, urls.concat(), false)
+            }
+            Side::Peers => {
+                let initial = self.initial_cluster.iter().any(|member| has_tls(&member.peer_urls));
+                (&self.tls.peers, self.listen_peer.clone(), initial || self.tls.peers.is_given())
+            }
+        };
+        let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
+        (is_needed || has_tls(&urls)).then_some((options, hosts))
+    }
+
+    fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::systems::KUBEADM;
+    use crate::config::{Command, Config};
+
+    fn parse(args: &[&str]) -> Result<Config, String> {
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        match Config::parse(&args, &[]) {
+            Ok(Command::Run(config)) => Ok(*config),
+            Ok(other) => panic!("{other:?}"),
+            Err(error) => Err(error.message),
+        }
+    }
+
+    #[test]
+    fn kubeadm_s_files_are_where_they_belong() {
+        let TlsFlags { clients, peers } = parse(KUBEADM).expect("is valid").tls;
+        let files = |certificate: &str, key: &str| {
+            Some(KeyFiles { certificate: certificate.into(), key: key.into() })
+        };
+        assert_eq!(clients.own, files("/pki/server.crt", "/pki/server.key"));
+        assert_eq!(peers.own, files("/pki/peer.crt", "/pki/peer.key"));
+        assert_eq!(clients.trusted_ca, Some("/pki/ca.crt".into()));
+        assert!(clients.cert_auth && !clients.checks_address);
+        assert!(peers.cert_auth && peers.checks_address);
+    }
+
+    #[test]
+    fn flags_that_do_not_fit_are_refused() {
+        let client = "--advertise-client-urls=https://a:1";
+        for (args, why) in [
+            (
+                &["--listen-client-urls=https://127.0.0.1:1", client][..],
+                "TLS key/cert (--cert-file, --key-file) must be provided for client url \
+                 https://127.0.0.1:1 with HTTPS scheme",
+            ),
+            (
+                &["--listen-client-http-urls=https://127.0.0.1:1"],
+                "TLS key/cert (--cert-file, --key-file) must be provided for client url \
+                 https://127.0.0.1:1 with HTTPS scheme",
+            ),
+            (
+                &["--listen-metrics-urls=https://127.0.0.1:1"],
+                "client TLS key/cert (--cert-file, --key-file) must be provided for metrics \
+                 secure url https://127.0.0.1:1",
+            ),
+            (
+                &["--listen-peer-urls=https://127.0.0.1:1"],
+                "TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer url \
+                 https://127.0.0.1:1 with HTTPS scheme",
+            ),
+            (
+                &["--peer-key-file=k"],
+                "KeyFile and CertFile must both be present[key: k, cert: ]: \
+                 give both --peer-cert-file and --peer-key-file",
+            ),
+            (
+                &["--peer-cert-allowed-cn=a", "--peer-cert-allowed-hostname=b"],
+                "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\"], hostnames=[\"b\"])",
+            ),
+            (
+                &["--self-signed-cert-validity=0", "--peer-auto-tls"],
+                "selfSignedCertValidity is invalid,it should be greater than 0: \
+                 --self-signed-cert-validity is 0",
+            ),
+            (
+                &["--tls-min-version=TLS1.0"],
+                "unexpected TLS version \"TLS1.0\": use TLS1.2 or TLS1.3",
+            ),
+        ] {
+            assert_eq!(parse(args), Err(format!("failed to verify flags: {why}")), "{args:?}");
+        }
+    }
+
+    #[test]
+    fn files_that_no_url_needs_are_told_of() {
+        let warnings = |args: &[&str]| parse(args).expect("is valid").warnings;
+        let both = ["--cert-file=c", "--key-file=k"];
+        let said = warnings(&both);
+        assert_eq!(said.len(), 1);
+        assert!(said[0].contains("ignoring key and cert files: http://localhost:2379"), "{said:?}");
+        let said = warnings(&["--peer-client-cert-auth"]);
+        assert!(said[0].contains("while --peer-client-cert-auth is enabled"), "{said:?}");
+        let https = "--listen-client-urls=https://localhost:1";
+        let ours = ["--advertise-client-urls=https://localhost:1", https, "--auto-tls"];
+        assert!(warnings(&ours).is_empty());
+        let said = warnings(&[&ours[..], &both].concat());
+        assert_eq!(said, ["ignoring client auto TLS since certs given"]);
+        let said = warnings(&[&ours[..], &["--trusted-ca-file=c"]].concat());
+        assert!(said[0].starts_with("--auto-tls asks nobody for a certificate"), "{said:?}");
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads the flags of distributed tracing.
+//!
+//! Worked example: `--enable-distributed-tracing --distributed-tracing-sampling-rate=1000` sends
+//! spans to a collector at `localhost:4317`: for a thousandth of all calls, and for all calls that
+//! their clients trace.
+
+use holdfast_member::telemetry::spans::RATE_MAX;
+
+use crate::config::scan::Values;
+use crate::config::{ConfigError, MemberUrl};
+
+/// The flags of distributed tracing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TracingFlags {
+    /// `--distributed-tracing-address`, as `host:port`.
+    pub address: String,
+    /// `--distributed-tracing-service-name`
+    pub service_name: String,
+    /// `--distributed-tracing-instance-id`; may be empty.
+    pub instance_id: String,
+    /// `--distributed-tracing-sampling-rate`, out of [`RATE_MAX`].
+    pub rate: u32,
+}
+
+/// `None` without `--enable-distributed-tracing`.
+pub(in crate::config) fn read(
+    values: &Values,
+    warnings: &mut Vec<String>,
+) -> Result<Option<TracingFlags>, ConfigError> {
+    let [address, service_name, instance_id, rate] =
+        ["address", "service-name", "instance-id", "sampling-rate"]
+            .map(|name| format!("distributed-tracing-{name}"));
+    if !values.switch("enable-distributed-tracing") {
+        let given = [&address, &service_name, &instance_id, &rate];
+        let given = given.into_iter().filter(|name| !values.is_default(name));
+        warnings
+            .extend(given.map(|name| {
+                format!("--{name} has no effect without --enable-distributed-tracing")
+            }));
+        return Ok(None);
+    }
+    let place = values.text(&address).to_owned();
+    MemberUrl::parse(&format!("http://{place}")).map_err(|why| {
+        ConfigError::unfit(format!("--{address} {place:?} is not host:port: {why}"))
+    })?;
+    let given = values.signed(&rate);
+    let checked = u32::try_from(given).ok().filter(|rate| *rate <= RATE_MAX);
+    let rate = checked.ok_or_else(|| {
+        ConfigError::unfit(format!("--{rate} must be from 0 to {RATE_MAX} (set to {given})"))
+    })?;
+    Ok(Some(TracingFlags {
+        address: place,
+        service_name: values.text(&service_name).to_owned(),
+        instance_id: values.text(&instance_id).to_owned(),
+        rate,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Command, Config};
+
+    fn parse(args: &[&str]) -> Result<(Option<TracingFlags>, Vec<String>), String> {
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        match Config::parse(&args, &[]) {
+            Ok(Command::Run(config)) => Ok((config.tracing, config.warnings)),
+            Ok(other) => panic!("{other:?}"),
+            Err(error) => Err(error.message),
+        }
+    }
+
+    #[test]
+    fn tracing_has_etcd_s_defaults() {
+        assert_eq!(parse(&[]), Ok((None, Vec::new())));
+        let flags = TracingFlags {
+            address: "localhost:4317".to_owned(),
+            service_name: "etcd".to_owned(),
+            instance_id: String::new(),
+            rate: 0,
+        };
+        const ON: &str = "--enable-distributed-tracing";
+        assert_eq!(parse(&[ON]), Ok((Some(flags), Vec::new())));
+        let (none, warnings) = parse(&["--distributed-tracing-instance-id=m1"]).expect("is valid");
+        assert!(none.is_none() && warnings[0].contains("has no effect without"), "{warnings:?}");
+        for (flag, why) in [
+            ("--distributed-tracing-sampling-rate=-1", "must be from 0 to 1000000 (set to -1)"),
+            ("--distributed-tracing-sampling-rate=1000001", "must be from 0 to 1000000"),
+            ("--distributed-tracing-address=collector", "is not host:port"),
+            ("--distributed-tracing-address=http://a:1", "is not host:port"),
+        ] {
+            let error = parse(&[ON, flag]).expect_err(flag);
+            assert!(error.contains(why), "{flag}: {error}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Tells from the names in a data directory which folder has the member's data.
+//!
+//! Runbooks for etcd delete `member` to reset a member, and move a restored `member` in to restore
+//! it. So Holdfast keeps its files in `member`, too. They are in the *side folder* `holdfast` in two
+//! cases: earlier releases kept them there, and after a takeover `member` has etcd's files, which
+//! the operator may delete at any time.
+//!
+//! | `member` has | the side folder has | [`State`] |
+//! |---|---|---|
+//! | nothing, or is missing | no data | `InMember`: a new or reset member |
+//! | nothing, or is missing | data | `ToMigrate` |
+//! | a copy in the making | data | `ToMigrate`: the copy begins again |
+//! | a copy in the making | no data | refused |
+//! | a finished copy | data without the [`FENCE`] | refused: the side folder was moved in after the copy |
+//! | a finished copy | anything else | `Migrated` |
+//! | Holdfast's data | no data | `InMember` |
+//! | Holdfast's data, newly restored | data | `Replaced` |
+//! | other data of Holdfast | data | refused: either may be the restore |
+//! | Holdfast's data without a superblock | anything | `InMember`: `boot` judges the files |
+//! | etcd's data | no data | `Beside`: a takeover follows |
+//! | etcd's data that was taken over, or a part of it | data | `Beside` |
+//! | etcd's data, newly restored | data | `Replaced`: a takeover follows |
+//! | other data of etcd | data | refused |
+//! | data of both programs | anything | refused |
+//!
+//! Leaves out all changes ([`super::steps`]), and `--wal-dir` ([`super::log`]).
+//!
+//! Laws: (1) nothing is changed here; (2) a folder that cannot be read is an error, and never counts
+//! as empty.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::{DISOWNED, log, origin};
+
+/// The file whose existence shows that a folder has a state.
+#[doc(hidden)]
+pub const SUPERBLOCK: &str = "data/superblock";
+
+/// The place of etcd's database in `member`. Holdfast makes a folder of this name. etcd and earlier
+/// releases of Holdfast then refuse the directory, and a script that copies the database fails.
+pub(crate) const DATABASE: &str = "snap/db";
+
+/// In `member`: the copy of the side folder's data is incomplete.
+pub(super) const MIGRATING: &str = "migrating";
+
+/// In `member`: the copy is complete, and the original is still to be removed.
+pub(super) const MIGRATED: &str = "migrated";
+
+/// In `member`: a restore has made the data, and no member has run with it. Only such data replaces
+/// that of the side folder. A start removes the mark, which works on a full disk, too.
+pub(super) const RESTORED: &str = "restored";
+
+/// In the side folder: collects the data that is given up.
+pub(super) const RETIRING: &str = "retiring";
+
+/// In the side folder: the log, while it is taken out of `member/wal`.
+pub(super) const NEW_LOG: &str = "wal.inside";
+
+/// The text of `holdfast/disowned` that keeps earlier releases out. They print it. This release
+/// recognises the note by this text, so the text is part of the format.
+pub(super) const FENCE: &str = "a newer release of Holdfast has used it; start that release, or \
+                                save a snapshot there and restore it with this one\n";
+
+/// The folders of a data directory.
+#[derive(Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Layout {
+    pub data_dir: PathBuf,
+    pub member: PathBuf,
+    /// The side folder.
+    pub side: PathBuf,
+}
+
+/// What a start finds. See the module's table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The member's data is in `member`, or will be made there.
+    InMember,
+    /// `member` has files of etcd. The member's data is in the side folder, or will be made there.
+    Beside,
+    /// The member's data is in the side folder, and belongs in `member`.
+    ToMigrate,
+    /// The side folder's data was copied to `member`, and is to be removed.
+    Migrated,
+    /// A restored `member` was moved in. The side folder's data is to be set aside.
+    Replaced,
+}
+
+impl Layout {
+    pub fn of(data_dir: &Path) -> Layout {
+        let (member, side) = (data_dir.join("member"), data_dir.join("holdfast"));
+        Layout { data_dir: data_dir.to_path_buf(), member, side }
+    }
+
+    /// Looks at the directory.
+    ///
+    /// # Errors
+    /// It cannot be read, or it is not clear which data counts. The text says what to do.
+    pub fn state(&self, wal_dir: Option<&Path>) -> Result<State, String> {
+        let (member, side) = (self.member.display(), self.side.display());
+        if exists(&self.member)? && !self.member.is_dir() {
+            return Err(format!(
+                "{member} is no directory, and no link to one: mount the disk that it leads to, \
+                 or remove it"
+            ));
+        }
+        if exists(&self.member.join(MIGRATED))? {
+            // A migration begins with the fence, so a side folder without it was moved in later.
+            if !self.is_fenced() {
+                self.refuse_rival()?;
+            }
+            return Ok(State::Migrated);
+        }
+        if exists(&self.side.join(RETIRING))? {
+            return Ok(State::Replaced);
+        }
+        let side_has_data = self.side_has_data()?;
+        if exists(&self.member.join(MIGRATING))? {
+            return side_has_data.then_some(State::ToMigrate).ok_or_else(|| {
+                format!(
+                    "{member} is an incomplete copy of {side}, which has no data any more: put \
+                     {side} back, or remove {member} to start a new member"
+                )
+            });
+        }
+        let has_state = exists(&self.member.join(SUPERBLOCK))?;
+        Ok(match (self.member_has_own_data()?, self.has_data_of_etcd()?) {
+            (true, true) => {
+                return Err(format!(
+                    "{member} has files of both Holdfast and etcd: do not merge two such \
+                     directories, but replace one with the other"
+                ));
+            }
+            (true, false) if has_state && side_has_data => {
+                if !exists(&self.member.join(RESTORED))? {
+                    self.refuse_rival()?;
+                }
+                State::Replaced
+            }
+            (true, false) => State::InMember,
+            (false, true) if origin::is_replaced(self, wal_dir)? => State::Replaced,
+            (false, true) => State::Beside,
+            (false, false) if !side_has_data => State::InMember,
+            (false, false) if self.has_remains_of_etcd()? => State::Beside,
+            (false, false) => State::ToMigrate,
+        })
+    }
+
+    /// Refuses a state in the side folder. An earlier release that the fence has stopped may leave
+    /// empty folders there, which do not count.
+    fn refuse_rival(&self) -> Result<(), String> {
+        if names(&self.side.join("data"))?.is_empty() {
+            return Ok(());
+        }
+        let (member, side) = (self.member.display(), self.side.display());
+        Err(format!(
+            "both {member} and {side} have data, and {member} is no new restore. To use the data \
+             in {side}, such as a backup or a restore of an earlier release, move {member} away. \
+             To use the data in {member}, move {side} away"
+        ))
+    }
+
+    /// The folder that has the member's data in this state, or will get it.
+    pub fn folder(&self, state: State) -> &Path {
+        match state {
+            State::Beside | State::ToMigrate => &self.side,
+            State::Replaced if self.has_data_of_etcd() == Ok(true) => &self.side,
+            State::InMember | State::Migrated | State::Replaced => &self.member,
+        }
+    }
+
+    /// Whether `member` has etcd's database or log.
+    pub fn has_data_of_etcd(&self) -> Result<bool, String> {
+        let (database, log) = (self.member.join(DATABASE), self.member.join("wal"));
+        // With `--wal-dir`, the log that was taken over shares a directory with Holdfast's log.
+        Ok((exists(&database)? && !database.is_dir())
+            || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
+    }
+
+    /// Whether `member` has any file that etcd has written.
+    fn has_remains_of_etcd(&self) -> Result<bool, String> {
+        Ok(has_file(&self.member.join("snap"), &["snap", "db", "tmp", "broken"])?
+            || has_file(&self.member.join("wal"), &log::EXTENSIONS_OF_ETCD)?)
+    }
+
+    fn member_has_own_data(&self) -> Result<bool, String> {
+        let log = self.member.join("wal");
+        // A marked log belongs to the side folder if `--wal-dir` has named `member/wal`.
+        Ok(!names(&self.member.join("data"))?.is_empty()
+            || (!log::is_marked(&log) && has_file(&log, &["seg"])?))
+    }
+
+    fn side_has_data(&self) -> Result<bool, String> {
+        Ok(exists(&self.side.join("data"))? || exists(&self.side.join("wal"))?)
+    }
+
+    /// Whether the operator has given a part of the side folder a file system of its own. Its data
+    /// would not fit elsewhere, or would be on the wrong disk there.
+    pub fn side_is_apart(&self) -> bool {
+        let device = |path: &PathBuf| fs::metadata(path).ok().map(|meta| meta.dev());
+        let usual = [device(&self.data_dir), device(&self.member)];
+        let log = Some(self.side.join("wal")).filter(|log| !log.is_symlink());
+        let parts = [self.side.clone(), self.side.join("data")].into_iter().chain(log);
+        self.mount_in_side().is_some()
+            || parts.filter_map(|part| device(&part)).any(|device| !usual.contains(&Some(device)))
+    }
+
+    /// A folder of the side folder's data that is a mount point, and so cannot be moved.
+    pub fn mount_in_side(&self) -> Option<PathBuf> {
+        ["data", "wal"].into_iter().map(|name| self.side.join(name)).find(|part| is_mounted(part))
+    }
+
+    /// Whether the side folder has the note that keeps earlier releases out.
+    pub fn is_fenced(&self) -> bool {
+        fs::read(self.side.join(DISOWNED)).is_ok_and(|note| note == FENCE.as_bytes())
+    }
+
+    /// Whether a restore may fill the directory: it is missing, empty, or as a reset leaves it.
+    pub fn is_free(&self) -> bool {
+        let is_left = |path: &PathBuf| match names(path) {
+            Ok(inside) if *path == self.member => inside.is_empty() && path.is_dir(),
+            Ok(inside) if *path == self.side => {
+                let is_ours = self.is_fenced() || inside == [path.join("lock")];
+                is_ours && self.side_has_data() == Ok(false)
+            }
+            _ => false,
+        };
+        names(&self.data_dir).is_ok_and(|inside| inside.iter().all(is_left))
+    }
+}
+
+/// Whether the name exists. A link need not lead anywhere.
+pub(super) fn exists(path: &Path) -> Result<bool, String> {
+    match fs::symlink_metadata(path) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(unreadable(path, &error)),
+    }
+}
+
+/// Whether the path is a mount point. A link to one is none.
+fn is_mounted(path: &Path) -> bool {
+    // A bind mount may have the device of its parent. Linux reports it from 5.8 on.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+        if let Ok(found) = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())
+            && found.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)
+        {
+            return found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+        }
+    }
+    let above = path.parent().and_then(|above| fs::metadata(above).ok());
+    let own = fs::symlink_metadata(path).ok();
+    own.zip(above).is_some_and(|(own, above)| own.dev() != above.dev())
+}
+
+/// The sorted paths in a folder. A missing folder counts as empty.
+pub(super) fn names(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| unreadable(folder, &error))?,
+    };
+    let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
+    let mut paths = paths.map_err(|error| unreadable(folder, &error))?;
+    paths.sort();
+    Ok(paths)
+}
+
+/// Whether a folder has a file with one of these extensions.
+pub(crate) fn has_file(folder: &Path, extensions: &[&str]) -> Result<bool, String> {
+    Ok(names(folder)?.iter().any(|file| has_extension(file, extensions)))
+}
+
+pub(super) fn has_extension(file: &Path, extensions: &[&str]) -> bool {
+    file.extension().is_some_and(|found| extensions.iter().any(|wanted| found == *wanted))
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> String {
+    format!("cannot read {}: {error}: give this user access to it", path.display())
+}

@@ -1,0 +1,115 @@
+//! Tells whether etcd's files in `member` are the ones that were taken over.
+//!
+//! The note of a takeover has the last entry of etcd's database. A different entry means other
+//! files. If no etcd has run with them, they are a restore that was moved in. Otherwise both
+//! programs may have acknowledged writes, and the operator must choose.
+//!
+//! All restores of etcdutl end with the same entry, and two restores of one snapshot are equal byte
+//! for byte. So a `member` that was taken over right after a restore gets a *tag*: a file with a
+//! random number, which the side folder also has. A copy of the data directory keeps the tag, and a
+//! new restore lacks it.
+//!
+//! Worked example: the note says 90, the database ends with entry 1, and the log ends in term 1. So
+//! `member` is a restore, and replaces Holdfast's data.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use holdfast_etcdfile::Database;
+use holdfast_member::identity;
+
+use super::layout::{DATABASE, Layout, SUPERBLOCK, exists, has_file};
+use super::log;
+use super::steps::Step;
+use crate::datadir::etcd_dir::EtcdDir;
+
+/// In the side folder: the note that etcd's data was taken over, or that this has begun.
+pub(crate) const NOTE: &str = "taken-over";
+
+/// In the side folder: the note that the takeover is complete. It must not begin again if the
+/// superblock is lost, because etcd's files lack all later writes.
+pub(crate) const DONE: &str = "takeover-done";
+
+/// The tag's name in both folders.
+pub(super) const TAG: &str = "holdfast-tag";
+
+/// A restore ends with one entry for each member. A longer log is not read at every start.
+const RESTORED_ENTRIES_MAX: u64 = 64;
+
+/// Whether etcd's files are a restore that replaces a state in the side folder.
+///
+/// # Errors
+/// They are neither that nor the files that were taken over.
+pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
+    let database = layout.member.join(DATABASE);
+    if !exists(&layout.side.join(SUPERBLOCK))? || !exists(&database)? {
+        return Ok(false);
+    }
+    let (place, member) = (layout.data_dir.display(), layout.member.display());
+    let refusal = |what: String| {
+        Err(format!(
+            "{what}. To go on with Holdfast's data, move {member} away. To take etcd's data, move \
+             {place}/holdfast away"
+        ))
+    };
+    let (note, is_restored) = (layout.side.join(NOTE), has_restore(layout, wal_dir));
+    let is_noted = match (fs::read_to_string(&note), last_entry(&database)) {
+        (Ok(taken), Some(index)) => taken.trim() == index.to_string(),
+        // The files are not used any more, so damage does not matter.
+        (Ok(_), None) => return Ok(false),
+        (Err(_), _) if is_restored => return Ok(true),
+        (Err(_), _) => {
+            return refusal(format!("{place} has data of Holdfast, and other data of etcd"));
+        }
+    };
+    let modified = |file: &Path| fs::metadata(file).and_then(|meta| meta.modified()).ok();
+    match (is_restored, is_noted, fs::read(layout.side.join(TAG))) {
+        (false, true, _) => Ok(false),
+        (false, false, _) => {
+            refusal(format!("an etcd has run in {place} since Holdfast took its data over"))
+        }
+        (true, false, _) => Ok(true),
+        (true, true, Ok(tag)) => Ok(fs::read(layout.member.join(TAG)).ok() != Some(tag)),
+        // Earlier releases wrote no tag.
+        (true, true, Err(_)) if modified(&database) <= modified(&note) => Ok(false),
+        (true, true, Err(_)) => {
+            refusal(format!("{member} was restored or copied after Holdfast took etcd's data over"))
+        }
+    }
+}
+
+/// The steps that tag etcd's files, if these need a tag and have none.
+pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Step>, String> {
+    let (theirs, ours) = (layout.member.join(TAG), layout.side.join(TAG));
+    let is_taken = exists(&layout.side.join(SUPERBLOCK))?;
+    if (is_taken && exists(&ours)?) || !has_restore(layout, wal_dir) {
+        return Ok(Vec::new());
+    }
+    let tag = format!("{:016x}\n", identity::random().map_err(|error| error.to_string())?);
+    Ok(vec![Step::Remove(ours.clone()), Step::Write(theirs, tag.clone()), Step::Write(ours, tag)])
+}
+
+/// Opens etcd's data for a takeover.
+///
+/// # Errors
+/// As [`EtcdDir::open`].
+pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, String> {
+    // A directory that Holdfast has used may still have the log of an earlier takeover.
+    let is_stale =
+        wal_dir.is_some_and(log::is_marked) && has_file(&layout.member.join("wal"), &["wal"])?;
+    EtcdDir::open(&layout.data_dir, wal_dir.filter(|_| !is_stale))
+}
+
+/// Whether no election has taken place with these files, as after a restore.
+pub(crate) fn is_unused(etcd: &EtcdDir) -> bool {
+    etcd.log.hard_state().term <= 1 && etcd.log.last().1 <= 1
+}
+
+fn has_restore(layout: &Layout, wal_dir: Option<&Path>) -> bool {
+    last_entry(&layout.member.join(DATABASE)).is_some_and(|index| index <= RESTORED_ENTRIES_MAX)
+        && open(layout, wal_dir).is_ok_and(|etcd| etcd.as_ref().is_some_and(is_unused))
+}
+
+fn last_entry(database: &Path) -> Option<u64> {
+    Database::open(File::open(database).ok()?).ok()?.consistent_index().ok()
+}

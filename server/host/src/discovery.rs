@@ -1,0 +1,57 @@
+//! Finds the addresses of a cluster through DNS or through another cluster.
+//!
+//! The members that are found take the place of `--initial-cluster`.
+//!
+//! Worked example: `_etcd-client-ssl._tcp.example.com` has the records `0 0 2379 a.example.com` and
+//! `0 0 2379 b.example.com`. Clients of `example.com` then use `https://a.example.com:2379` and
+//! `https://b.example.com:2379`.
+
+pub mod clients;
+pub mod dns;
+pub mod members;
+pub mod service;
+
+use holdfast_core::store::Fault;
+
+use crate::config::{Config, Discovery, MemberUrl, ids, initial_members};
+use dns::Resolver;
+use members::Own;
+
+/// The configuration of a new member with the initial cluster from discovery; `None` if no
+/// discovery is configured. Blocks until the members are found.
+///
+/// # Errors
+/// The members cannot be found, or this member is not among them.
+pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
+    let Some(discovery) = &config.discovery else { return Ok(None) };
+    let place = match discovery {
+        Discovery::Records { domain, .. } => domain.clone(),
+        Discovery::Service(service) => service.endpoints.join(","),
+    };
+    let fault = |cause: String| Fault::new("discovering the cluster", place.clone(), cause);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| fault(error.to_string()))?;
+    let found = runtime.block_on(find(config, discovery));
+    // The system's resolver may still look up a name. Do not wait for it.
+    runtime.shutdown_background();
+    found.map(Some).map_err(fault)
+}
+
+async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> {
+    let mut found = config.clone();
+    let list = match discovery {
+        Discovery::Records { domain, name } => {
+            let own = Own { name: &config.name, peer_urls: &config.initial_advertise_peer };
+            members::listed(&Resolver::of_process()?, own, domain, name).await?
+        }
+        Discovery::Service(service) => {
+            found.initial_cluster_token.clone_from(&service.token);
+            let (id, _) = ids::of(&found);
+            let urls = config.initial_advertise_peer.iter().map(MemberUrl::as_str);
+            let own: Vec<String> = urls.map(|url| format!("{}={url}", config.name)).collect();
+            service::join(service, id, own.join(",")).await?
+        }
+    };
+    found.initial_cluster = initial_members(&list, &config.name)?;
+    Ok(found)
+}

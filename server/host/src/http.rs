@@ -1,0 +1,421 @@
+//! Serves HTTP/1 requests: health, readiness, version, metrics, variables, profiles and the JSON
+//! gateway.
+//!
+//! The caller has read the first bytes of a connection to tell HTTP/1 from HTTP/2, and passes them
+//! on. The answers come from a [`Probe`], so this module knows nothing of a member's internals.
+//! Requests below `/v3/` go to [`crate::http::json_gateway`].
+//!
+//! Only the page of metrics can be compressed.
+//!
+//! Laws:
+//!  1. Paths, methods, status codes, bodies and content types are etcd's; other paths are 404.
+//!  2. The head of a request has at most [`HEAD_BYTES_MAX`]. A connection without a whole request
+//!     is closed after the time in its [`HttpOptions`].
+//!  3. Metrics URLs serve only metrics and health. They check neither host nor origin, as in etcd.
+//!
+//! Worked example: on a learner, `GET /readyz?verbose` has the status 503, and one of its lines is
+//! `[-]non_learner failed: not supported for learner`. `GET /readyz?exclude=non_learner` can still
+//! have the status 200 and the text `ok`.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::Future;
+use std::io::Write;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use holdfast_core::api::response::AlarmKind;
+use holdfast_net::wire::SERVER_VERSION;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1::{self, Parts};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+
+use crate::config::Access;
+use crate::metrics::Check;
+use json_gateway::socket::Socket;
+use json_gateway::{Gateway, socket};
+
+mod access;
+mod activity;
+mod body;
+mod health;
+#[doc(hidden)]
+pub mod io;
+#[doc(hidden)]
+pub mod profile;
+mod query;
+mod vars;
+
+use activity::{Activity, Busy};
+pub use body::Body;
+pub use io::HangUp;
+use io::HyperConnection;
+use query::Query;
+
+/// The state of a member that the answers need.
+#[expect(async_fn_in_trait, reason = "everything runs on one thread")]
+pub trait Probe {
+    /// Reads one key, whatever the permissions are. The read is linearizable (it waits for a read
+    /// index) unless `serializable`. It fails when the request timeout has passed.
+    ///
+    /// # Errors
+    /// The text of the error.
+    async fn range(&self, serializable: bool) -> Result<(), String>;
+
+    /// Whether a leader is known.
+    fn has_leader(&self) -> bool;
+
+    /// Whether this member has no vote.
+    fn is_learner(&self) -> bool;
+
+    /// The alarms of all members.
+    fn alarms(&self) -> Vec<AlarmKind>;
+
+    /// Whether users and permissions are enforced.
+    fn is_auth_enabled(&self) -> bool;
+
+    /// The versions of the cluster and of its storage.
+    fn versions(&self) -> Versions;
+
+    /// The page of metrics for connections to this kind of listener.
+    async fn metrics(&self, surface: Surface) -> String;
+
+    /// Counts the result of a health check. A failed check has a reason, which is logged.
+    fn checked(&self, check: Check, failure: Option<&str>);
+}
+
+/// The versions that `/version` shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Versions {
+    /// The cluster's version, such as `3.7.0`, once it is decided.
+    pub cluster: Option<String>,
+    /// The storage's version, such as `3.7.0`, once it is known.
+    pub storage: Option<String>,
+}
+
+/// The kind of listener that has accepted a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Surface {
+    /// `--listen-client-urls`.
+    Client,
+    /// `--listen-metrics-urls`.
+    Metrics,
+}
+
+/// A connection that was accepted.
+#[derive(Clone, Debug, Default)]
+pub struct AcceptedConnection {
+    /// The bytes that were already read from it.
+    pub first_bytes: Bytes,
+    /// Whether it uses TLS.
+    pub is_secure: bool,
+    /// Whether its client's certificate has a common name, which is a user name for gRPC
+    /// (`--client-cert-auth`).
+    pub is_named: bool,
+}
+
+impl From<Bytes> for AcceptedConnection {
+    fn from(first_bytes: Bytes) -> AcceptedConnection {
+        AcceptedConnection { first_bytes, ..AcceptedConnection::default() }
+    }
+}
+
+/// A pause.
+pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
+
+/// How connections are served.
+pub struct HttpOptions {
+    /// The kind of listener, which determines the paths.
+    pub surface: Surface,
+    /// The allowed hosts and origins of [`Surface::Client`].
+    pub access: Access,
+    /// Serves the paths below `/v3/` of [`Surface::Client`]. `None` if there are no such paths.
+    pub gateway: Option<Rc<Gateway>>,
+    /// Whether [`Surface::Client`] has profiles.
+    pub profiles: bool,
+    /// A connection is closed if the head of a request is still incomplete after two of these
+    /// periods.
+    pub head_timeout: Duration,
+    /// A connection is closed after this many head timeouts without a request. It is also closed if
+    /// its client reads nothing of an answer for as long.
+    pub idle_head_timeouts: u32,
+    /// Makes a pause of this length.
+    pub sleep: Box<dyn Fn(Duration) -> Sleep>,
+}
+
+impl HttpOptions {
+    /// The usual limits: 10 s for a head, and five minutes without a request, since scrapers come
+    /// once a minute.
+    pub fn new(surface: Surface, sleep: impl Fn(Duration) -> Sleep + 'static) -> HttpOptions {
+        HttpOptions {
+            surface,
+            access: Access::default(),
+            gateway: None,
+            profiles: false,
+            head_timeout: Duration::from_secs(10),
+            idle_head_timeouts: 30,
+            sleep: Box::new(sleep),
+        }
+    }
+}
+
+/// The largest head of a request; hyper answers 431 to a larger one.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// The most header fields of a request; hyper answers 431 to more.
+const HEADERS_MAX: usize = 100;
+
+/// Serves one connection until its end.
+pub async fn serve<T, P>(io: T, visitor: AcceptedConnection, probe: Rc<P>, options: Rc<HttpOptions>)
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    P: Probe + 'static,
+{
+    let activity = Rc::new(Activity::default());
+    let AcceptedConnection { first_bytes, is_secure, is_named } = visitor;
+    let patience = {
+        let options = options.clone();
+        move || (options.sleep)(options.head_timeout * options.idle_head_timeouts)
+    };
+    let io = HyperConnection::new(io, &first_bytes, activity.reads.clone(), Box::new(patience));
+    let line = io.hang_up();
+    let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
+    let service = {
+        let (activity, options, upgraded) = (activity.clone(), options.clone(), upgraded.clone());
+        service_fn(move |request: Request<Incoming>| {
+            let (probe, options) = (probe.clone(), options.clone());
+            let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
+            async move {
+                let _busy = Busy::new(&activity);
+                let response = match refusal(&request, &*probe, &options, (is_secure, is_named)) {
+                    Some(refusal) => refusal,
+                    None => answer(request, &*probe, &options, (line, &upgraded)).await,
+                };
+                Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
+            }
+        })
+    };
+    let connection = http1::Builder::new()
+        .half_close(true)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        .serve_connection(io, service)
+        .without_shutdown();
+    let ended = tokio::select! {
+        biased;
+        ended = connection => ended,
+        () = activity.watch(&options) => return,
+    };
+    // An error of the connection concerns only its client.
+    let Ok(Parts { io, read_buf, .. }) = ended else { return };
+    let mut io = TokioIo::new(io);
+    match upgraded.take() {
+        Some(socket) => socket.run(io, read_buf).await,
+        None => drop(io.shutdown().await),
+    }
+}
+
+/// Refuses a request that has no host or several ones (RFC 9112, 3.2), or whose host is not
+/// allowed. Also refuses a request to the gateway whose client expects to be the user in its
+/// certificate.
+fn refusal<B>(
+    request: &Request<B>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    (is_secure, is_named): (bool, bool),
+) -> Option<Reply> {
+    // If there were two hosts, a proxy in front of this server could check the other one.
+    match request.headers().get_all(header::HOST).iter().count() {
+        0 if request.version() >= Version::HTTP_11 => {
+            return Some(error(StatusCode::BAD_REQUEST, "missing required Host header"));
+        }
+        0 | 1 => {}
+        _ => return Some(error(StatusCode::BAD_REQUEST, "too many Host headers")),
+    }
+    if options.surface == Surface::Metrics {
+        return None;
+    }
+    if !is_secure {
+        // With TLS, no check is needed: after DNS rebinding, the browser itself refuses the
+        // certificate, which is for another name.
+        return options.access.refusal(request);
+    }
+    let path = request.uri().path();
+    let is_call = path.starts_with("/v3/") || path.starts_with("/v3beta/");
+    let is_refused = is_named && is_call && options.gateway.is_some() && probe.is_auth_enabled();
+    is_refused.then(|| error(StatusCode::BAD_REQUEST, NAMED))
+}
+
+/// etcd's message.
+const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+/// Answers a request, and tells browsers which pages may read the answer.
+async fn answer(
+    mut request: Request<Incoming>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+) -> Response<Body> {
+    if options.surface == Surface::Metrics {
+        return respond(&request, probe, Surface::Metrics).await;
+    }
+    let fields = request.headers().clone();
+    let mut response = if request.method() == Method::OPTIONS {
+        Response::new(Body::whole(Bytes::new()))
+    } else {
+        if let Some(place) = renamed(request.uri()) {
+            *request.uri_mut() = place;
+        }
+        match &options.gateway {
+            Some(gateway) if request.uri().path().starts_with("/v3/") => {
+                if socket::is_wanted(&fields) {
+                    return upgrade(request, gateway, &options.access, upgraded);
+                }
+                gateway.clone().answer(request, line).await
+            }
+            _ if options.profiles && request.uri().path().starts_with(profile::ROOT) => {
+                profile::answer(request, line, &*options.sleep).await
+            }
+            _ => respond(&request, probe, Surface::Client).await,
+        }
+    };
+    options.access.allow(&fields, response.headers_mut());
+    response
+}
+
+/// Accepts a WebSocket. The connection becomes one when the client has the response.
+fn upgrade<B>(
+    request: Request<B>,
+    gateway: &Rc<Gateway>,
+    access: &Access,
+    upgraded: &Cell<Option<Socket>>,
+) -> Reply {
+    if let Some(refusal) = access.foreign_page(&request) {
+        return refusal;
+    }
+    match Socket::accept(gateway.clone(), request) {
+        Ok((response, socket)) => {
+            upgraded.set(Some(socket));
+            response
+        }
+        Err(why) => {
+            let mut refusal = error(StatusCode::BAD_REQUEST, &why);
+            let version = HeaderValue::from_static("13");
+            refusal.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, version);
+            refusal
+        }
+    }
+}
+
+/// `/v3beta/` is an old name of `/v3/`.
+fn renamed(place: &Uri) -> Option<Uri> {
+    let rest = place.path_and_query()?.as_str().strip_prefix("/v3beta/")?;
+    format!("/v3/{rest}").parse().ok()
+}
+
+type Reply = Response<Body>;
+
+async fn respond<P: Probe, B>(request: &Request<B>, probe: &P, surface: Surface) -> Reply {
+    let client = surface == Surface::Client;
+    match request.uri().path() {
+        "/metrics" => metrics(probe, request.headers(), surface).await,
+        "/version" if client => only_get(request).unwrap_or_else(|| version(probe)),
+        "/debug/vars" if client => only_get(request).unwrap_or_else(vars::page),
+        path => match health::Endpoint::of(path) {
+            None => error(StatusCode::NOT_FOUND, "404 page not found"),
+            Some(endpoint) => match only_get(request) {
+                Some(refusal) => refusal,
+                None => endpoint.answer(probe, &Query::parse(request.uri().query())).await,
+            },
+        },
+    }
+}
+
+/// The page of metrics, compressed with gzip if the client accepts that, as Prometheus does.
+async fn metrics(probe: &impl Probe, fields: &HeaderMap, surface: Surface) -> Reply {
+    let page = probe.metrics(surface).await;
+    let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+    if !takes_gzip(fields) {
+        return typed(StatusCode::OK, kind, page);
+    }
+    // Another thread compresses the page, because this one drives the log.
+    let packed = tokio::task::spawn_blocking(move || {
+        let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
+        packer.write_all(page.as_bytes()).and_then(|()| packer.finish())
+    });
+    let packed = packed.await.expect("it does not panic").expect("memory takes everything");
+    let mut reply = typed(StatusCode::OK, kind, String::new());
+    *reply.body_mut() = Body::whole(packed.into());
+    reply.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    reply
+}
+
+fn takes_gzip(fields: &HeaderMap) -> bool {
+    let values = fields.get_all(header::ACCEPT_ENCODING).iter();
+    let mut encodings = values.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
+    encodings.any(|encoding| {
+        let (name, quality) = encoding.split_once(';').unwrap_or((encoding, ""));
+        let quality = quality.trim().strip_prefix("q=").map_or(Ok(1.0), str::parse::<f32>);
+        name.trim().eq_ignore_ascii_case("gzip") && quality.is_ok_and(|quality| quality > 0.0)
+    })
+}
+
+fn version(probe: &impl Probe) -> Reply {
+    let Versions { cluster, storage } = probe.versions();
+    let body = format!(
+        "{{\"etcdserver\":{},\"etcdcluster\":{},\"storage\":{}}}",
+        json(SERVER_VERSION),
+        json(cluster.as_deref().unwrap_or("not_decided")),
+        json(storage.as_deref().unwrap_or("unknown")),
+    );
+    typed(StatusCode::OK, "application/json", body)
+}
+
+/// Refuses every method but GET.
+fn only_get<B>(request: &Request<B>) -> Option<Reply> {
+    if request.method() == Method::GET {
+        return None;
+    }
+    let mut refusal = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+    Some(refusal)
+}
+
+fn typed(status: StatusCode, kind: &'static str, body: String) -> Reply {
+    let mut reply = Response::new(Body::whole(body.into()));
+    *reply.status_mut() = status;
+    reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    reply
+}
+
+const PLAIN: &str = "text/plain; charset=utf-8";
+
+/// Plain text, with a field that forbids browsers to guess another type.
+fn plain(status: StatusCode, body: String) -> Reply {
+    let mut reply = typed(status, PLAIN, body);
+    let nosniff = HeaderValue::from_static("nosniff");
+    reply.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, nosniff);
+    reply
+}
+
+/// An error as Go's HTTP library writes it: with a line feed.
+fn error(status: StatusCode, text: &str) -> Reply {
+    plain(status, format!("{text}\n"))
+}
+
+fn json(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+pub mod client_ports;
+pub mod json_gateway;
+pub mod member_pages;
+#[cfg(test)]
+mod tests;

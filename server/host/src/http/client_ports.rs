@@ -1,0 +1,136 @@
+//! HTTP for clients: sets up the JSON gateway in front of the member's services, and the listeners
+//! of `--listen-client-http-urls`.
+//!
+//! Leaves out the answers ([`crate::http`], [`crate::http::json_gateway`]). Law: if there are such listeners,
+//! the ports of `--listen-client-urls` serve gRPC alone.
+//!
+//! Worked example: a browser's page asks `http://10.0.0.1:8080/v3/kv/range`, and
+//! `http://10.0.0.1:2379` closes its connection because that port is for gRPC.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_core::store::Fault;
+use holdfast_member::member::Member;
+use holdfast_member::reception::Gate;
+use holdfast_net::grpc::{GrpcOptions, Sleep};
+use holdfast_net::runtime::RuntimeTimer;
+use holdfast_net::runtime::address::{address_of, is_secure};
+use holdfast_net::runtime::socket::{Listener, Socket, file_of};
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_net::tls::MaybeTls;
+use holdfast_tls::Credentials;
+use tokio::sync::Semaphore;
+use tracing::info;
+
+use crate::config::{HttpFlags, MemberUrl};
+use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
+use crate::http::member_pages::{HttpGate, MemberProbe, accept, bind};
+
+/// Bytes of JSON for each byte of a message, at most. Base64 adds a third, and names and spaces add
+/// some more.
+const JSON_PER_MESSAGE: usize = 2;
+
+/// JSON may take a quarter of the memory for answers, in addition to it.
+const ROOM_SHARE: usize = 4;
+
+/// The HTTP listeners of a member.
+pub struct Web {
+    gate: Rc<HttpGate>,
+    /// The credentials are `None` for URLs with `http`.
+    listeners: Vec<(MemberUrl, Listener, Option<Arc<Credentials>>)>,
+    runtime: TokioRuntime,
+    places: Arc<Semaphore>,
+}
+
+impl Web {
+    /// Opens the listeners. They accept no connections yet.
+    ///
+    /// # Errors
+    /// The process cannot listen on an address, or there is no certificate for a URL with `https`.
+    pub async fn open(
+        member: &Member<TokioRuntime>,
+        probe: Rc<MemberProbe>,
+        flags: HttpFlags,
+    ) -> Result<Web, Fault> {
+        let runtime = member.runtime;
+        let gateway = flags.gateway.then(|| Rc::new(gateway(member)));
+        let mut listeners = Vec::new();
+        for url in &flags.listen {
+            let credentials = member.config.tls.clients.clone().filter(|_| url.is_secure());
+            if url.is_secure() && credentials.is_none() {
+                let cause = "this URL needs a certificate: set --cert-file and --key-file";
+                return Err(Fault::new("serving HTTPS", url.as_str(), cause));
+            }
+            let listener = bind(runtime, url.address(), "--listen-client-http-urls").await?;
+            listeners.push((url.clone(), listener, credentials));
+        }
+        let tls = member.config.tls.clients.as_ref();
+        let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
+        let gate = Rc::new(HttpGate::for_clients(probe, (&flags, gateway), names_users));
+        Ok(Web { gate, listeners, runtime, places: member.places.clone() })
+    }
+
+    /// Serves the connections to `--listen-client-urls` that are not gRPC.
+    pub fn beside_grpc(&self) -> Rc<dyn Gate<Socket>> {
+        if self.listeners.is_empty() { self.gate.clone() } else { Rc::new(Closed) }
+    }
+
+    /// Begins to accept connections.
+    pub fn start(self) {
+        for (url, listener, credentials) in self.listeners {
+            log_serving("http", url.as_str());
+            accept(self.runtime, (listener, credentials), self.gate.clone(), self.places.clone());
+        }
+    }
+}
+
+fn gateway(member: &Member<TokioRuntime>) -> Gateway {
+    let sleep = |duration| -> Sleep { Box::pin(tokio::time::sleep(duration)) };
+    let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
+    *options = member.config.connections.clone();
+    // The other end is in this process. It may stop reading for a while if its HTTP client reads
+    // slowly.
+    options.keepalive = None;
+    let limits = &member.config.boot.limits;
+    Gateway {
+        inside: MemberServices {
+            services: member.services.clone(),
+            streams: member.streams.clone(),
+            options,
+        },
+        room: MemoryBudget::new(limits.answer_bytes_max / ROOM_SHARE, sleep),
+        json_bytes_max: limits.message_bytes_max() * JSON_PER_MESSAGE,
+        sleep,
+    }
+}
+
+/// Closes every connection.
+struct Closed;
+
+impl Gate<Socket> for Closed {
+    fn serve(&self, io: MaybeTls<Socket>, _first: Bytes) -> Sleep {
+        drop(io);
+        Box::pin(std::future::ready(()))
+    }
+}
+
+/// Logs that a listener for clients accepts connections, in etcd's words. `place` begins with
+/// `https://` for TLS.
+pub fn log_serving(traffic: &str, place: &str) {
+    info!("ready to serve client requests");
+    let address = address_of(place);
+    let address = file_of(address).map_or(address.into(), Path::to_string_lossy);
+    let address = &*address;
+    match is_secure(place) {
+        true => info!(traffic, address, "serving client traffic securely"),
+        false => {
+            info!(
+                traffic,
+                address, "serving client traffic insecurely; this is strongly discouraged!"
+            );
+        }
+    }
+}

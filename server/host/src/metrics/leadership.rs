@@ -1,0 +1,163 @@
+//! Metrics of the reasons for a change of the leader. The elected member and the former leader each
+//! count theirs.
+//!
+//! Worked example: m1 leads and is killed. m2 gets no heartbeat for an election timeout, and has no
+//! connection to m1 either. So its `holdfast_elections_won_total{reason="leader_disconnected"}`
+//! goes up by 1. If m1 had only been stalled, the connection would still exist, and the reason
+//! would be `leader_silent`.
+
+use std::cell::Cell;
+
+use holdfast_core::api::status::Role;
+use holdfast_core::id::{MemberId, Term};
+use holdfast_core::node::fact::Fact;
+use holdfast_member::telemetry::series::{Counter, Page};
+
+/// Why a member became a candidate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Why {
+    /// It has known no leader since it started.
+    #[default]
+    Start,
+    /// The leader asked it to take over, because the leader stops, a client wants it, or the
+    /// leader's disk is slow.
+    HandedOver,
+    /// The leader was silent, and there was no connection to it.
+    Disconnected,
+    /// The leader was silent, although the connection to it existed.
+    Silent,
+    /// The member was the leader itself, and had lost the majority.
+    OwnLoss,
+}
+
+const REASONS: [(&str, Why); 5] = [
+    ("start", Why::Start),
+    ("handed_over", Why::HandedOver),
+    ("leader_disconnected", Why::Disconnected),
+    ("leader_silent", Why::Silent),
+    ("majority_lost", Why::OwnLoss),
+];
+
+/// The counters of leadership changes.
+#[derive(Debug, Default)]
+pub struct Leadership {
+    /// The last known leader.
+    leader: Cell<Option<MemberId>>,
+    role: Cell<Role>,
+    term: Cell<Term>,
+    why: Cell<Why>,
+    won: [Counter; REASONS.len()],
+    /// How often this member was the leader and lost the majority, or was replaced by another
+    /// leader.
+    lost_majority: Counter,
+    followed: Counter,
+    /// How often this member offered its leadership because its disk was slow.
+    offers: Counter,
+}
+
+impl Leadership {
+    /// Takes a fact. `is_connected` says whether a peer is connected.
+    pub fn learn(&self, own: MemberId, fact: &Fact, is_connected: &dyn Fn(MemberId) -> bool) {
+        match fact {
+            Fact::LeaderChanged { leader: Some(leader), .. } => self.leader.set(Some(*leader)),
+            Fact::LeadershipOffered { .. } => self.offers.add(1),
+            Fact::BecameRole { role, term } => {
+                let (before, old_term) = (self.role.replace(*role), self.term.replace(*term));
+                if before == Role::Leader {
+                    let lost = if *term == old_term { &self.lost_majority } else { &self.followed };
+                    lost.add(1);
+                }
+                self.judge(own, (before, *role), is_connected);
+            }
+            _ => {}
+        }
+    }
+
+    fn judge(&self, own: MemberId, roles: (Role, Role), is_connected: &dyn Fn(MemberId) -> bool) {
+        match (roles, self.leader.get()) {
+            ((_, Role::PreCandidate | Role::Candidate), None) => self.why.set(Why::Start),
+            ((_, Role::PreCandidate), Some(leader)) if leader == own => self.why.set(Why::OwnLoss),
+            ((_, Role::PreCandidate), Some(leader)) => {
+                let connected = is_connected(leader);
+                self.why.set(if connected { Why::Silent } else { Why::Disconnected });
+            }
+            // A member that is asked to take over skips the pre-vote.
+            ((Role::Follower, Role::Candidate), Some(_)) => self.why.set(Why::HandedOver),
+            ((_, Role::Leader), _) => {
+                let place = REASONS.iter().position(|(_, why)| *why == self.why.get());
+                self.won[place.expect("every reason is in the table")].add(1);
+            }
+            _ => {}
+        }
+    }
+
+    /// Appends the series.
+    pub fn render(&self, page: &mut Page<'_>) {
+        let help = "Elections that this member has won, by what was wrong with the leader before.";
+        let mut family = page.counter("holdfast_elections_won_total", help);
+        for ((reason, _), won) in REASONS.iter().zip(&self.won) {
+            family.labelled(&format!("{{reason=\"{reason}\"}}"), won.get());
+        }
+        let help = "Times that this member led and ceased to, because it lost the majority or another took over.";
+        let mut family = page.counter("holdfast_leaderships_lost_total", help);
+        family.labelled("{reason=\"majority_lost\"}", self.lost_majority.get());
+        family.labelled("{reason=\"other_leader\"}", self.followed.get());
+        let help = "Times that this member offered its leadership because its disk was slow.";
+        page.counter("holdfast_slow_disk_offers_total", help).value(self.offers.get());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: MemberId = MemberId(1);
+
+    fn role(role: Role, term: u64) -> Fact {
+        Fact::BecameRole { role, term: Term(term) }
+    }
+
+    fn leader(leader: u64) -> Fact {
+        Fact::LeaderChanged { leader: Some(MemberId(leader)), term: Term(1) }
+    }
+
+    #[test]
+    fn a_new_leader_knows_why() {
+        let asked = [role(Role::PreCandidate, 1), role(Role::Candidate, 2), role(Role::Leader, 2)];
+        let told = [role(Role::Candidate, 2), role(Role::Leader, 2)];
+        let alone = [role(Role::Leader, 1)];
+        let cases: [(&str, Option<u64>, bool, &[Fact]); 6] = [
+            ("start", None, true, &asked),
+            ("start", None, true, &alone),
+            ("leader_silent", Some(2), true, &asked),
+            ("leader_disconnected", Some(2), false, &asked),
+            ("majority_lost", Some(1), true, &asked),
+            ("handed_over", Some(2), true, &told),
+        ];
+        for (reason, before, connected, facts) in cases {
+            let leadership = Leadership::default();
+            before.iter().for_each(|before| leadership.learn(OWN, &leader(*before), &|_| true));
+            facts.iter().for_each(|fact| leadership.learn(OWN, fact, &|_| connected));
+            let mut text = String::new();
+            leadership.render(&mut Page::new(&mut text));
+            let counted = text.lines().filter(|line| line.starts_with("holdfast_elections"));
+            let counted: Vec<&str> = counted.filter(|line| !line.ends_with(" 0")).collect();
+            assert_eq!(counted, [format!("holdfast_elections_won_total{{reason=\"{reason}\"}} 1")]);
+        }
+    }
+
+    #[test]
+    fn an_old_leader_knows_why() {
+        let leadership = Leadership::default();
+        let facts = [
+            role(Role::Leader, 2),
+            role(Role::Follower, 2),
+            role(Role::Leader, 3),
+            role(Role::Follower, 4),
+            Fact::LeadershipOffered { to: MemberId(2), term: Term(4) },
+        ];
+        facts.iter().for_each(|fact| leadership.learn(OWN, fact, &|_| true));
+        let counts = [&leadership.lost_majority, &leadership.followed, &leadership.offers];
+        assert_eq!(counts.map(Counter::get), [1, 1, 1]);
+    }
+}

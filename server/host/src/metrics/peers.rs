@@ -1,0 +1,137 @@
+//! Metrics of the connections to the other members, under etcd's names, from the [`PeerTally`] of
+//! each.
+//!
+//! Labels begin with capital letters, as etcd's do. A member without peers has none of these
+//! series.
+
+use holdfast_core::id::MemberId;
+use holdfast_member::identity::Hex;
+use holdfast_member::peers::{PeerTally, Peers, Shipments};
+use holdfast_member::telemetry::series::{Family, Histogram, Page};
+
+/// Selects a number or a histogram of `T`.
+enum Value<T: 'static> {
+    Number(fn(&T) -> u64),
+    Times(fn(&T) -> &Histogram),
+}
+
+use Value::{Number, Times};
+
+/// Name, help, type, label, value.
+type Row = (&'static str, &'static str, &'static str, &'static str, Value<PeerTally>);
+
+/// The metrics of each peer, except for snapshots.
+const ROWS: [Row; 5] = [
+    (
+        "etcd_network_peer_sent_bytes_total",
+        "Bytes to a peer.",
+        "counter",
+        "To",
+        Number(|peer| peer.sent_bytes.get()),
+    ),
+    (
+        "etcd_network_peer_received_bytes_total",
+        "Bytes from a peer.",
+        "counter",
+        "From",
+        Number(|peer| peer.received_bytes.get()),
+    ),
+    (
+        "etcd_network_peer_sent_failures_total",
+        "Messages to a peer that were dropped.",
+        "counter",
+        "To",
+        Number(|peer| peer.sent_failures.get()),
+    ),
+    (
+        "etcd_network_peer_received_failures_total",
+        "Connections of a peer that ended in an error.",
+        "counter",
+        "From",
+        Number(|peer| peer.received_failures.get()),
+    ),
+    (
+        "etcd_network_peer_round_trip_time_seconds",
+        "From a ping to its answer.",
+        "histogram",
+        "To",
+        Times(|peer| &peer.round_trips),
+    ),
+];
+
+/// Name for snapshots to a peer, name for those from it, help, type, value.
+type SnapshotRow = (&'static str, &'static str, &'static str, &'static str, Value<Shipments>);
+
+/// The metrics of snapshots in either direction.
+const SNAPSHOTS: [SnapshotRow; 4] = [
+    (
+        "etcd_network_snapshot_send_inflights_total",
+        "etcd_network_snapshot_receive_inflights_total",
+        "Snapshots that are under way.",
+        "gauge",
+        Number(|shipments| u64::from(shipments.is_open())),
+    ),
+    (
+        "etcd_network_snapshot_send_success",
+        "etcd_network_snapshot_receive_success",
+        "Snapshots that have arrived.",
+        "counter",
+        Number(|shipments| shipments.done.get()),
+    ),
+    (
+        "etcd_network_snapshot_send_failures",
+        "etcd_network_snapshot_receive_failures",
+        "Snapshots that were given up.",
+        "counter",
+        Number(|shipments| shipments.failed.get()),
+    ),
+    (
+        "etcd_network_snapshot_send_total_duration_seconds",
+        "etcd_network_snapshot_receive_total_duration_seconds",
+        "Snapshots that have arrived, from the offer to the last byte.",
+        "histogram",
+        Times(|shipments| &shipments.took),
+    ),
+];
+
+/// Appends the series of all peers of this member.
+pub fn render(page: &mut Page<'_>, own: MemberId, peers: &Peers) {
+    let (mut any, mut arriving) = (false, false);
+    peers.tallies(&mut |_, peer, _| {
+        any = true;
+        arriving |= peer.receiving.is_open();
+    });
+    let help = "Whether a snapshot arrives from another member.";
+    page.gauge("etcd_server_snapshot_apply_in_progress_total", help).value(u64::from(arriving));
+    if !any {
+        return;
+    }
+    for (name, help, kind, label, value) in ROWS {
+        let mut family = page.family(name, help, kind);
+        peers.tallies(&mut |id, peer, _| put(&mut family, (label, id), &value, peer));
+    }
+    for (sent, received, help, kind, value) in SNAPSHOTS {
+        let mut family = page.family(sent, help, kind);
+        peers.tallies(&mut |id, peer, _| put(&mut family, ("To", id), &value, &peer.sending));
+        let mut family = page.family(received, help, kind);
+        peers.tallies(&mut |id, peer, _| put(&mut family, ("From", id), &value, &peer.receiving));
+    }
+    let both =
+        |id: MemberId| format!("{{Local=\"{}\",Remote=\"{}\"}}", Hex::from(own), Hex::from(id));
+    let mut family = page.gauge("etcd_network_known_peers", "The other members.");
+    peers.tallies(&mut |id, _, _| family.labelled(&both(id), 1));
+    let mut family = page.gauge("etcd_network_active_peers", "Peers that are connected.");
+    peers.tallies(&mut |id, _, active| family.labelled(&both(id), u64::from(active)));
+    let help = "Times that the connection to a peer was lost.";
+    let mut family = page.counter("etcd_network_disconnected_peers_total", help);
+    peers.tallies(&mut |id, peer, _| family.labelled(&both(id), peer.lost.get()));
+}
+
+/// Appends one series, or one histogram, of a peer.
+fn put<T>(family: &mut Family<'_>, (label, id): (&str, MemberId), value: &Value<T>, of: &T) {
+    let label = format!("{label}=\"{}\"", Hex::from(id));
+    match value {
+        Number(number) => family.labelled(&format!("{{{label}}}"), number(of)),
+        Times(times) => family.labelled_buckets(&label, times(of)),
+    }
+}

@@ -1,0 +1,251 @@
+//! Measures where writes spend their time. It compares the ends of the log after each turn of the
+//! driver, and needs no time stamps in requests.
+//!
+//! ```text
+//!  command waits ─► entry is written ─► a majority has it ─► it is applied
+//!         queue                  replication           apply
+//!                        disk: on this member
+//! ```
+//!
+//! The entries of one turn are one batch here. Laws: (1) a batch is observed once in each phase, or
+//! in none if it was replaced or there were too many; (2) a slow batch counts for the phase that
+//! took most of its time. If that is replication, but most of it was the wait for this member's own
+//! disk, the batch counts for the disk.
+//!
+//! Worked example: a leader's disk takes 300 ms for a flush, its peers' take 1 ms. Commands that
+//! came meanwhile wait 290 ms for the next entry: `holdfast_slow_writes_total{phase="queue"}`
+//! counts it, and the phase `disk` shows the cause.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_core::api::status::Status;
+use holdfast_core::id::Index;
+use holdfast_core::time::Instant;
+use holdfast_member::telemetry::observer::TurnTimes;
+use holdfast_member::telemetry::series::{Counter, Histogram, Page};
+
+/// Maximum number of batches under way that are measured.
+const BATCHES_MAX: usize = 64;
+
+/// A write is slow from this duration on. etcd warns of requests that take this long to apply.
+const SLOW: Duration = Duration::from_millis(100);
+
+const NAMES: [&str; 4] = ["queue", "disk", "replication", "apply"];
+
+/// When the entries of one turn reached each phase.
+#[derive(Debug)]
+struct Batch {
+    last: Index,
+    /// Since when a command has waited for these entries.
+    asked: Instant,
+    written: Instant,
+    durable: Option<Instant>,
+    committed: Option<Instant>,
+    applied: Option<Instant>,
+}
+
+/// The durations of each phase.
+#[derive(Debug)]
+pub struct Phases {
+    /// Since when a command waits that is not in an entry yet.
+    waiting: Cell<Option<Instant>>,
+    last: Cell<Index>,
+    batches: RefCell<VecDeque<Batch>>,
+    took: [Histogram; 4],
+    slow: [Counter; 4],
+}
+
+impl Default for Phases {
+    fn default() -> Phases {
+        Phases {
+            waiting: Cell::default(),
+            last: Cell::default(),
+            batches: RefCell::default(),
+            took: std::array::from_fn(|_| Histogram::exponential(0.0001, 2.0, 18)),
+            slow: Default::default(),
+        }
+    }
+}
+
+impl Phases {
+    /// Takes the end of a turn.
+    pub fn turned(&self, status: &Status, turn: &TurnTimes) {
+        if turn.asked && self.waiting.get().is_none() {
+            self.waiting.set(Some(turn.began));
+        }
+        let mut batches = self.batches.borrow_mut();
+        let last = status.last.index;
+        let before = self.last.replace(last);
+        if last < before {
+            batches.retain(|batch| batch.last <= last);
+        }
+        if last > before {
+            let asked = self.waiting.take().unwrap_or(turn.began);
+            let (written, durable) = (turn.ended, None);
+            if batches.len() == BATCHES_MAX {
+                batches.pop_front();
+            }
+            batches.push_back(Batch {
+                last,
+                asked,
+                written,
+                durable,
+                committed: None,
+                applied: None,
+            });
+        }
+        if status.pending == 0 {
+            self.waiting.set(None);
+        }
+        for batch in &mut *batches {
+            let reached = |index: Index, now| (batch.last <= index).then_some(now);
+            batch.durable = batch.durable.or(reached(turn.durable, turn.began));
+            batch.committed = batch.committed.or(reached(status.commit, turn.began));
+            batch.applied = batch.applied.or(reached(status.applied.index, turn.ended));
+        }
+        while let Some(batch) = batches.pop_front_if(|batch| batch.is_over()) {
+            self.observe(&batch);
+        }
+    }
+
+    fn observe(&self, batch: &Batch) {
+        let [queue, disk, replication, apply] = batch.phases();
+        for (histogram, took) in self.took.iter().zip([queue, disk, replication, apply]) {
+            histogram.observe(took.as_secs_f64());
+        }
+        if queue + replication + apply < SLOW {
+            return;
+        }
+        let own_disk = disk <= replication && disk > replication / 2;
+        let slowest = match queue.max(replication).max(apply) {
+            most if most == queue => 0,
+            most if most == replication => {
+                if own_disk {
+                    1
+                } else {
+                    2
+                }
+            }
+            _ => 3,
+        };
+        self.slow[slowest].add(1);
+    }
+
+    /// Appends the series.
+    pub fn render(&self, page: &mut Page<'_>) {
+        let help = "Where the entries of the log spend their time, by phase.";
+        let mut family = page.histogram("holdfast_write_phase_seconds", help);
+        for (name, took) in NAMES.iter().zip(&self.took) {
+            family.labelled_buckets(&format!("phase=\"{name}\""), took);
+        }
+        let help =
+            "Batches of entries that took 100 ms or more, by the phase that took the most of it.";
+        let mut family = page.counter("holdfast_slow_writes_total", help);
+        for (name, slow) in NAMES.iter().zip(&self.slow) {
+            family.labelled(&format!("{{phase=\"{name}\"}}"), slow.get());
+        }
+    }
+}
+
+impl Batch {
+    fn is_over(&self) -> bool {
+        self.durable.is_some() && self.committed.is_some() && self.applied.is_some()
+    }
+
+    /// The duration of each phase. A leader with the only vote applies an entry before its disk has
+    /// written it. Then `apply` is zero.
+    fn phases(&self) -> [Duration; 4] {
+        let after = |end: Option<Instant>, start: Instant| end.unwrap_or(start).since(start);
+        let committed = self.committed.unwrap_or(self.written);
+        [
+            self.written.since(self.asked),
+            after(self.durable, self.written),
+            after(self.committed, self.written),
+            after(self.applied, committed),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::id::Position;
+
+    use super::*;
+
+    /// Does a turn of one millisecond that ends with this log.
+    fn turn(
+        phases: &Phases,
+        began_ms: u64,
+        asked: bool,
+        [last, durable, commit, applied]: [u64; 4],
+    ) {
+        let status = Status {
+            last: Position::new(last, 1),
+            commit: Index(commit),
+            applied: Position::new(applied, 1),
+            pending: usize::from(last > applied || asked),
+            ..Status::default()
+        };
+        let began = Instant(began_ms * 1_000_000);
+        let ended = began + Duration::from_millis(1);
+        phases.turned(
+            &status,
+            &TurnTimes { began, ended, durable: Index(durable), asked, published: false },
+        );
+    }
+
+    fn took(phases: &Phases) -> [f64; 4] {
+        phases.took.each_ref().map(|one| (one.sum() * 1000.0).round())
+    }
+
+    #[test]
+    fn each_phase_has_its_time() {
+        let phases = Phases::default();
+        turn(&phases, 10, true, [0, 0, 0, 0]);
+        turn(&phases, 14, true, [3, 0, 0, 0]);
+        turn(&phases, 20, false, [3, 3, 0, 0]);
+        turn(&phases, 30, false, [3, 3, 3, 0]);
+        assert_eq!(took(&phases), [0.0; 4], "it is not over");
+        turn(&phases, 34, false, [3, 3, 3, 3]);
+        assert_eq!(took(&phases), [5.0, 5.0, 15.0, 5.0]);
+        assert_eq!(phases.slow.each_ref().map(Counter::get), [0; 4]);
+    }
+
+    #[test]
+    fn a_slow_write_is_blamed_on_one_phase() {
+        // The times at which the entry of a command from 0 ms was written, durable, committed and
+        // applied.
+        for (times, blamed) in [
+            ([200, 201, 210, 215], 0),
+            ([1, 299, 300, 301], 1),
+            ([1, 10, 300, 301], 2),
+            ([1, 600, 300, 301], 2),
+            ([1, 2, 3, 300], 3),
+        ] {
+            let phases = Phases::default();
+            turn(&phases, 0, true, [0; 4]);
+            let mut ends: Vec<u64> = times.to_vec();
+            ends.sort_unstable();
+            for now in ends {
+                turn(&phases, now, false, times.map(|end| u64::from(end <= now)));
+            }
+            let mut wanted = [0; 4];
+            wanted[blamed] = 1;
+            assert_eq!(phases.slow.each_ref().map(Counter::get), wanted, "{times:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_replaced_or_never_ends_is_forgotten() {
+        let phases = Phases::default();
+        turn(&phases, 0, true, [9, 0, 0, 0]);
+        turn(&phases, 1, false, [4, 4, 4, 4]);
+        assert_eq!(phases.took[0].sum(), 0.0);
+        for last in 5..1000 {
+            turn(&phases, last, true, [last, 4, 4, 4]);
+        }
+        assert_eq!(phases.batches.borrow().len(), BATCHES_MAX);
+    }
+}

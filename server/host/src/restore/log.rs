@@ -1,0 +1,320 @@
+//! Applies the entries of etcd's log that its database lacks, to the state imported from the
+//! database.
+//!
+//! Holdfast's own state machine applies them. Its rules are etcd's, with five exceptions, which
+//! this file handles. Requests that etcd applies without checking permissions run with the
+//! permissions of the cluster itself. A lease's TTL is raised to the minimum here, because etcd
+//! does that when it applies the request. A list of remaining lease times is applied up to the
+//! first lease that does not exist. A permission for a range may add to an earlier one, instead of
+//! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
+//! ([`is_doubtful`]).
+//!
+//! Laws:
+//!  1. The only voter of a cluster has committed all entries in its log. This includes the entries
+//!     after the stored commit index, because etcd stores that index later.
+//!  2. If there are other voters, only entries up to the stored commit index are applied, unless
+//!     these members are given up. Then all entries are applied, because a member that is given up
+//!     may have acknowledged them.
+//!
+//! Worked example: etcd answered a put and was killed 10 ms later. The put is entry 93 of the log.
+//! The database ends with entry 92, and so does the commit index. The put is applied.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::api::membership;
+use holdfast_core::api::request::{Identity, LeaseNote, Op, Txn, TxnOp};
+use holdfast_core::id::{LeaseId, MemberId, Position};
+use holdfast_core::machine;
+use holdfast_core::machine::guard::{Act, Guard};
+use holdfast_core::store::Store;
+use holdfast_etcdfile::wal::{CHANGE, Entry};
+use holdfast_etcdfile::{MemberChange, State};
+use holdfast_member::auth::vault;
+use holdfast_member::restore::database::permissions_of;
+use holdfast_member::restore::site::Site;
+use holdfast_member::restore::text;
+use holdfast_net::wire::decode_logged;
+use prost::Message;
+use sha2::{Digest, Sha256};
+use tracing::warn;
+
+use crate::config::Config;
+use crate::datadir::etcd_dir::{EtcdDir, may_be_before};
+
+/// What happens to the members of etcd's cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembersAfter {
+    /// They stay members.
+    Same,
+    /// Only this member stays (`--force-new-cluster`).
+    Alone,
+    /// The state is for a new cluster. Changes of members, and alarms, belong to the old one.
+    New,
+}
+
+/// How to apply the log.
+#[derive(Clone, Copy)]
+pub struct Replay<'a> {
+    /// The configuration, for its limits and the cost of password hashes.
+    pub config: &'a Config,
+    /// All applied requests count as this entry. The new log begins after it.
+    pub at: Position,
+    /// What happens to the members.
+    pub fate: MembersAfter,
+}
+
+impl Replay<'_> {
+    /// Applies the alarms of the database, and then the entries of the log. Warns of transactions
+    /// that etcd may have refused.
+    ///
+    /// # Errors
+    /// An entry is damaged, or the disk fails.
+    pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), String> {
+        let mut site = Site::new(&self.config.limits, self.at, store);
+        site.raise_alarms(&etcd.state)?;
+        let doubtful = self.apply_log(etcd, &mut site)?;
+        if self.fate == MembersAfter::New {
+            site.clear_alarms()?;
+        }
+        site.end()?;
+        if doubtful > 0 {
+            self.warn_of(doubtful);
+        }
+        Ok(())
+    }
+
+    fn warn_of(self, doubtful: u64) {
+        let warning = format!(
+            "transactions from etcd's log were applied that etcd may have refused. Their number is {doubtful}. Their \
+             user lacks the permission for the lease or the previous value of a put, which only late releases of \
+             etcd 3.5 and 3.6 check. To be sure, start etcd on a copy of its files, stop it in order, and import that"
+        );
+        // A restore is a command, which has no log.
+        match self.fate {
+            MembersAfter::New => eprintln!("Warning: {warning}"),
+            MembersAfter::Same | MembersAfter::Alone => warn!("{warning}"),
+        }
+    }
+
+    /// Returns the number of applied transactions that etcd may have refused.
+    fn apply_log(self, etcd: &EtcdDir, site: &mut Site<'_, impl Store>) -> Result<u64, String> {
+        let log = &etcd.log;
+        let may_be_lenient = may_be_before(7, &etcd.state);
+        let mut rules = Rules { grants: Grants::of(&etcd.state), may_be_lenient, doubtful: 0 };
+        let (whose, commit) = (log.metadata(), log.hard_state().commit);
+        let own = whose.member;
+        for entry in log.entries() {
+            let entry = entry.map_err(text)?;
+            let is_open = entry.index > commit;
+            if is_open && self.fate == MembersAfter::Same && has_other_voters(own, site.store()) {
+                break; // law 2
+            }
+            let index = entry.index;
+            let applied = match entry.kind {
+                CHANGE => self.change(&entry, is_open.then_some(own), site),
+                _ if entry.data.is_empty() => Ok(()),
+                _ => self.request(etcd, entry, &mut rules, site),
+            };
+            applied
+                .map_err(|why| format!("entry {index} of etcd's log cannot be applied: {why}"))?;
+        }
+        Ok(rules.doubtful)
+    }
+
+    fn request(
+        self,
+        etcd: &EtcdDir,
+        entry: Entry,
+        rules: &mut Rules,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<(), String> {
+        let cost = self.config.auth.bcrypt_cost;
+        let salt = salt_of(etcd.log.metadata().cluster, &entry);
+        let mut hash = |password: Secret| vault::hash(&password, cost, salt);
+        let request = decode_logged(&entry.data, &mut hash)?;
+        let Some((who, mut op)) = request else {
+            rules.follow_version(&entry);
+            return Ok(());
+        };
+        match &mut op {
+            Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
+            Op::LeaseCheckpoint(notes) => {
+                let granted = notes.iter().map_while(|note| {
+                    machine::lease_granted(site.store(), note.id)
+                        .map(|granted| LeaseNote { granted, ..*note })
+                });
+                *notes = granted.collect();
+            }
+            Op::Publish { .. } if self.fate == MembersAfter::New => return Ok(()),
+            Op::Txn(txn) if rules.may_be_lenient && is_doubtful(txn, &who, site.store()) => {
+                rules.doubtful += u64::from(site.apply(Identity::SYSTEM, op)?);
+                return Ok(());
+            }
+            Op::Auth(op) => return rules.grants.apply(who, op.clone(), site),
+            _ => {}
+        }
+        site.apply(who, op).map(drop)
+    }
+
+    /// Applies a change of members. `open_for` is this member's id if the change is not known to be
+    /// committed.
+    fn change(
+        self,
+        entry: &Entry,
+        open_for: Option<u64>,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<(), String> {
+        if self.fate == MembersAfter::New {
+            return Ok(());
+        }
+        let change = match MemberChange::decode(&entry.data)? {
+            MemberChange::Add(member) => {
+                let id = MemberId(member.id);
+                let (peer_urls, is_learner) = (member.peer_urls, member.is_learner);
+                let learners_max = self.config.limits.learners_max;
+                let add = membership::MemberChange::Add { id, peer_urls, is_learner, learners_max };
+                let is_added = site.apply(Identity::SYSTEM, Op::Member(add))?;
+                if is_added && !member.name.is_empty() {
+                    let (name, client_urls) = (member.name, member.client_urls);
+                    let publish = Op::Publish { member: id, name, client_urls };
+                    site.apply(Identity::SYSTEM, publish)?;
+                }
+                return Ok(());
+            }
+            // This uncommitted removal would leave the cluster without members.
+            MemberChange::Remove(id) if open_for == Some(id) => return Ok(()),
+            MemberChange::Remove(id) => membership::MemberChange::Remove { id: MemberId(id) },
+            MemberChange::Promote(id) => membership::MemberChange::Promote { id: MemberId(id) },
+            MemberChange::Update(id, peer_urls) => {
+                membership::MemberChange::Update { id: MemberId(id), peer_urls }
+            }
+        };
+        site.apply(Identity::SYSTEM, Op::Member(change)).map(drop)
+    }
+}
+
+fn has_other_voters(own: u64, store: &impl Store) -> bool {
+    machine::members(store).iter().any(|member| !member.is_learner && member.id != MemberId(own))
+}
+
+/// What decides about permissions in etcd, as of one entry of the log.
+struct Rules {
+    grants: Grants,
+    /// Whether the entry may have been applied by an etcd before 3.7.
+    may_be_lenient: bool,
+    /// The number of applied transactions that etcd may have refused ([`is_doubtful`]).
+    doubtful: u64,
+}
+
+impl Rules {
+    /// Notes the cluster's version if the entry sets it. A young database does not have it yet.
+    fn follow_version(&mut self, entry: &Entry) {
+        if let Ok(Logged { version: Some(Version { number }) }) = Logged::decode(&entry.data[..]) {
+            let state = State { cluster_version: Some(number), ..State::default() };
+            self.may_be_lenient = may_be_before(7, &state);
+        }
+    }
+}
+
+/// The field of an entry that sets the cluster's version.
+#[derive(Clone, PartialEq, Message)]
+struct Logged {
+    #[prost(message, optional, tag = "1300")]
+    version: Option<Version>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Version {
+    #[prost(string, tag = "1")]
+    number: String,
+}
+
+/// Whether a user may run a transaction only if a put needs just the permission to write its key.
+///
+/// Late releases of 3.5 and 3.6 also check the put's lease and previous value, and the files do not
+/// name the release. The price: a transaction that such a release has refused is applied, with a
+/// warning. The other choice would lose writes that the earlier releases have acknowledged.
+fn is_doubtful(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
+    fn simplify(txn: &mut Txn) {
+        for op in txn.success.iter_mut().chain(&mut txn.failure) {
+            match op {
+                TxnOp::Put(put) => (put.lease, put.prev_kv) = (LeaseId::NONE, false),
+                TxnOp::Txn(inner) => simplify(inner),
+                TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
+            }
+        }
+    }
+    let mut simple = txn.clone();
+    simplify(&mut simple);
+    let mut guard = Guard::load(store);
+    guard.permit(store, who, Act::Txn(txn)).is_err()
+        && guard.permit(store, who, Act::Txn(&simple)).is_ok()
+}
+
+/// The permissions of each role as etcd lists them: sorted by key alone, and perhaps several for one
+/// range.
+///
+/// etcd compares a new permission only with the first one that has the same key. If their ranges
+/// differ, etcd adds the new permission, even if a later one has the same range. Holdfast has one
+/// permission for each range, so it is granted the union.
+///
+/// Permissions with the same key stay in the order of their grants here. etcd's sort keeps that order
+/// only for up to 12 permissions. In a larger role, a later grant may so add where etcd replaces, or
+/// the reverse.
+struct Grants(BTreeMap<Vec<u8>, Vec<Permission>>);
+
+impl Grants {
+    fn of(state: &State) -> Grants {
+        Grants(state.roles.iter().map(|role| (role.name.clone(), permissions_of(role))).collect())
+    }
+
+    /// Applies a change of users or roles.
+    fn apply(
+        &mut self,
+        who: Identity,
+        mut op: AuthOp,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<(), String> {
+        let listed = |role: &str| self.0.get(role.as_bytes()).cloned().unwrap_or_default();
+        let changed = match &mut op {
+            AuthOp::RoleGrantPermission { role, permission: Some(permission) } => {
+                let mut list = listed(role);
+                permission.kind = grant(&mut list, permission);
+                Some((role.clone(), list))
+            }
+            AuthOp::RoleRevokePermission { role, key, range_end } => {
+                let mut list = listed(role);
+                list.retain(|one| one.key != *key || one.range_end != *range_end);
+                Some((role.clone(), list))
+            }
+            AuthOp::RoleDelete { name } => Some((name.clone(), Vec::new())),
+            _ => None,
+        };
+        if site.apply(who, Op::Auth(op))? {
+            self.0.extend(changed.map(|(role, list)| (role.into_bytes(), list)));
+        }
+        Ok(())
+    }
+}
+
+/// Adds a permission to a role's list as etcd does. Returns what the list then allows for its range.
+fn grant(list: &mut Vec<Permission>, new: &Permission) -> PermissionType {
+    let has_range = |one: &Permission| one.key == new.key && one.range_end == new.range_end;
+    let first = list.partition_point(|one| one.key < new.key);
+    match list.get_mut(first).filter(|first| has_range(first)) {
+        Some(first) => first.kind = new.kind,
+        None => list.insert(list.partition_point(|one| one.key <= new.key), new.clone()),
+    }
+    list.iter().filter(|one| has_range(one)).fold(new.kind, |all, one| all.union(one.kind))
+}
+
+/// The salt for a password in an entry. All members that restore the same log must compute the same
+/// hash, so the salt is not random. It need not be secret, only different from other salts.
+fn salt_of(cluster: u64, entry: &Entry) -> [u8; 16] {
+    let mut sum = Sha256::new();
+    for number in [cluster, entry.term, entry.index] {
+        sum.update(number.to_be_bytes());
+    }
+    *sum.finalize().first_chunk().expect("it has 32 bytes")
+}

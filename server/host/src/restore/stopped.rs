@@ -1,0 +1,236 @@
+//! Reads the state of a stopped Holdfast from its files: the checkpoint, and the log after it.
+//!
+//! The files are recovered by the code of a start, on a disk that keeps all changes in memory
+//! ([`overlay`]). The commands of `holdfast util` print this module's remarks on the standard error
+//! output.
+//!
+//! Laws:
+//!  1. No file is changed, and no permission to write is needed.
+//!  2. The files of a running member are refused. A member that starts meanwhile waits.
+//!  3. Every entry of the log is applied. A member stores the commit index later than the entries,
+//!     so the entries after the stored index may be committed and acknowledged, too. If one of them
+//!     is not, no client has been told its outcome.
+//!
+//! Worked example: a member answered a put and was killed. Its checkpoint ends with entry 90, its
+//! stored commit index is 92, and the put is entry 93. The state has the put.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use holdfast_archive::time::Time;
+use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::id::{Incarnation, Index};
+use holdfast_core::limits::Limits;
+use holdfast_core::machine::{Applied, Machine};
+use holdfast_core::mvcc::Budget;
+use holdfast_core::store::{Fault, Store, View};
+use holdfast_member::backup::making::Making;
+use holdfast_member::identity;
+use holdfast_member::restore::CACHE_BYTES;
+use holdfast_storage::disk::Disk;
+use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
+use holdfast_storage::snapshot::Snapshot;
+use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
+
+use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::log::check_id;
+use crate::datadir::origin::DONE;
+use overlay::Overlay;
+
+mod overlay;
+
+/// The data of a stopped member.
+#[doc(hidden)]
+pub struct Stopped {
+    /// The state after the last entry of the log.
+    pub state: Snapshot,
+    /// The time of the last entry with commands, if it has one and is still in the log.
+    pub time: Option<Time>,
+    _locks: Vec<File>,
+}
+
+impl Stopped {
+    /// Reads the data that `path` stands for. `None` if it stands for no data of Holdfast.
+    ///
+    /// # Errors
+    /// The member runs, or its data is damaged. With `may_skip_log`, a log that cannot be read is
+    /// no error.
+    pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, String> {
+        let Some(folder) = folder_of(path)? else { return Ok(None) };
+        let locks = [folder.join("lock"), folder.join("wal")];
+        let locks = locks.iter().filter_map(|file| lock(file, &folder).transpose());
+        let _locks = locks.collect::<Result<_, _>>()?;
+        let state = read(&folder, may_skip_log);
+        let (state, time) = state.map_err(|why| format!("{}: {why}", folder.display()))?;
+        Ok(Some(Stopped { state, time, _locks }))
+    }
+
+    /// Writes the file that `ctl snapshot save` would get from the member. The file has no name, and
+    /// disappears when it is closed.
+    ///
+    /// # Errors
+    /// The member's data is damaged, or there is no room.
+    pub fn snapshot_file(&self) -> Result<File, String> {
+        let folder = std::env::temp_dir();
+        let unwritable = |error: io::Error| {
+            format!(
+                "cannot write a temporary snapshot to {}: {error}: set TMPDIR to a directory with \
+                 room for the data",
+                folder.display()
+            )
+        };
+        let unreadable = |_| "the member's value files are damaged, or cannot be read".to_owned();
+        let path = folder.join(format!("holdfast-{:x}", identity::random().map_err(unwritable)?));
+        let file =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let mut file = file.map_err(unwritable)?;
+        fs::remove_file(&path).map_err(unwritable)?;
+        let mut making = Making::new(self.state.clone()).map_err(unreadable)?;
+        loop {
+            let Some(piece) = making.next(&mut Budget::unbounded()).map_err(unreadable)? else {
+                continue;
+            };
+            file.write_all(&piece.blob).map_err(unwritable)?;
+            if piece.is_last {
+                return Ok(file);
+            }
+        }
+    }
+}
+
+/// The data directory, if the path ends with `member` or `member/snap/db`.
+pub(super) fn data_dir_of(path: &Path) -> Option<&Path> {
+    let depth = [("member", 1), ("member/snap/db", 3)];
+    let (_, depth) = depth.into_iter().find(|(end, _)| path.ends_with(end))?;
+    // A data directory may itself be called `member`.
+    let is_data_dir = ["member", "holdfast"].iter().any(|name| path.join(name).is_dir());
+    path.ancestors().nth(depth).filter(|_| !is_data_dir)
+}
+
+/// The folder of Holdfast's files that a start in the directory of `path` would use.
+fn folder_of(path: &Path) -> Result<Option<PathBuf>, String> {
+    let has_state = |folder: &&Path| folder.join(SUPERBLOCK).exists();
+    let Some(data_dir) = data_dir_of(path).or(Some(path).filter(|path| is_data_dir(path))) else {
+        // A copy of `member` may have any name.
+        let copy = if path.ends_with(DATABASE) { path.ancestors().nth(2) } else { Some(path) };
+        return Ok(copy.filter(has_state).map(Path::to_path_buf));
+    };
+    let layout = Layout::of(data_dir);
+    let folder = match layout.state(Some(&layout.side.join("wal"))) {
+        Ok(State::Replaced) if layout.has_data_of_etcd()? => return Ok(None),
+        Ok(state) => layout.folder(state),
+        // The operator has chosen etcd's data.
+        Err(why) if path != data_dir && layout.has_data_of_etcd()? => {
+            eprintln!("Warning: reading etcd's files, which lack all writes to Holdfast: {why}");
+            return Ok(None);
+        }
+        Err(why) => return Err(why),
+    };
+    let is_lost = folder == layout.side.as_path() && !has_state(&folder);
+    if is_lost && (folder.join(DONE).exists() || has_file(&folder.join("wal"), &["seg"])?) {
+        return Err(format!(
+            "{} is missing, so Holdfast's data cannot be read: restore a snapshot. Any files of \
+             etcd in {} lack all writes to Holdfast. To read them anyway, copy them to another \
+             directory",
+            folder.join(SUPERBLOCK).display(),
+            layout.member.display()
+        ));
+    }
+    if has_state(&folder) && layout.has_data_of_etcd()? {
+        eprintln!(
+            "Reading Holdfast's data in {}. To read the older files of etcd, copy them to another \
+             directory.",
+            folder.display()
+        );
+    }
+    Ok(Some(folder).filter(has_state).map(Path::to_path_buf))
+}
+
+fn is_data_dir(path: &Path) -> bool {
+    path.is_dir() && !path.ends_with(DATABASE) && !path.join(SUPERBLOCK).exists()
+}
+
+/// Takes a shared lock (law 2). A copy of the files may lack the lock file.
+fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
+    let unreadable = |error| format!("cannot read {}: {error}", path.display());
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(unreadable)?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Err(format!(
+            "a member is still running in {}: stop it, or save a snapshot with etcdctl snapshot save",
+            folder.display()
+        )),
+        Err(TryLockError::Error(error)) => Err(unreadable(error)),
+    }
+}
+
+fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), String> {
+    let told = |fault: Fault| fault.to_string();
+    let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
+    let identity = Engine::identity(&*disk).map_err(told)?;
+    let cache = Arc::new(ValueCache::new(CACHE_BYTES));
+    let options = EngineOptions { cache, ..EngineOptions::default() };
+    let mut engine = Engine::open(disk.clone(), identity, options).map_err(told)?;
+    let (cluster, member) = (identity.cluster, identity.member);
+    let whose =
+        WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() };
+    let recovered = check_id(folder).and_then(|()| {
+        Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(told)
+    });
+    let revision = engine.mark().revision.0;
+    let (time, log) = match recovered {
+        Ok((wal, log)) => (last_time(&wal, &*disk), log),
+        Err(fault) if may_skip_log => {
+            eprintln!("Warning: {fault}. All changes after revision {revision} are left out.");
+            (None, RecoveredLog::default())
+        }
+        Err(fault) => {
+            return Err(format!(
+                "{fault}. With --skip-hash-check, snapshot restore leaves the log out, and so all \
+                 changes after revision {revision}"
+            ));
+        }
+    };
+    for cut in log.notes.iter().filter(|note| matches!(note, RecoveryNote::Cut { .. })) {
+        eprintln!("Note: in the result, {cut}");
+    }
+    let mut machine = Machine::load(&Limits::default(), &engine);
+    for entry in log.entries {
+        apply(&entry, &mut machine, &mut engine).map_err(told)?;
+    }
+    let last = engine.mark().applied;
+    eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
+    Ok((engine.publish(), time))
+}
+
+/// The time of the log's last entry with commands, also if the checkpoint covers it. The search
+/// ends at an entry that is gone or damaged, because an older time would be wrong.
+fn last_time(wal: &Wal, disk: &dyn Disk) -> Option<Time> {
+    let entry_at = |index: Index| wal.entries(disk, index, index.next(), 0).ok()?.pop();
+    let mut newest_first = (1..=wal.last().index.0).rev().map(Index).map_while(entry_at);
+    let entry = newest_first
+        .find(|entry| matches!(entry.kind, EntryKind::Normal) && !entry.data.is_empty())?;
+    codec::time_of(&entry.data).map(Time)
+}
+
+fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {
+    let commands = match entry.kind {
+        _ if entry.data.is_empty() => Ok(Vec::new()),
+        EntryKind::Normal => codec::decode_entry(&entry.data),
+        _ => codec::decode_change(&entry.data).map(|change| vec![change]),
+    };
+    let commands =
+        commands.map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))?;
+    let mut applied = Applied::default();
+    for command in &commands {
+        machine.apply(entry.at, command, engine, &mut applied)?;
+    }
+    machine.end_entry(entry.at, engine);
+    engine.fault().map_or(Ok(()), Err)
+}

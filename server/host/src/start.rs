@@ -1,0 +1,398 @@
+//! Starts the server with a checked configuration, and turns its end into an exit code.
+
+use std::io::IsTerminal;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::Status;
+use holdfast_core::id::Revision;
+use holdfast_core::inspector::CompactionHashes;
+use holdfast_core::limits::Limits;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::node;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::store::Fault;
+use holdfast_core::time::Instant;
+use holdfast_member::auth::jwt::Signer;
+use holdfast_member::auth::{AuthOptions, TokenOptions};
+use holdfast_member::config::MemberConfig;
+use holdfast_member::driver::recovery::BootConfig;
+use holdfast_member::identity;
+use holdfast_member::telemetry::observer::{Observer, TurnTimes};
+use holdfast_member::telemetry::slow_log::SlowDriver;
+use holdfast_net::runtime::address::place_of;
+use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
+use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::wal::WalOptions;
+use holdfast_tls::MemberTls;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::Semaphore;
+use tracing::{error, info, warn};
+
+use crate::config::{AuthFlags, ClusterState, Config, MemberUrl, TokenFlag, TracingFlags};
+use crate::datadir::DataDir;
+use crate::discovery;
+use crate::edge_threads::{chosen, cores};
+use crate::http::client_ports::log_serving;
+use crate::logging::{self, FLUSH, Logging};
+use crate::metrics::{MemorySources, Metrics};
+use crate::traces::exporter::Exporter;
+use join::MemberIdentity;
+use supervisor::{Ended, ProcessConfig, Signals};
+
+mod budget;
+mod facts;
+pub mod join;
+mod lock;
+mod memory;
+pub mod supervisor;
+pub mod takeover;
+
+use budget::Budget;
+
+/// Runs the server that `config` describes. Returns how it has ended.
+///
+/// # Errors
+/// The server cannot start.
+pub fn serve(config: &Config) -> Result<Ended, Fault> {
+    tell_of_config(config);
+    if config.lock_memory {
+        lock::lock()?;
+    }
+    supervisor::run(async |mut signals| {
+        let own = config.clone();
+        let opened = supervisor::unless_stopped(&mut signals, move || Opened::new(&own)).await?;
+        match opened {
+            Ok(opened) => run_member(config, opened, signals).await,
+            Err(ended) => Ok(ended),
+        }
+    })
+}
+
+/// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
+fn tell_of_config(config: &Config) {
+    if let Some(path) = &config.config_file {
+        info!(
+            path,
+            "loaded server configuration, other configuration command line flags and environment variables will \
+             be ignored if provided"
+        );
+    }
+    match &config.default_host {
+        Some(Ok(host)) => info!(%host, "detected default host for advertise"),
+        Some(Err(error)) => info!(error, "failed to detect default host"),
+        None => {}
+    }
+    for warning in &config.warnings {
+        warn!("{warning}");
+    }
+}
+
+/// A data directory that this process has locked, and the identity of its member.
+struct Opened {
+    directory: DataDir,
+    disk: Arc<FileDisk>,
+    is_new: bool,
+    tls: MemberTls,
+    identity: MemberIdentity,
+}
+
+impl Opened {
+    /// Opens the data directory. May wait for another process that uses it, and for answers of
+    /// peers.
+    fn new(config: &Config) -> Result<Opened, Fault> {
+        let (directory, disk) = open_disk(config)?;
+        let is_new = !Engine::exists(&*disk)?;
+        let completed = if is_new { discovery::complete(config)? } else { None };
+        let config = completed.as_ref().unwrap_or(config);
+        let tls = MemberTls::open(config)?;
+        let identity = member_identity(config, &disk, &tls)?;
+        Ok(Opened { directory, disk, is_new, tls, identity })
+    }
+}
+
+async fn run_member(config: &Config, opened: Opened, signals: Signals) -> Result<Ended, Fault> {
+    let Opened { directory, disk, is_new, tls, identity } = opened;
+    let exporter = config.tracing.as_ref().map(exporter).transpose()?;
+    let budget = Budget::of(config);
+    let mut member = member_config(config, &disk, identity, &tls, budget)?;
+    member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
+    member.connections.keeps_trace_parents = exporter.is_some();
+    info!(
+        name = config.name,
+        member_id = %identity::Hex(member.boot.member.0),
+        cluster_id = %identity::Hex(member.boot.cluster.0),
+        data_dir = %config.data_dir.display(),
+        listen_client_urls = ?member.listen_clients,
+        listen_peer_urls = ?member.listen_peers,
+        "snapshot-count" = config.limits.checkpoint_entries,
+        "snapshot-catchup-entries" = config.limits.catchup_entries,
+        "v2-deprecation" = "write-only",
+        "starting a holdfast member",
+    );
+    let metrics = Metrics::new(member.boot.member).with_tls(tls.tallies());
+    let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
+    let memory = MemorySources { budget_bytes: budget.0, cache, answers };
+    let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
+    let slow = SlowDriver::new(config.slow);
+    let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
+    let log = Rc::new(Log { own, metrics: metrics.clone(), slow });
+    let process = ProcessConfig {
+        member,
+        disk_driver: config.disk_driver,
+        reuse_port: config.reuse_port,
+        listen_metrics: addresses(&config.listen_metrics),
+        http: config.http.clone(),
+        metrics,
+        archive: config.archive.clone(),
+    };
+    // Keeps the directory locked until the note below is written, so that the next process finds
+    // it.
+    let _locked = disk.clone();
+    let ended = supervisor::supervise(disk, process, log, signals).await?;
+    if let Some(exporter) = exporter {
+        exporter.finish();
+    }
+    if let Ended::Fault(fault) = &ended
+        && is_new
+        && node::is_rebirth(fault)
+        && let Err(error) = directory.mark_unusable(fault)
+    {
+        warn!(%error, "it could not be noted that the new data may not be used");
+    }
+    Ok(ended)
+}
+
+fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
+    let started = Exporter::start(flags);
+    started.map_err(|error| Fault::new("preparing to send traces", flags.address.clone(), error))
+}
+
+fn open_disk(config: &Config) -> Result<(DataDir, Arc<FileDisk>), Fault> {
+    let place = config.data_dir.display().to_string();
+    let refused = |cause: String| Fault::new("opening the data directory", place.clone(), cause);
+    let directory = DataDir::prepare(&config.data_dir).map_err(refused)?;
+    let directory = directory.with_log(config.wal_dir.as_deref()).served();
+    for warning in &directory.warnings {
+        warn!("{warning}");
+    }
+    // Data that cannot be taken over is refused before anything is changed.
+    takeover::find(config).map_err(refused)?;
+    let disk = directory.open(FileOptions { no_fsync: config.unsafe_no_fsync }).map_err(refused)?;
+    let disk = Arc::new(disk);
+    // The directory may have changed while this process has waited for it.
+    if let Some(etcd) = takeover::find(config).map_err(refused)? {
+        let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
+        takeover::take_over(config, &disk, &etcd).map_err(refused)?;
+    }
+    directory.conclude_takeover();
+    Ok((directory, disk))
+}
+
+fn member_config(
+    config: &Config,
+    disk: &FileDisk,
+    identity: MemberIdentity,
+    tls: &MemberTls,
+    budget: Budget,
+) -> Result<MemberConfig, Fault> {
+    let entropy = |error| Fault::new("drawing random numbers", "/dev/urandom", error);
+    let MemberIdentity { member, cluster, genesis, members } = identity;
+    if config.force_new_cluster {
+        info!(member_id = %identity::Hex(member.0), "forcing restart member, if it has data to go on with");
+    }
+    let seed = identity::random().map_err(entropy)?;
+    let (quota_bytes, quota_shown) = quota(config, disk)?;
+    let limits = Limits { quota_bytes, ..budget.limits(config) };
+    let cache = budget.cache();
+    let cache =
+        cache.map_err(|error| Fault::new("starting a thread", "the memory budget", error))?;
+    Ok(MemberConfig {
+        answers: AnswerMemory::new(limits.answer_bytes_max),
+        boot: BootConfig {
+            cluster,
+            member,
+            incarnation: identity::incarnation().map_err(entropy)?,
+            boot_id: identity::boot_id(),
+            limits,
+            seed,
+            genesis,
+            force_new: config.force_new_cluster,
+            archives: config.archive.is_some(),
+            wal: WalOptions::default(),
+            engine: EngineOptions { seed, cache, ..EngineOptions::default() },
+        },
+        name: config.name.clone(),
+        data_dir: config.data_dir.display().to_string(),
+        reported_members: members,
+        peer_urls: config.initial_advertise_peer.iter().map(|url| url.to_string()).collect(),
+        client_urls: config.advertise_client.iter().map(|url| url.to_string()).collect(),
+        listen_clients: addresses(&config.listen_client),
+        listen_peers: addresses(&config.listen_peer),
+        connections: config.connections.clone(),
+        connections_max: connections_max(),
+        progress_interval: config.watch_progress_interval,
+        quota: quota_shown,
+        auto_compaction: config.auto_compaction,
+        hash_checks: config.hash_checks,
+        compaction_hashes: CompactionHashes::default(),
+        initial_corrupt_check: config.feature_gates.is_on("InitialCorruptCheck")
+            && Engine::exists(disk)?,
+        tls: tls.clone(),
+        spans: None,
+        slow: config.slow,
+        auth: auth_options(&config.auth).map_err(|cause| {
+            Fault::new("reading the keys of --auth-token", "the command line", cause)
+        })?,
+        further_edges: config.edge_threads.unwrap_or_else(|| chosen(cores())),
+    })
+}
+
+/// Reads the keys of `--auth-token`.
+///
+/// # Errors
+/// A key file cannot be read, or does not fit the signing method.
+fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, String> {
+    let tokens = match &flags.token {
+        TokenFlag::Simple => TokenOptions::Simple { ttl: flags.token_ttl },
+        TokenFlag::Jwt(options) => TokenOptions::Jwt(Signer::load(options)?),
+        TokenFlag::Nothing => TokenOptions::Nothing,
+    };
+    Ok(AuthOptions { bcrypt_cost: flags.bcrypt_cost, tokens, ..AuthOptions::default() })
+}
+
+/// Maximum number of client connections at a time: the file descriptors that the process may have,
+/// without those that it needs for its files and peers. Many systems begin with a low limit that a
+/// process may raise.
+#[doc(hidden)]
+pub fn connections_max() -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit { current: limit.maximum, ..limit };
+    let current = match setrlimit(Resource::Nofile, raised) {
+        Ok(()) => limit.maximum,
+        Err(_) => limit.current,
+    };
+    let all = current.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
+    (all - OWN_DESCRIPTORS.min(all / 2)).min(Semaphore::MAX_PERMITS)
+}
+
+/// Descriptors that the process needs itself: two for each file that the disk keeps open,
+/// connections to peers, and some to spare.
+const OWN_DESCRIPTORS: usize = 1024;
+
+/// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
+/// of the file system to the log, to records that compaction has not removed yet, and to other
+/// files.
+fn quota(config: &Config, disk: &FileDisk) -> Result<(Option<u64>, i64), Fault> {
+    let given = config.quota_backend_bytes;
+    if given != 0 {
+        return Ok((u64::try_from(given).ok(), given));
+    }
+    let space = disk.space().map_err(|error| {
+        Fault::new(
+            "asking for the size of the file system",
+            config.data_dir.display().to_string(),
+            error,
+        )
+    })?;
+    let quota = (space.total / 5).saturating_mul(4);
+    Ok((Some(quota), i64::try_from(quota).unwrap_or(i64::MAX)))
+}
+
+fn addresses(urls: &[MemberUrl]) -> Vec<String> {
+    urls.iter().map(|url| place_of(url.as_str())).collect()
+}
+
+/// Finds the member's identity: in its data, or without data from the flags. As in etcd, the
+/// initial flags are ignored once there is data.
+fn member_identity(
+    config: &Config,
+    disk: &FileDisk,
+    tls: &MemberTls,
+) -> Result<MemberIdentity, Fault> {
+    if Engine::exists(disk)? {
+        let found = Engine::identity(disk)?;
+        let (member, cluster) = (found.member, found.cluster);
+        return Ok(MemberIdentity { member, cluster, genesis: Vec::new(), members: Vec::new() });
+    }
+    let found = match (&config.initial_flaw, config.initial_cluster_state) {
+        (Some(flaw), _) => Err(format!("failed to verify flags: {flaw}")),
+        (None, ClusterState::New) => join::begin(config, tls),
+        (None, ClusterState::Existing) => join::join(config, tls),
+    };
+    let place = config.data_dir.display().to_string();
+    found.map_err(|cause| Fault::new("starting a new member", place, cause))
+}
+
+/// Turns facts and warnings into log lines and metrics.
+struct Log {
+    own: facts::Own,
+    metrics: Rc<Metrics>,
+    slow: SlowDriver,
+}
+
+impl Observer for Log {
+    fn turned(&self, status: &Status, facts: &[Fact]) {
+        self.metrics.observe(status, facts);
+        facts.iter().for_each(|fact| facts::log(self.own, fact));
+    }
+
+    fn published(&self, now: Instant, revision: Revision, events: &[Event]) {
+        self.metrics.published(now, revision, events);
+        self.slow.published(events);
+    }
+
+    fn measured(&self, status: &Status, turn: &TurnTimes) {
+        if let Some(exceeded) = self.metrics.measure(status, turn) {
+            self.slow.late(turn.ended, exceeded);
+        }
+        self.slow.measured(turn);
+    }
+
+    fn synced(&self, bytes: u64, took: Duration) {
+        self.metrics.wal_synced(bytes, took);
+        self.slow.synced(self.metrics.now(), took);
+    }
+
+    fn warn(&self, message: &str) {
+        warn!("{message}");
+    }
+
+    fn ready(&self, addresses: &[String]) {
+        if let Err(error) = tell_service_manager() {
+            warn!(%error, "the service manager could not be told that this member is ready");
+        }
+        addresses.iter().for_each(|address| log_serving("grpc+http", address));
+    }
+}
+
+/// Tells systemd that the member is ready (sd_notify(3)). systemd kills units of type `notify`,
+/// such as etcd's, if they never say so.
+#[doc(hidden)]
+pub fn tell_service_manager() -> std::io::Result<()> {
+    let Some(place) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match place.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&place)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
+}
+
+/// Reports a fault to the operator, and returns the exit code. A member that was removed exits with
+/// 0, as in etcd, so that a service manager does not restart it.
+pub fn report(fault: &Fault, log: &Logging) -> i32 {
+    error!(error = fault.cause, place = fault.place, "{}", fault.what);
+    log.flush(FLUSH);
+    // The reason is given at every --log-level. At a terminal a plain sentence follows the log's
+    // line.
+    if !tracing::enabled!(tracing::Level::ERROR) || std::io::stderr().is_terminal() {
+        let fields = [("error", &*fault.cause), ("place", &*fault.place)];
+        logging::report_end(&fault.to_string(), &fault.what, &fields);
+    }
+    i32::from(!node::is_removal(fault))
+}

@@ -1,0 +1,212 @@
+//! Connects a member to its archive: an [`Archiver`] decides what to write, and an [`ArchiveStore`] stores
+//! the objects.
+//!
+//! In a process, the depot is a thread that writes to a directory or to S3. In the
+//! simulator, the depot is simulated. Both run the same decisions, on the driver's thread. The
+//! decisions need no I/O. The driver keeps the entries in the log until the archive has them, and a
+//! thread of the disk reads them from there.
+//!
+//! Worked example: a turn applies three entries. Two seconds later the archiver orders an object
+//! with them, and the thread writes it. If that fails, the archiver tries again later, and clients
+//! notice nothing.
+
+use std::time::Duration;
+
+use holdfast_archive::archiver::{Archiver, Counts, Done, Gap, Order, Pace, Question, Seen};
+use holdfast_archive::history::Retention;
+use holdfast_archive::name::Timeline;
+use holdfast_archive::time::Time;
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::entry::Entry;
+use holdfast_core::history::History;
+use holdfast_core::id::{ClusterId, Index, Revision};
+use holdfast_core::machine;
+use holdfast_core::store::{Mark, View};
+use holdfast_core::time::Instant;
+use holdfast_storage::snapshot::Snapshot;
+use tracing::{info, warn};
+
+use crate::driver::Driver;
+
+/// Stores the objects of an archive. No method blocks.
+pub trait ArchiveStore {
+    /// The wall clock.
+    fn time(&self) -> Time;
+
+    /// Begins to carry out an order. `state` returns the content for a snapshot.
+    fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot);
+
+    /// Moves the results since the last call into `done`.
+    fn take_done(&mut self, done: &mut Vec<Done>);
+}
+
+/// The settings of a member that writes an archive.
+pub struct ArchiveConfig {
+    /// Stores the objects.
+    pub depot: Box<dyn ArchiveStore>,
+    /// How long the objects are kept, and up to which size.
+    pub retention: Retention,
+    /// How often objects are written, and how large they become.
+    pub pace: Pace,
+}
+
+/// A member's connection to its archive.
+pub struct Archive {
+    archiver: Archiver,
+    depot: Box<dyn ArchiveStore>,
+    done: Vec<Done>,
+    /// The timeline that the last message has named.
+    timeline: Timeline,
+    /// The most bytes of log files that are kept for the archive.
+    waiting_bytes: u64,
+}
+
+impl Archive {
+    /// Creates the connection for a member with the state `before`.
+    pub fn new(config: ArchiveConfig, cluster: ClusterId, before: &Mark) -> Archive {
+        let archiver = Archiver::new(cluster, before, config.retention, config.pace);
+        let (depot, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
+        Archive { archiver, depot, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
+    }
+
+    /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
+    /// deadline may be earlier afterwards.
+    pub fn tend(&mut self, now: Instant, driver: &mut Driver) {
+        self.applied(now, &mut driver.output.applied);
+        let durable = driver.node().durable_last().index;
+        let first = driver.wal().first_index().unwrap_or(durable.next());
+        self.archiver.log_begins(now, first, &|| driver.wal().terms());
+        if let Some(read) = driver.take_read() {
+            let told = |fault| warn!(%fault, "entries for the archive cannot be read from the log");
+            self.archiver.read(now, read.map_err(told));
+        }
+        if driver.take_confirmed() {
+            self.archiver.confirmed();
+        }
+        self.turned(now, (&driver.output.status, durable), &|| driver.engine().snapshot());
+        while let Some(question) = self.archiver.take_question() {
+            match question {
+                Question::Entries { from, below, bytes_max } => {
+                    driver.read_log(from..below, bytes_max);
+                }
+                Question::ReadIndex => driver.confirm(),
+            }
+        }
+        driver.keep_log(self.archiver.kept_after(), self.waiting_bytes);
+    }
+
+    fn warn_of_gap(&mut self) {
+        match self.archiver.take_gap() {
+            Some(Gap::After(end)) => warn!(
+                after_revision = end.revision.0,
+                after_time = %end.time,
+                "the archive has a gap: this member's log no longer has the next changes. Unless \
+                 another member has them, no moment before the next snapshot can be restored"
+            ),
+            Some(Gap::Emptied) => warn!(
+                "the archive was emptied or replaced: it begins again with a snapshot, and no \
+                 earlier moment can be restored"
+            ),
+            None => {}
+        }
+    }
+
+    /// A step of [`Archive::tend`]: takes the applied entries out of `entries`. Each comes with the
+    /// newest revision after it.
+    pub fn applied(&mut self, now: Instant, entries: &mut Vec<(Entry, Revision)>) {
+        if entries.is_empty() {
+            return;
+        }
+        let time = self.depot.time();
+        for (entry, revision) in entries.drain(..) {
+            self.archiver.applied(entry, revision, (now, time));
+        }
+    }
+
+    /// A step of [`Archive::tend`]: starts the orders that are due. `state` returns the published
+    /// state, and the log is durable up to `durable`.
+    ///
+    /// A caller without a [`Driver`] calls [`Archive::applied`] and this method after each turn,
+    /// and never `tend`. Then the entries wait in memory, and no completion records are written.
+    pub fn turned(
+        &mut self,
+        now: Instant,
+        (status, durable): (&Status, Index),
+        state: &dyn Fn() -> Snapshot,
+    ) {
+        self.start_orders(now, (status, durable), state);
+        self.warn_of_gap();
+    }
+
+    fn start_orders(
+        &mut self,
+        now: Instant,
+        (status, durable): (&Status, Index),
+        state: &dyn Fn() -> Snapshot,
+    ) {
+        self.archiver.leads(status.role == Role::Leader, status.last.index);
+        self.depot.take_done(&mut self.done);
+        self.done.drain(..).for_each(|done| self.archiver.done(now, done));
+        if now < self.archiver.deadline() {
+            return;
+        }
+        let mark = state().mark();
+        let history = History::of(&machine::membership(&state()));
+        self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
+        let seen = Seen {
+            now,
+            time: self.depot.time(),
+            is_current: mark.applied.term == status.term,
+            durable,
+            applied: mark.applied,
+            revision: mark.revision,
+            births: machine::started(&state()).into_values().map(|one| one.birth).collect(),
+        };
+        while let Some(order) = self.archiver.next(&seen) {
+            self.depot.start(order, state);
+        }
+        if let Some(timeline) = self.archiver.timeline().filter(|one| *one != self.timeline) {
+            self.timeline = timeline;
+            let timeline = timeline.0;
+            info!(timeline, "this cluster writes another timeline of the archive");
+        }
+    }
+
+    /// The time at which the driver must call [`Archive::tend`], even if it has no other work.
+    pub fn deadline(&self) -> Instant {
+        self.archiver.deadline()
+    }
+
+    /// Counters for metrics.
+    pub fn counts(&self) -> Counts {
+        self.archiver.counts()
+    }
+
+    /// How long the archive has lacked data that this member must write.
+    pub fn lag(&self, now: Instant) -> Duration {
+        self.archiver.lacks_since().map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// Tells the archiver that the member has answered its last client. Then it writes the waiting
+    /// entries without pauses.
+    pub fn stop(&mut self) {
+        self.archiver.stop();
+    }
+
+    /// Whether the member should wait for the archive before it ends.
+    pub fn delays_stop(&self) -> bool {
+        self.archiver.delays_stop()
+    }
+
+    /// Whether the archive has all data that this member must write.
+    pub fn is_complete(&self) -> bool {
+        self.archiver.lacks_since().is_none()
+    }
+}
+
+/// The machine's wall clock. Only the times of log entries and of the archive depend on it.
+#[doc(hidden)]
+pub fn wall_clock() -> Time {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}

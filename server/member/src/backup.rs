@@ -1,0 +1,206 @@
+//! Maintenance.Snapshot: sends a state as a database file of etcd, in pieces, and then the file's
+//! SHA-256.
+//!
+//! `etcdutl snapshot restore` of etcd and of Holdfast make a data directory from it. The file only
+//! has records that some revision can still read, so members at the same log entry send the same
+//! keys.
+//!
+//! Reading all values keeps a disk and a core busy. So a thread of its own makes the pieces, and
+//! the edge only sends them. Runs that must be repeatable have no threads: there the edge makes the
+//! pieces, a bounded step in each turn. It also does so if [`THREADS_MAX`] snapshots are being made
+//! already.
+//!
+//! Laws: (1) at most [`PIECES_MAX`] pieces wait for a client that does not read; (2) the thread
+//! ends soon after its client has gone.
+//!
+//! Worked example: a client asks for 1 GB. The thread fills the queue with 32 pieces of 32 KiB and
+//! waits. The edge takes them as the client reads, and the thread goes on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+
+use bytes::Bytes;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::mvcc::Budget;
+use holdfast_net::proto::etcdserverpb::SnapshotResponse;
+use holdfast_net::wire::STORAGE_VERSION;
+use holdfast_storage::snapshot::Snapshot;
+use prost::Message as _;
+use tracing::warn;
+
+use crate::edge::ThreadWake;
+use making::Making;
+
+pub mod making;
+#[doc(hidden)]
+pub mod state;
+
+/// Maximum number of threads that make snapshots at the same time, for all edges together.
+const THREADS_MAX: usize = 4;
+
+/// Maximum number of pieces that are made ahead of the client.
+const PIECES_MAX: usize = 32;
+
+/// Records and bytes between two checks whether the client is still there.
+const STEP: (usize, usize) = (4096, 1 << 20);
+
+/// The nice value of the thread: below the threads that serve clients.
+const PRIORITY: i32 = 5;
+
+/// A message, and whether it is the last.
+type Message = (Bytes, bool);
+
+/// The message for a piece. As in etcd, it has no header.
+fn message(piece: making::Piece) -> Message {
+    let making::Piece { blob, remaining_bytes, is_last } = piece;
+    let version = STORAGE_VERSION.into();
+    let response = SnapshotResponse { header: None, remaining_bytes, blob, version };
+    (response.encode_to_vec().into(), is_last)
+}
+
+/// A snapshot that is being sent.
+pub enum Backup {
+    /// The edge makes it.
+    OnEdge(Box<Making>),
+    /// A thread makes it.
+    OnThread(Beside),
+}
+
+/// The edge's connection to a thread that makes a snapshot.
+pub struct Beside {
+    pieces: Receiver<Result<Message, Rejection>>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// Number of pieces in the queue.
+    waiting: AtomicUsize,
+    is_unwanted: AtomicBool,
+}
+
+impl Backup {
+    /// A snapshot of this state, which is held until it is sent. With `wake`, a thread makes it and
+    /// wakes the edge for each piece.
+    ///
+    /// # Errors
+    /// The state does not fit into the format.
+    pub fn new(snapshot: Snapshot, wake: Option<ThreadWake>) -> Result<Backup, Rejection> {
+        match wake.zip(Place::take()) {
+            Some((wake, place)) => Beside::start(snapshot, wake, place),
+            None => Backup::here(snapshot),
+        }
+    }
+
+    fn here(snapshot: Snapshot) -> Result<Backup, Rejection> {
+        Ok(Backup::OnEdge(Box::new(Making::new(snapshot)?)))
+    }
+
+    /// Whether [`Backup::next`] has work.
+    pub fn is_ready(&self) -> bool {
+        match self {
+            Backup::OnEdge(_) => true,
+            Backup::OnThread(beside) => beside.shared.waiting.load(Ordering::Acquire) > 0,
+        }
+    }
+
+    /// The next message, and whether it is the last. `None` if there is none yet.
+    ///
+    /// # Errors
+    /// This member cannot read its own state.
+    pub fn next(&mut self, budget: &mut Budget) -> Result<Option<(Bytes, bool)>, Rejection> {
+        match self {
+            Backup::OnEdge(making) => Ok(making.next(budget)?.map(message)),
+            Backup::OnThread(beside) => match beside.pieces.try_recv() {
+                Ok(piece) => {
+                    beside.shared.waiting.fetch_sub(1, Ordering::AcqRel);
+                    let (message, last) = piece?;
+                    budget.spend(1, message.len());
+                    Ok(Some((message, last)))
+                }
+                Err(TryRecvError::Empty) => Ok(None),
+                // The thread has panicked, and the panic hook has reported it.
+                Err(TryRecvError::Disconnected) => Err(Rejection::Corrupt),
+            },
+        }
+    }
+}
+
+impl Beside {
+    fn start(snapshot: Snapshot, wake: ThreadWake, place: Place) -> Result<Backup, Rejection> {
+        let (give, pieces) = sync_channel(PIECES_MAX);
+        let shared = Arc::new(Shared::default());
+        let (told, of) = (shared.clone(), snapshot.clone());
+        let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+            let _place = place;
+            // If the system refuses this, the priority stays equal.
+            let _ = rustix::process::setpriority_process(None, PRIORITY);
+            make(of, &give, &told, &wake);
+        });
+        match started {
+            Ok(_) => Ok(Backup::OnThread(Beside { pieces, shared })),
+            Err(error) => {
+                warn!(%error, "no thread for a snapshot: it is made beside other calls");
+                Backup::here(snapshot)
+            }
+        }
+    }
+}
+
+impl Drop for Beside {
+    fn drop(&mut self) {
+        self.shared.is_unwanted.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Makes pieces until all are sent, or the client has gone.
+fn make(
+    snapshot: Snapshot,
+    give: &SyncSender<Result<Message, Rejection>>,
+    shared: &Shared,
+    wake: &ThreadWake,
+) {
+    let mut making = Making::new(snapshot);
+    while !shared.is_unwanted.load(Ordering::Relaxed) {
+        let piece = match &mut making {
+            Ok(making) => {
+                let piece = making.next(&mut Budget::new(STEP.0, STEP.1)).transpose();
+                piece.map(|piece| piece.map(message))
+            }
+            Err(rejection) => Some(Err(*rejection)),
+        };
+        let Some(piece) = piece else { continue };
+        let is_last = piece.as_ref().map_or(true, |(_, last)| *last);
+        // Counted first, because the edge may take the piece before this thread goes on.
+        shared.waiting.fetch_add(1, Ordering::AcqRel);
+        if give.send(piece).is_err() {
+            return;
+        }
+        wake();
+        if is_last {
+            return;
+        }
+    }
+}
+
+/// A permit for one of these threads.
+struct Place;
+
+static TAKEN: AtomicUsize = AtomicUsize::new(0);
+
+impl Place {
+    fn take() -> Option<Place> {
+        let more = |taken| (taken < THREADS_MAX).then_some(taken + 1);
+        TAKEN.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(|_| Place)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        TAKEN.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests;

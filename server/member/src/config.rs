@@ -1,0 +1,128 @@
+//! The settings of a member, and the settings of its edges and services that follow from them.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_core::api::response as core;
+use holdfast_core::id::RequestId;
+use holdfast_core::inspector::CompactionHashes;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::mvcc::compactor::AutoCompaction;
+use holdfast_core::support::rng::Rng;
+use holdfast_core::watch::HubOptions;
+use holdfast_net::grpc::{Http2Options, Streams};
+use holdfast_net::runtime::Runtime;
+use holdfast_net::wire::{Origin, WireLimits};
+use holdfast_tls::MemberTls;
+
+use crate::auth::AuthOptions;
+use crate::driver::recovery::BootConfig;
+use crate::edge::{EdgeConfig, HashChecks};
+use crate::identity;
+use crate::services::SessionsConfig;
+use crate::telemetry::slow_log::SlowOptions;
+use crate::telemetry::spans::Sink;
+
+/// Unsent bytes at which a stream is full.
+#[doc(hidden)]
+pub const STREAM_BYTES_MAX: usize = 4 << 20;
+
+/// The settings of a member.
+#[derive(Clone)]
+pub struct MemberConfig {
+    /// The settings of the state machine, the log and the engine.
+    pub boot: BootConfig,
+    /// `--name`
+    pub name: String,
+    /// `--data-dir`, for messages.
+    pub data_dir: String,
+    /// Members that peers have reported before this member's first start. Its own state may not
+    /// list them yet.
+    pub reported_members: Vec<core::Member>,
+    /// `--initial-advertise-peer-urls`
+    pub peer_urls: Vec<String>,
+    /// `--advertise-client-urls`
+    pub client_urls: Vec<String>,
+    /// The addresses to listen on for clients, as `host:port`, with `https://` before it for TLS.
+    pub listen_clients: Vec<String>,
+    /// The addresses to listen on for peers, in the same form.
+    pub listen_peers: Vec<String>,
+    /// Certificates and keys.
+    pub tls: MemberTls,
+    /// Bounds and periods of client connections.
+    pub connections: Http2Options,
+    /// Maximum number of client connections at a time.
+    pub connections_max: usize,
+    /// `--watch-progress-notify-interval`
+    pub progress_interval: Duration,
+    /// The quota that Status reports.
+    pub quota: i64,
+    /// When to compact automatically.
+    pub auto_compaction: Option<AutoCompaction>,
+    /// The hashes to compare with other members.
+    pub hash_checks: HashChecks,
+    /// The hashes of the last compactions, shared by all edges.
+    pub compaction_hashes: CompactionHashes,
+    /// Whether to compare the data with the peers' before serving clients. A member whose data
+    /// differ does not serve.
+    pub initial_corrupt_check: bool,
+    /// Passwords and tokens.
+    pub auth: AuthOptions,
+    /// The memory for answers, shared by all edges.
+    pub answers: AnswerMemory,
+    /// Receives the spans of clients' calls (`--enable-distributed-tracing`).
+    pub spans: Option<Sink>,
+    /// Which calls to log because they have taken long.
+    pub slow: SlowOptions,
+    /// Number of edges beside the one on the driver's thread. Less than
+    /// [`EDGES_MAX`](holdfast_core::id::EDGES_MAX).
+    pub further_edges: usize,
+}
+
+/// The settings of edge `number`. The first edge also does the tasks that a member does once.
+pub(crate) fn edge_config(config: &MemberConfig, number: usize) -> EdgeConfig {
+    let limits = config.boot.limits.clone();
+    let own_seed =
+        Rng::new(config.boot.seed ^ config.boot.incarnation.0).fork(number as u64).next();
+    EdgeConfig {
+        member: config.boot.member,
+        incarnation: config.boot.incarnation,
+        sequence_base: RequestId::first_of(number),
+        hub: HubOptions {
+            progress_interval: config.progress_interval,
+            fragment_bytes: limits.message_bytes_max(),
+            seed: config.boot.seed ^ number as u64,
+            ..HubOptions::default()
+        },
+        limits,
+        seed: own_seed,
+        quota: config.quota,
+        auto_compaction: config.auto_compaction.filter(|_| number == 0),
+        hash_checks: if number == 0 { config.hash_checks } else { HashChecks::default() },
+        compaction_hashes: config.compaction_hashes.clone(),
+        auth: config.auth.clone(),
+        answers: config.answers.clone(),
+        member_id: identity::added_member_id,
+    }
+}
+
+pub(crate) fn sessions_config<R: Runtime>(
+    config: &MemberConfig,
+    runtime: &R,
+    streams: Rc<Streams>,
+    wake: Rc<dyn Fn()>,
+) -> SessionsConfig {
+    let clock = runtime.clone();
+    SessionsConfig {
+        origin: Origin { cluster: config.boot.cluster, member: config.boot.member },
+        limits: WireLimits {
+            txn_ops_max: config.boot.limits.txn_ops_max,
+            request_bytes_max: config.boot.limits.request_bytes_max,
+        },
+        election_timeout: config.boot.limits.election_timeout,
+        streams,
+        clock: Rc::new(move || clock.now()),
+        wake,
+        slow: config.slow,
+    }
+}

@@ -1,0 +1,465 @@
+//! The driver: a turn passes all inputs to the core, then handles the effects that the core
+//! returns. [`crate::driver_loop`] has the loop that runs the turns.
+//!
+//! [`Driver::turn`] is synchronous. The core decides which effects wait for the disk. The driver
+//! passes them to the log and to the storage engine, and returns the rest to its caller
+//! ([`TurnOutput`]). It has ordering rules of its own only for the installation of a snapshot
+//! (`install`, `tend_log`). The server and the simulator run the same turn. They differ in the code
+//! that collects the inbox and carries out the orders.
+//!
+//! Worked example, a put on one member: turn 1 steps `Request` and `Drained` and orders the log
+//! write; turn 2 steps `Synced` and `Drained`, and returns the new state and the reply.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::membership::PeerRefusal;
+use holdfast_core::id::{Incarnation, MemberId, Term};
+use holdfast_core::machine;
+use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
+use holdfast_core::node::{self, Node};
+use holdfast_core::store::Fault;
+use holdfast_core::time::Instant;
+use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
+use holdfast_storage::engine::{Engine, EngineEvent, Formats};
+use holdfast_storage::wal::Wal;
+
+use recovery::{Booted, old_copy};
+
+mod archiving;
+mod fetches;
+mod formats;
+mod interface;
+pub mod recovery;
+
+use archiving::Archiving;
+use fetches::Fetches;
+use formats::PeerFormats;
+pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
+
+/// The period in which snapshot transfers repeat lost pieces, a full disk is tried again, and the
+/// end of the log is noted.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// The shortest time between two warnings about failed checkpoints.
+const CHECKPOINT_WARNING_PAUSE: Duration = Duration::from_secs(30);
+
+/// One member: its core, log and storage engine.
+pub struct Driver {
+    /// The results of the last turn. The caller takes them out.
+    pub output: TurnOutput,
+    node: Node,
+    wal: Wal,
+    engine: Engine,
+    disk: Arc<dyn Disk>,
+    member: MemberId,
+    incarnation: Incarnation,
+    core_output: Output,
+    ops: Vec<(Token, DiskOp)>,
+    transfers: Vec<(MemberId, Transfer)>,
+    /// Inputs for the beginning of the next turn: results of effects that ended at once.
+    known: VecDeque<Input>,
+    fetches: Fetches,
+    archiving: Archiving,
+    formats: PeerFormats,
+    /// The snapshot that is being installed, and the number of the log batch that must be durable
+    /// first.
+    installing: Option<(SnapshotMeta, u64)>,
+    /// The core has ordered a checkpoint that the engine could not begin.
+    postponed: bool,
+    /// The earliest time for the next warning about a failed checkpoint.
+    next_checkpoint_warning: Instant,
+    restored: bool,
+    full: bool,
+    next_retry: Instant,
+}
+
+impl Driver {
+    /// Makes a driver from the parts that [`boot`](crate::driver::recovery::boot) has opened.
+    pub fn new(booted: Booted, now: Instant) -> Driver {
+        let Booted { node, wal, engine, disk, member, incarnation, .. } = booted;
+        let mut formats = PeerFormats::new(member);
+        formats.set_members(&machine::membership(&engine));
+        let mut driver = Driver {
+            output: TurnOutput::default(),
+            node,
+            wal,
+            engine,
+            disk,
+            member,
+            incarnation,
+            core_output: Output::default(),
+            ops: Vec::new(),
+            transfers: Vec::new(),
+            known: VecDeque::new(),
+            fetches: Fetches::default(),
+            archiving: Archiving::default(),
+            formats,
+            installing: None,
+            postponed: false,
+            next_checkpoint_warning: now,
+            restored: false,
+            full: false,
+            next_retry: now + RETRY,
+        };
+        driver.choose_formats();
+        driver
+    }
+
+    /// One turn: passes the whole inbox to the core, and leaves in [`Driver::output`] what follows
+    /// from it. `now` is the time on this member's monotonic clock.
+    ///
+    /// # Errors
+    /// The first fault of the disk or the state. Drop the driver then: its results cannot be
+    /// trusted. The orders in its output are from before the fault.
+    pub fn turn(&mut self, now: Instant, inbox: &mut Vec<DriverInput>) -> Result<(), Fault> {
+        self.output.clear();
+        while let Some(input) = self.known.pop_front() {
+            self.step(now, input);
+        }
+        for input in inbox.drain(..) {
+            self.take(now, input)?;
+        }
+        if now >= self.next_retry {
+            self.next_retry = now + RETRY;
+            let events = self.engine.tend(&mut self.transfers, &mut self.ops);
+            self.learn(now, events)?;
+            if self.postponed && self.engine.takes_checkpoint() {
+                self.postponed = false;
+                self.step(now, Input::CheckpointPostponed);
+            }
+            self.tend_log();
+        }
+        self.observe_space(now);
+        self.step(now, Input::Drained);
+        self.act()?;
+        self.output.facts.append(&mut self.core_output.facts);
+        self.output.applied.append(&mut self.core_output.applied);
+        self.output.status = self.core_output.status;
+        Ok(())
+    }
+
+    /// Passes a reading of the wall clock to the core ([`Node::set_wall_clock`]).
+    pub fn set_wall_clock(&mut self, now: holdfast_archive::time::Time) {
+        self.node.set_wall_clock(now.0);
+    }
+
+    /// Notes the end of the log in the next turn, without waiting for its period. Returns the batch
+    /// to pass to [`Wal::is_witnessed`].
+    pub(crate) fn witness_log(&mut self) -> u64 {
+        self.wal.witness(&mut self.ops);
+        self.wal.to_witness()
+    }
+
+    /// Whether [`Driver::idle`] has work.
+    pub fn looks_ahead(&self) -> bool {
+        self.node.looks_ahead()
+    }
+
+    /// Does a small piece of the next turns' work while the loop would otherwise wait. Its
+    /// results come with those of the next turn.
+    ///
+    /// # Errors
+    /// As for [`Driver::turn`].
+    pub fn idle(&mut self, now: Instant) -> Result<(), Fault> {
+        self.step(now, Input::Idle);
+        match self.core_output.effects.pop_if(|effect| matches!(effect, Effect::Halt(_))) {
+            Some(Effect::Halt(fault)) => Err(fault),
+            _ => Ok(()),
+        }
+    }
+
+    /// The latest time for the next turn, even if no event arrives.
+    pub fn deadline(&self) -> Instant {
+        match self.known.is_empty() && self.ops.is_empty() {
+            true => self.node.deadline().min(self.next_retry),
+            false => Instant(0),
+        }
+    }
+
+    /// The member's introduction when a connection to a peer opens.
+    pub fn hello(&self) -> PeerHello {
+        PeerHello {
+            incarnation: self.incarnation,
+            last: self.node.durable_last(),
+            birth: self.engine.birth(),
+            checks_terms: true,
+            reads_changes: true,
+        }
+    }
+
+    /// The member's consensus and state machine, for inspection.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The member's log, for inspection.
+    pub fn wal(&self) -> &Wal {
+        &self.wal
+    }
+
+    /// The member's storage engine with the state as last published.
+    pub fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    fn step(&mut self, now: Instant, input: Input) {
+        self.node.step(now, input, &mut self.engine, &mut self.core_output);
+    }
+
+    fn take(&mut self, now: Instant, input: DriverInput) -> Result<(), Fault> {
+        match input {
+            DriverInput::Request(request) => self.step(now, Input::Request(request)),
+            DriverInput::Message { from, message: Message::Transfer(transfer) } => {
+                let (ops, transfers) = (&mut self.ops, &mut self.transfers);
+                let events = self.engine.transfer(from, transfer, ops, transfers);
+                self.learn(now, events)?;
+            }
+            DriverInput::Message { from, message } => {
+                self.step(now, Input::Message { from, message })
+            }
+            DriverInput::Connected { peer, hello } => {
+                self.formats.greeted(peer, &hello);
+                self.choose_formats();
+                self.step(now, Input::Connected { peer, hello })
+            }
+            DriverInput::Disconnected { peer } => self.step(now, Input::Disconnected { peer }),
+            DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
+            DriverInput::Tell { to, message } => {
+                self.output.orders.push(DriverOrder::Send { to, message });
+            }
+            DriverInput::Completed(completion) => self.complete(now, completion)?,
+            DriverInput::Met(told) => self.step(now, Input::Met(told)),
+            DriverInput::Refused { peer, why } => self.step(now, Input::Refused { peer, why }),
+            DriverInput::Expelled(PeerRefusal::OtherHistory) => {
+                return Err(node::left_behind(self.member));
+            }
+            DriverInput::Expelled(PeerRefusal::Removed) => self.step(now, Input::Removed),
+            DriverInput::Expelled(PeerRefusal::Reborn) => return Err(node::reborn(self.member)),
+            DriverInput::Expelled(PeerRefusal::Unknown) => {} // the member may be new to the peer
+        }
+        Ok(())
+    }
+
+    fn complete(&mut self, now: Instant, completion: Completion) -> Result<(), Fault> {
+        let Completion { token, result } = completion;
+        match token.owner {
+            Owner::Wal => {
+                if let Some(seq) = self.wal.completed(token.number, result, &mut self.ops)? {
+                    self.step(now, Input::Synced { seq });
+                }
+                self.install();
+            }
+            Owner::Fetch => self.fetched(now, token),
+            Owner::Engine | Owner::Cache => {
+                let events = self.engine.completed(token.number, result, &mut self.ops);
+                self.engine.outgoing(&mut self.transfers);
+                self.learn(now, events)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the engine's events to the core.
+    fn learn(&mut self, now: Instant, events: Vec<EngineEvent>) -> Result<(), Fault> {
+        for event in events {
+            match event {
+                EngineEvent::Checkpointed { at } => {
+                    // Publishes the same state again, which reads from the new files. So the old
+                    // files and the memory that they replace are freed with the last old snapshot,
+                    // even on an idle member.
+                    let snapshot = self.engine.snapshot();
+                    let (events, tokens) = (Vec::new(), Vec::new());
+                    let state = Publication { snapshot, events, tokens, restored: false };
+                    self.output.publications.push(state);
+                    self.step(now, Input::Checkpointed { at });
+                }
+                EngineEvent::CheckpointFailed { cause } => {
+                    self.warn_of_checkpoint(now, &cause);
+                    self.step(now, Input::CheckpointFailed);
+                }
+                EngineEvent::SnapshotRefused { from, cause } => {
+                    self.output.warnings.push(format!(
+                        "the snapshot that peer {from} sent is damaged, on its disk or on the way: {cause}"
+                    ));
+                }
+                EngineEvent::Staged { from, term, meta } => {
+                    self.step(now, Input::Staged { from, term, meta });
+                }
+                EngineEvent::Installed { meta, .. } => {
+                    self.restored = true;
+                    self.step(now, Input::Installed { meta });
+                }
+                EngineEvent::Shipped { to, complete } => {
+                    self.step(now, Input::Shipped { to, complete });
+                }
+                EngineEvent::Poisoned(fault) => return Err(fault),
+            }
+        }
+        Ok(())
+    }
+
+    /// A checkpoint may fail every second for hours, so not each failure is logged.
+    fn warn_of_checkpoint(&mut self, now: Instant, cause: &Fault) {
+        if now >= self.next_checkpoint_warning {
+            self.next_checkpoint_warning = now + CHECKPOINT_WARNING_PAUSE;
+            self.output.warnings.push(format!("no checkpoint could be made: {cause}"));
+        }
+    }
+
+    /// Installs a staged snapshot once the restart mark in the log is durable. The order matters:
+    /// recovery undoes a restart mark without its snapshot, but could not repair a checkpoint
+    /// beyond the end of the log.
+    fn install(&mut self) {
+        let durable = self.wal.durable();
+        if let Some((meta, _)) = self.installing.take_if(|(_, number)| *number <= durable) {
+            self.engine.install(&meta, &mut self.ops);
+        }
+    }
+
+    /// Periodic work of the log: it tries again what a full disk has prevented, and records the
+    /// proof that its last batches were durable.
+    fn tend_log(&mut self) {
+        self.wal.retry(&mut self.ops);
+        self.wal.witness(&mut self.ops);
+        if self.installing.is_none() {
+            // The seal of an idle log proves that its last batch was durable. There must be no seal
+            // between a restart mark and its superblock, because recovery takes any batch after the
+            // mark as proof that the superblock was written.
+            self.wal.seal(&mut self.ops);
+        }
+    }
+
+    /// Tells the core when the log cannot grow, and when it can again. While it cannot, the core
+    /// refuses writes that need space. It must know at once: the rest of the current segment is
+    /// reserved for deletes, and fast writers fill it within a fraction of a second. A superblock
+    /// that has no room counts, too: no checkpoint ends before it is written.
+    fn observe_space(&mut self, now: Instant) {
+        while let Some(event) = self.wal.take_event() {
+            self.output.warnings.push(event.to_string());
+        }
+        let full = self.wal.is_full() || self.engine.waits_for_room();
+        if full != self.full {
+            self.full = full;
+            self.continue_purge();
+            self.step(now, Input::Space { full });
+        }
+    }
+
+    /// Passes the result of a read of the log to the core.
+    fn fetched(&mut self, now: Instant, token: Token) {
+        let Some((input, fault)) = self.fetches.completed(token, &self.wal) else { return };
+        let input = match input {
+            Input::Fetched { number: archiving::READ, entries } => {
+                return self.archiving.read = Some(Ok(entries));
+            }
+            Input::Unreadable { number: archiving::READ, .. } => {
+                return self.archiving.read = fault.map(Err);
+            }
+            input => input,
+        };
+        // The state includes these entries, so a snapshot can replace them.
+        let warning = |fault| format!("a follower gets a snapshot instead of entries: {fault}");
+        self.output.warnings.extend(fault.map(warning));
+        self.step(now, input);
+    }
+
+    /// Lets the engine write only formats that all members can read.
+    fn choose_formats(&mut self) {
+        if let Some(formats) = self.formats.common() {
+            self.engine.set_formats(formats);
+        }
+    }
+
+    /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
+    fn ship(&mut self, to: MemberId, meta: &SnapshotMeta, term: Term) {
+        if !self.formats.reads(to, self.engine.checkpoint_formats()) {
+            if self.formats.begins_to_wait(to) {
+                let cause = "it has an older release; the files are being converted for it";
+                self.output.warnings.push(format!("peer {to} waits for its snapshot: {cause}"));
+            }
+            self.engine.set_formats(Formats::First);
+            self.known.push_back(Input::CheckpointUnusable);
+        } else if self.engine.ship(to, meta, term, &mut self.transfers) {
+            return;
+        }
+        self.known.push_back(Input::Shipped { to, complete: false });
+    }
+
+    /// Handles the effects of the core in their order.
+    fn act(&mut self) -> Result<(), Fault> {
+        let mut effects = std::mem::take(&mut self.core_output.effects);
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Append(append) => self.wal.append(append, &mut self.ops),
+                Effect::Send { to, message } => {
+                    self.order_disk();
+                    self.output.orders.push(DriverOrder::Send { to, message });
+                }
+                Effect::Publish { events, tokens } => {
+                    let snapshot = self.engine.publish();
+                    let restored = std::mem::take(&mut self.restored);
+                    let state = Publication { snapshot, events, tokens, restored };
+                    self.output.publications.push(state);
+                }
+                Effect::Reply { id, result } => self.output.replies.push(Reply { id, result }),
+                effect => self.housekeep(effect)?,
+            }
+        }
+        self.core_output.effects = effects;
+        self.order_disk();
+        for (to, transfer) in self.transfers.drain(..) {
+            self.output.orders.push(DriverOrder::Send { to, message: Message::Transfer(transfer) });
+        }
+        Ok(())
+    }
+
+    fn housekeep(&mut self, effect: Effect) -> Result<(), Fault> {
+        match effect {
+            Effect::Checkpoint { meta, reclaim } => {
+                self.postponed = !self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
+            }
+            Effect::Purge { upto } => self.purge(upto),
+            Effect::Fetch { number, from, below, bytes_max } => {
+                let read = self.wal.locate(from, below, bytes_max);
+                self.ops.push(self.fetches.begin(number, from..below, read, self.disk.clone()));
+            }
+            Effect::Ship { to, meta, term } => self.ship(to, &meta, term),
+            Effect::Install { meta, hard_state } => {
+                self.finish_purge();
+                let number = self.wal.restart_at(meta.at, hard_state, &mut self.ops);
+                self.installing = Some((meta, number));
+            }
+            Effect::Discard { at } => self.engine.discard(at, &mut self.ops),
+            Effect::Membership(membership) => {
+                if membership.members.len() == 1
+                    && let Err(error) = old_copy::lift(&*self.disk)
+                {
+                    let warning = format!("cannot check or remove data/old-copy: {error}");
+                    self.output.warnings.push(warning);
+                }
+                self.formats.set_members(&membership);
+                self.choose_formats();
+                self.output.orders.push(DriverOrder::Membership(membership));
+            }
+            Effect::Halt(fault) => return Err(old_copy::mark(&*self.disk, fault)),
+            Effect::Append(_)
+            | Effect::Send { .. }
+            | Effect::Publish { .. }
+            | Effect::Reply { .. } => {
+                unreachable!("handled by the caller")
+            }
+        }
+        Ok(())
+    }
+
+    /// Orders the disk operations gathered so far. They come before the messages that follow from
+    /// them.
+    fn order_disk(&mut self) {
+        let ops = self.ops.drain(..);
+        self.output.orders.extend(ops.map(|(token, op)| DriverOrder::Disk(token, op)));
+    }
+}

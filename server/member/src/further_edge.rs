@@ -1,0 +1,302 @@
+//! Runs a further edge: its sessions and streams, and the two mailboxes between its thread and the
+//! driver's.
+//!
+//! All requests that arrive in one turn of the connections go to the driver as one batch. The
+//! results of a turn of the driver come back as one, too ([`crate::router`]). No request crosses
+//! the threads alone.
+//!
+//! Leaves out threads, sockets and how a connection arrives here (`holdfast-host`). In a
+//! simulated network the same worker is a task beside the driver's.
+//!
+//! Laws:
+//!  1. A mailbox is only locked to add something or to swap its content out, and never during other
+//!     work.
+//!  2. An edge empties its mailbox before it handles a client's message. So it never serves an
+//!     older state than another client of this member has seen (law 2 of the router).
+//!  3. The mailbox to the driver holds at most as many requests as may be pending, and one batch.
+//!     Further requests wait in the edge, and then new ones are refused.
+//!
+//! Worked example: 16 puts arrive on two connections. The worker's task runs once, adds 16 requests
+//! to the mailbox and wakes the driver. One turn of the driver takes all of them. The answers come
+//! back together, with one wake-up.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use holdfast_core::time::Instant;
+use holdfast_net::call::FromClient;
+use holdfast_net::grpc::tally::CallStatistics;
+use holdfast_net::grpc::{GrpcOptions, LoopTimer, Services, Streams};
+use holdfast_net::runtime::{Runtime, RuntimeTimer};
+use holdfast_storage::snapshot::Snapshot;
+use tokio::sync::Notify;
+
+use crate::config::{MemberConfig, STREAM_BYTES_MAX, edge_config, sessions_config};
+use crate::driver::DriverInput;
+use crate::edge::{Edge, EdgeConfig, Helpers};
+use crate::reception;
+use crate::reception::Accepted;
+use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
+use crate::services::{SessionCounts, Sessions};
+use crate::telemetry::spans::{Spans, Traced};
+
+/// The pause before requests that did not fit into the mailbox are offered again.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// What the driver's thread and that of a further edge share: a mailbox for each direction, and
+/// counters.
+pub struct EdgeMailboxes {
+    /// The driver's results for the edge.
+    results: SharedMailbox,
+    /// The edge's requests to the driver.
+    requests: Mutex<Vec<DriverInput>>,
+    requests_max: usize,
+    /// `bell` wakes the edge's worker, and `driver` the driver's.
+    bell: Notify,
+    driver: Arc<Notify>,
+    connections: AtomicUsize,
+    stopping: AtomicBool,
+    tallies: Arc<CallStatistics>,
+}
+
+impl EdgeMailboxes {
+    /// Empty mailboxes for an edge. `driver` is notified when there are requests.
+    pub fn new(config: &EdgeConfig, driver: Arc<Notify>) -> EdgeMailboxes {
+        EdgeMailboxes {
+            results: SharedMailbox::new(MailboxBounds::of(config)),
+            requests: Mutex::default(),
+            requests_max: config.limits.pending_commands_max,
+            bell: Notify::new(),
+            driver,
+            connections: AtomicUsize::new(0),
+            stopping: AtomicBool::new(false),
+            tallies: Arc::default(),
+        }
+    }
+
+    /// Moves the edge's requests to the driver's inbox.
+    pub fn collect(&self, inbox: &mut Vec<DriverInput>) {
+        inbox.append(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// Wakes the worker.
+    pub fn ring(&self) {
+        self.bell.notify_one();
+    }
+
+    /// Tells the worker to stop: it refuses new streams, ends the open ones, and closes its
+    /// connections when their calls are done.
+    pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Release);
+        self.ring();
+    }
+
+    /// Number of the edge's connections, including those on their way to it.
+    pub fn connections(&self) -> usize {
+        self.connections.load(Ordering::Acquire)
+    }
+
+    /// The edge's call counters.
+    pub fn tallies(&self) -> &Arc<CallStatistics> {
+        &self.tallies
+    }
+
+    /// Adds requests to the driver's mailbox if there is room (law 3).
+    fn offer(&self, batch: &mut Vec<DriverInput>) {
+        if batch.is_empty() {
+            return;
+        }
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        if requests.len() >= self.requests_max {
+            return;
+        }
+        let rung = !requests.is_empty();
+        requests.append(batch);
+        drop(requests);
+        if !rung {
+            self.driver.notify_one();
+        }
+    }
+
+    fn rest(&self, attentive: bool) -> bool {
+        self.results.with(|mailbox| mailbox.rest(attentive))
+    }
+}
+
+impl MailboxAccess for Arc<EdgeMailboxes> {
+    fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool) {
+        if self.results.with(fill) {
+            self.ring();
+        }
+    }
+}
+
+/// Counts a connection for its edge until it is dropped.
+pub struct Counted(Arc<EdgeMailboxes>);
+
+impl Counted {
+    /// Counts one more connection.
+    pub fn new(mailboxes: &Arc<EdgeMailboxes>) -> Counted {
+        mailboxes.connections.fetch_add(1, Ordering::AcqRel);
+        Counted(mailboxes.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// The parts of a further edge, which are moved to the edge's thread.
+pub struct EdgeSeed {
+    /// The edge's number, from 1 on.
+    pub number: usize,
+    /// Its mailboxes.
+    pub mailboxes: Arc<EdgeMailboxes>,
+    /// The settings of its member.
+    config: MemberConfig,
+    snapshot: Snapshot,
+}
+
+impl EdgeSeed {
+    /// The parts of edge `number`. `snapshot` is the member's state before its first turn.
+    pub(crate) fn new(
+        number: usize,
+        config: &MemberConfig,
+        snapshot: Snapshot,
+        driver: Arc<Notify>,
+    ) -> EdgeSeed {
+        let mailboxes = Arc::new(EdgeMailboxes::new(&edge_config(config, number), driver));
+        EdgeSeed { number, mailboxes, config: config.clone(), snapshot }
+    }
+}
+
+/// A further edge with its sessions and streams.
+pub struct EdgeWorker<R: Runtime> {
+    sessions: Rc<RefCell<Sessions>>,
+    streams: Rc<Streams>,
+    mailboxes: Arc<EdgeMailboxes>,
+    results: RefCell<MailboxContent>,
+    options: GrpcOptions,
+    spans: Option<Rc<Spans>>,
+    runtime: R,
+    stopped: Cell<bool>,
+}
+
+impl<R: Runtime> EdgeWorker<R> {
+    /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
+    pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
+        let EdgeSeed { number, mailboxes, config, snapshot } = seed;
+        let worker = u8::try_from(number).expect("the configuration bounds the edges");
+        let streams =
+            Rc::new(Streams::new(worker, STREAM_BYTES_MAX).counting(mailboxes.tallies.clone()));
+        let edge = Edge::new(edge_config(&config, number), snapshot, helpers);
+        let bell = mailboxes.clone();
+        let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());
+        let sessions =
+            Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake));
+        let spans = config.spans.clone();
+        let seed = config.boot.seed ^ number as u64;
+        let spans = spans.map(|sink| Spans::new(sink, seed, &streams));
+        let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));
+        *options = config.connections;
+        Rc::new(EdgeWorker {
+            sessions: Rc::new(RefCell::new(sessions)),
+            streams,
+            mailboxes,
+            results: RefCell::default(),
+            options,
+            spans,
+            runtime,
+            stopped: Cell::new(false),
+        })
+    }
+
+    /// Serves a connection until it ends.
+    pub async fn serve(self: Rc<EdgeWorker<R>>, accepted: Accepted<R::Stream>) {
+        let (streams, mut options) = (self.streams.clone(), self.options.clone());
+        options.remote = self.runtime.remote(&accepted.io);
+        let spans = self.spans.clone();
+        let services = Rc::new(RefCell::new(Listening(self)));
+        let services = Traced::around(spans.as_ref(), &streams, services);
+        reception::serve(accepted, services, streams, options).await;
+    }
+
+    /// Runs the worker. It never returns.
+    pub async fn run(&self) {
+        let mut batch = Vec::new();
+        let mut timer = LoopTimer::default();
+        loop {
+            self.look_for_stop();
+            self.take_up();
+            if batch.is_empty() {
+                self.sessions.borrow_mut().collect(&mut batch);
+            }
+            self.mailboxes.offer(&mut batch);
+            let (mut deadline, attentive) = self.deliver();
+            if !batch.is_empty() {
+                deadline = self.runtime.now() + RETRY;
+            }
+            self.wait(&mut timer, deadline, attentive).await;
+        }
+    }
+
+    /// The counters of this edge, for metrics.
+    pub fn counts(&self) -> SessionCounts {
+        self.sessions.borrow().counts()
+    }
+
+    /// Hands out the results that are ready. Returns when there is work without an event, and
+    /// whether a new state may give the edge work.
+    fn deliver(&self) -> (Instant, bool) {
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.deliver();
+        (sessions.deadline(), sessions.view().is_attentive())
+    }
+
+    fn look_for_stop(&self) {
+        if self.mailboxes.stopping.load(Ordering::Acquire) && !self.stopped.replace(true) {
+            self.sessions.borrow_mut().stop();
+            self.streams.drain();
+        }
+    }
+
+    /// Passes the results of the driver to the edge.
+    fn take_up(&self) {
+        let mut content = self.results.borrow_mut();
+        if self.mailboxes.results.take(&mut content) {
+            content.deliver(self.runtime.now(), self.sessions.borrow_mut().edge());
+        }
+    }
+
+    async fn wait(&self, timer: &mut LoopTimer, deadline: Instant, attentive: bool) {
+        let now = self.runtime.now();
+        if !self.mailboxes.rest(attentive) || deadline <= now {
+            // Connections run between two turns of the worker.
+            return tokio::task::yield_now().await;
+        }
+        tokio::select! {
+            biased;
+            () = self.mailboxes.bell.notified() => {}
+            () = timer.until(deadline, || Box::pin(self.runtime.sleep(deadline.since(now)))) => {}
+        }
+    }
+}
+
+/// The sessions of a worker as its connections call them (law 2).
+struct Listening<R: Runtime>(Rc<EdgeWorker<R>>);
+
+impl<R: Runtime> Services for Listening<R> {
+    fn handle(&mut self, event: FromClient) {
+        self.0.take_up();
+        self.0.sessions.borrow_mut().handle(event);
+    }
+
+    fn batch_end(&mut self) {
+        self.0.sessions.borrow_mut().batch_end();
+    }
+}

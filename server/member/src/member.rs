@@ -1,0 +1,381 @@
+//! Runs a member: its driver, client sessions, peer connections and listeners. The same code serves
+//! a real process and a simulated network. They differ in the [`Runtime`], the disk and the
+//! [`Gate`].
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response as core;
+use holdfast_core::machine;
+use holdfast_core::message::PeerHello;
+use holdfast_core::store::{Fault, View};
+use holdfast_net::grpc::{GrpcOptions, Services, Streams};
+use holdfast_net::peer::LocalPeer;
+use holdfast_net::runtime::address::{address_of, is_secure};
+use holdfast_net::runtime::{Runtime, RuntimeTimer};
+use holdfast_storage::disk::Disk;
+use tokio::sync::{Notify, Semaphore, watch};
+
+use crate::archive::{Archive, ArchiveConfig};
+use crate::config::{MemberConfig, STREAM_BYTES_MAX, edge_config, sessions_config};
+use crate::driver::Driver;
+use crate::driver::recovery::boot;
+use crate::driver_loop::{DiskQueue, LogEnd, Worker};
+use crate::edge::{Edge, Helpers};
+use crate::further_edge::{EdgeMailboxes, EdgeSeed};
+use crate::peers::Peers;
+use crate::reception::{ClientPort, ConnectionAcceptor, Gate, Spread};
+use crate::services::Sessions;
+use crate::telemetry::observer::Observer;
+use crate::telemetry::spans::{Spans, Traced};
+
+/// The pause between two attempts to publish the member's attributes. A leader that fails can lose
+/// an attempt, which would otherwise be noticed only after a whole request timeout.
+const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+
+/// How long a member that is ready to serve waits for the cluster's version and for the record of
+/// its birth, and how often it checks. The version of a new cluster is decided right after its
+/// first members have started.
+const VERSION_PATIENCE: Duration = Duration::from_secs(5);
+const VERSION_LOOK: Duration = Duration::from_millis(5);
+
+/// A running member.
+pub struct Member<R: Runtime> {
+    /// The services of the first edge.
+    pub sessions: Rc<RefCell<Sessions>>,
+    /// The same services with tracing, if that is on. Client connections call these.
+    #[doc(hidden)]
+    pub services: Rc<RefCell<dyn Services>>,
+    /// The open calls of the first edge.
+    pub streams: Rc<Streams>,
+    /// The connections to peers.
+    pub peers: Rc<Peers>,
+    /// The fault that has stopped the member, if there is one.
+    pub fault: Rc<Cell<Option<Fault>>>,
+    /// Notified when the member has stopped.
+    pub stopped: Rc<Notify>,
+    /// Becomes true when no more client connections are accepted.
+    closed: watch::Sender<bool>,
+    /// One permit for each client connection. Further connections wait to be accepted.
+    #[doc(hidden)]
+    pub places: Arc<Semaphore>,
+    /// The parts of the further edges, until [`Member::take_further`] is called.
+    seeds: Cell<Vec<EdgeSeed>>,
+    #[doc(hidden)]
+    pub runtime: R,
+    #[doc(hidden)]
+    pub config: Rc<MemberConfig>,
+    observer: Rc<dyn Observer>,
+    /// Whether the data directory has a birth. One with superblock 1 has none.
+    has_birth: bool,
+    /// The member's archive, if it has one.
+    pub archive: Option<Rc<RefCell<Archive>>>,
+    /// Set when the member stops. The driver's task looks at it in each turn.
+    #[doc(hidden)]
+    pub log_end: Rc<Cell<LogEnd>>,
+    /// Starts a turn of the driver.
+    #[doc(hidden)]
+    pub wake: Arc<Notify>,
+}
+
+/// The disk of a member: its blocking form for recovery, its queued form for running.
+pub struct Disks {
+    /// For recovery and cold reads.
+    pub disk: Arc<dyn Disk>,
+    /// For all other operations while the member runs.
+    pub queue: Rc<dyn DiskQueue>,
+    /// Notified by the queue when an operation has ended.
+    pub wake: Arc<Notify>,
+    /// The settings of the archive, if there is one.
+    pub archive: Option<ArchiveConfig>,
+}
+
+impl<R: Runtime> Member<R> {
+    /// Recovers the member, and starts its driver and its peer connections.
+    /// [`Member::serve_clients`] admits clients.
+    ///
+    /// # Errors
+    /// Recovery refuses the data, or the member cannot listen on an address.
+    pub async fn start(
+        runtime: R,
+        mut disks: Disks,
+        helpers: Helpers,
+        config: MemberConfig,
+        observer: Rc<dyn Observer>,
+    ) -> Result<Member<R>, Fault> {
+        let booted = boot(disks.disk.clone(), &config.boot, runtime.now())?;
+        booted.notes.iter().for_each(|note| observer.warn(&note.to_string()));
+        let state = booted.engine.snapshot();
+        check_name(&machine::members(&state), &config)?;
+        let wake = disks.wake.clone();
+        let ring: Rc<dyn Fn()> = Rc::new(move || wake.notify_one());
+        let peers = Peers::new(
+            LocalPeer {
+                cluster: config.boot.cluster,
+                member: config.boot.member,
+                hello: PeerHello { birth: booted.engine.birth(), ..PeerHello::default() },
+                urls: config.peer_urls.clone(),
+            },
+            machine::initial_members(&state).unwrap_or_default(),
+            ring.clone(),
+            observer.clone(),
+        );
+        // A peer may connect as soon as the first listener is open.
+        peers.set_log_facts(booted.node.log_facts());
+        peers.set_membership(machine::membership(&state));
+        if let Some(credentials) = &config.tls.peers {
+            peers.secure(credentials.clone());
+        }
+        let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
+        let edge = Edge::new(edge_config(&config, 0), booted.engine.snapshot(), helpers);
+        let seeds = (1..=config.further_edges).map(|number| {
+            EdgeSeed::new(number, &config, booted.engine.snapshot(), disks.wake.clone())
+        });
+        let seeds: Vec<EdgeSeed> = seeds.collect();
+        let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
+        let sessions = Rc::new(RefCell::new(Sessions::new(
+            edge,
+            sessions_config(&config, &runtime, streams.clone(), ring),
+        )));
+        let archive = disks.archive.take();
+        let archive = archive.map(|one| Archive::new(one, config.boot.cluster, &state.mark()));
+        let spans = config.spans.clone();
+        let spans = spans.map(|sink| Spans::new(sink, config.boot.seed, &streams));
+        let member = Member {
+            services: Traced::around(spans.as_ref(), &streams, sessions.clone()),
+            sessions,
+            streams,
+            peers,
+            fault: Rc::new(Cell::new(None)),
+            stopped: Rc::new(Notify::new()),
+            closed: watch::Sender::new(false),
+            places: Arc::new(Semaphore::new(config.connections_max)),
+            seeds: Cell::new(seeds),
+            runtime,
+            config: Rc::new(config),
+            observer,
+            has_birth: booted.engine.birth() != 0,
+            archive: archive.map(|archive| Rc::new(RefCell::new(archive))),
+            log_end: Rc::default(),
+            wake: disks.wake.clone(),
+        };
+        member.listen_to_peers().await?;
+        let driver = Driver::new(booted, member.runtime.now());
+        member.peers.set_hello(driver.hello());
+        member.peers.update(&member.runtime, machine::membership(&state));
+        member.peers.introduce(&member.runtime, &member.config.reported_members);
+        member.run(driver, &disks, further);
+        Ok(member)
+    }
+
+    /// Takes the parts of the further edges. The caller runs these edges.
+    pub fn take_further(&self) -> Vec<EdgeSeed> {
+        self.seeds.take()
+    }
+
+    fn run(&self, driver: Driver, disks: &Disks, further: Vec<Arc<EdgeMailboxes>>) {
+        let worker = Worker {
+            sessions: self.sessions.clone(),
+            further,
+            peers: self.peers.clone(),
+            disk: disks.queue.clone(),
+            wake: disks.wake.clone(),
+            observer: self.observer.clone(),
+            archive: self.archive.clone(),
+            runtime: self.runtime.clone(),
+        };
+        let (fault, stopped) = (self.fault.clone(), self.stopped.clone());
+        let log_end = self.log_end.clone();
+        self.runtime.spawn(async move {
+            fault.set(Some(worker.run_noting(driver, &log_end).await));
+            stopped.notify_one();
+        });
+    }
+
+    async fn listen_to_peers(&self) -> Result<(), Fault> {
+        for place in &self.config.listen_peers {
+            let mut listener = self.listen(address_of(place), "--listen-peer-urls").await?;
+            let (runtime, peers) = (self.runtime.clone(), self.peers.clone());
+            let secure = is_secure(place);
+            self.runtime.spawn(async move {
+                loop {
+                    match runtime.accept(&mut listener).await {
+                        Ok(stream) => {
+                            let (peers, own) = (peers.clone(), runtime.clone());
+                            runtime.spawn(async move {
+                                match secure {
+                                    true => peers.listen_securely(&own, stream).await,
+                                    false => peers.listen_to(&own, stream).await,
+                                }
+                            });
+                        }
+                        Err(_) => runtime.sleep(Duration::from_millis(50)).await,
+                    }
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Listens for clients, and accepts them when this member has applied a log entry with its own
+    /// attributes. That needs a quorum. So even the first client sees everything that was committed
+    /// before the start. `gate` serves connections that are not gRPC, and `spread` gives some of
+    /// the others to further edges.
+    ///
+    /// # Errors
+    /// The member cannot listen on an address, or the initial check finds data that differ from the
+    /// peers'.
+    pub async fn serve_clients(
+        &self,
+        gate: Rc<dyn Gate<R::Stream>>,
+        spread: Rc<dyn Spread<R::Stream>>,
+    ) -> Result<(), Fault> {
+        let mut listeners = Vec::new();
+        for door in ClientPort::all(&self.config.listen_clients) {
+            listeners.push((self.listen(&door.address, "--listen-client-urls").await?, door));
+        }
+        if self.config.initial_corrupt_check {
+            self.compare_with_peers().await?;
+        }
+        self.publish().await;
+        self.await_start_records().await;
+        let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(self.runtime.clone())));
+        *options = self.config.connections.clone();
+        let reception = Rc::new(ConnectionAcceptor {
+            runtime: self.runtime.clone(),
+            services: self.services.clone(),
+            streams: self.streams.clone(),
+            options,
+            gate,
+            spread,
+            credentials: self.config.tls.clients.clone(),
+        });
+        for (listener, door) in listeners {
+            self.accept_clients(listener, door, reception.clone());
+        }
+        self.observer.ready(&self.config.listen_clients);
+        Ok(())
+    }
+
+    /// Stops accepting client connections.
+    pub fn close(&self) {
+        self.closed.send_replace(true);
+    }
+
+    /// Refuses to serve if the member's data differ from its peers'. Peers that cannot be reached
+    /// are given up after the time of a request.
+    async fn compare_with_peers(&self) -> Result<(), Fault> {
+        let checked = self.sessions.borrow_mut().check_initially();
+        let place = &self.config.data_dir;
+        match checked.await {
+            Ok(Err(cause)) => {
+                let cause = format!(
+                    "{cause}; if this member is the one that is wrong, remove it from the cluster, and add \
+                     it again with an empty --data-dir"
+                );
+                Err(Fault::new("comparing the data with the peers'", place.clone(), cause))
+            }
+            // An `Err` means that the member stops, and another fault gives the reason.
+            Ok(Ok(())) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn publish(&self) {
+        loop {
+            let op = Op::Publish {
+                member: self.config.boot.member,
+                name: self.config.name.clone(),
+                client_urls: self.config.client_urls.clone(),
+            };
+            let mut answer = self.sessions.borrow_mut().propose(op);
+            let pause = self.runtime.sleep(PUBLISH_RETRY);
+            tokio::pin!(pause);
+            tokio::select! {
+                biased;
+                Ok(Ok(_)) = &mut answer => return,
+                () = &mut pause => {}
+            }
+        }
+    }
+
+    /// Waits for the cluster's version. Clients may ask for it first, and some cannot work without
+    /// it. Also waits until this member's birth is committed, because only that record lets the
+    /// others refuse this member after a reset.
+    async fn await_start_records(&self) {
+        let until = self.runtime.now() + VERSION_PATIENCE;
+        let is_open = || {
+            let sessions = self.sessions.borrow();
+            let (view, own) = (sessions.view(), &self.config.boot.member);
+            machine::cluster_version(view.snapshot()).is_none()
+                || (self.has_birth && !machine::started(view.snapshot()).contains_key(own))
+        };
+        while is_open() && self.runtime.now() < until {
+            self.runtime.sleep(VERSION_LOOK).await;
+        }
+    }
+
+    fn accept_clients(
+        &self,
+        mut listener: R::Listener,
+        door: ClientPort,
+        reception: Rc<ConnectionAcceptor<R>>,
+    ) {
+        let runtime = self.runtime.clone();
+        let (mut closed, places) = (self.closed.subscribe(), self.places.clone());
+        let door = Rc::new(door);
+        self.runtime.spawn(async move {
+            loop {
+                let next = async {
+                    let place = places.clone().acquire_owned().await.expect("nobody closes it");
+                    (runtime.accept(&mut listener).await, place)
+                };
+                let (accepted, place) = tokio::select! {
+                    biased;
+                    // New connections are refused from now on, so that clients go to another
+                    // member.
+                    _ = closed.wait_for(|closed| *closed) => return,
+                    next = next => next,
+                };
+                let Ok(stream) = accepted else {
+                    // The process has no free descriptors, or the client has left. The next
+                    // connection may succeed.
+                    runtime.sleep(Duration::from_millis(50)).await;
+                    continue;
+                };
+                let (reception, door) = (reception.clone(), door.clone());
+                runtime.spawn(async move { reception.receive(&door, stream, place).await });
+            }
+        });
+    }
+
+    async fn listen(&self, address: &str, flag: &str) -> Result<R::Listener, Fault> {
+        let cause = |error: io::Error| {
+            Fault::new(format!("listening, as {flag} wants"), address.to_string(), error)
+        };
+        self.runtime.listen(address).await.map_err(cause)
+    }
+}
+
+/// Refuses the data directory of another member. A new name is allowed, as in etcd: `etcdutl
+/// snapshot restore` without `--name` calls every member `default`.
+fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fault> {
+    let MemberConfig { name, data_dir, boot, .. } = config;
+    let refused =
+        |cause: String| Err(Fault::new("opening the data directory", data_dir.clone(), cause));
+    match members.iter().find(|member| member.id == boot.member) {
+        Some(own) if own.name == *name || !members.iter().any(|other| other.name == *name) => {
+            Ok(())
+        }
+        Some(own) => refused(format!(
+            "--data-dir {data_dir} holds the data of another member, {}, and this one is {name}: \
+             start it with --name {} or give {name} the --data-dir that is its own",
+            own.name, own.name
+        )),
+        // The member was added after this state was made. It learns of itself from the log.
+        None => Ok(()),
+    }
+}

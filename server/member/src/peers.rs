@@ -1,0 +1,616 @@
+//! The connections to the other members. Each member dials every other one, and sends on the
+//! connection that it has dialled. So two members have two connections, one for each direction.
+//!
+//! Messages may be lost, but are never reordered within a connection. They are dropped if the queue
+//! is full, the peer is not connected, or the connection breaks. Raft repeats the important ones.
+//! The member that has dialled sends a ping once a second, and each end closes a connection if the
+//! other one is silent. Otherwise a connection that has died without a reset would be written to
+//! for as long as the system retransmits.
+//!
+//! The set of peers changes while the member runs ([`Peers::update`]). A peer that this member's
+//! state does not list yet is accepted, too, and is dialled at the URLs that it names: after a long
+//! absence all the others may be new. A peer that was removed, has lost its data or has another
+//! history is refused, and is told the reason. The core learns of every handshake and every refusal,
+//! and decides whether this member must stop.
+
+mod registry;
+mod secure;
+mod tally;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::response::Member;
+use holdfast_core::history::Admission;
+use holdfast_core::id::MemberId;
+use holdfast_core::message::{Message, PeerHello, Transfer};
+use holdfast_core::time::Instant;
+use holdfast_net::peer::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
+use holdfast_net::runtime::Runtime;
+use holdfast_tls::Credentials;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Notify;
+use tracing::info;
+
+use crate::driver::DriverInput;
+use crate::identity::Hex;
+use crate::telemetry::notation::took;
+use crate::telemetry::observer::Observer;
+use secure::Unreached;
+pub use tally::{PeerTally, Shipments};
+
+/// Maximum number of bytes in the queue for one peer. Further messages are dropped.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+/// The pause between two attempts to reach a peer.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Milliseconds before each of the first attempts after a connection was lost. While a process
+/// ends, its port may take connections for a moment longer.
+const RETRY_SOON_MS: [u64; 6] = [0, 1, 4, 10, 20, 40];
+
+/// A connection is dead if its other end has been silent for this long (etcd: 5 s without a byte).
+/// Also the longest time for a handshake, and for a write without progress.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// The period of pings on a connection that this member has dialled.
+const PING_EVERY: Duration = Duration::from_secs(1);
+
+/// Maximum number of accepted connections whose other end has not identified itself. It must do so
+/// within [`SILENCE`].
+const STRANGERS_MAX: usize = 64;
+
+/// Maximum number of accepted connections from each member. A broken one may linger beside its
+/// successors.
+const ACCEPTED_EACH: usize = 8;
+
+/// Warnings about accepted connections are limited to one a second. This many seconds' worth may
+/// come at once.
+const COMPLAINTS_BURST: Duration = Duration::from_secs(10);
+
+/// Maximum number of bytes in one write to a peer. Each write may take [`SILENCE`].
+const WRITE_BYTES: usize = 256 << 10;
+
+const ONE_TOO_MANY: &str = "one connection too many was closed";
+
+const FELL_SILENT: &str = "no sign of life for 5 s; the connection is given up";
+
+/// Maximum number of bytes in one read from a peer.
+const READ_BYTES: usize = 256 << 10;
+
+/// One peer: its message queue, its addresses and its counters.
+#[derive(Default)]
+struct Queue {
+    messages: RefCell<Vec<Message>>,
+    bytes: Cell<usize>,
+    connected: Cell<bool>,
+    ring: Notify,
+    places: RefCell<Places>,
+    /// Whether the peer was removed.
+    gone: Cell<bool>,
+    /// Number of open connections that the peer has dialled.
+    heard: Cell<usize>,
+    tally: PeerTally,
+}
+
+/// The addresses of a peer, as `host:port`, with `https://` before it for TLS. The replicated state
+/// may have older ones than the peer itself. An operator may have entered wrong ones there, or ones
+/// that will work only later.
+#[derive(Default)]
+struct Places {
+    /// Those in the replicated state.
+    listed: Vec<String>,
+    /// Those named by the peer, or by the members that this member asked before its first start.
+    told: Vec<String>,
+    /// The one that has worked last.
+    reached: Option<String>,
+}
+
+impl Places {
+    /// All addresses in the order in which they are tried, without duplicates.
+    fn all(&self) -> Vec<String> {
+        let mut all: Vec<String> = Vec::new();
+        for place in self.listed.iter().chain(&self.told).chain(&self.reached) {
+            if !all.contains(place) {
+                all.push(place.clone());
+            }
+        }
+        all
+    }
+}
+
+/// The peers of one member.
+pub struct Peers {
+    local: RefCell<LocalPeer>,
+    queues: RefCell<BTreeMap<MemberId, Rc<Queue>>>,
+    admission: RefCell<Admission>,
+    /// The members that the cluster began with, for members that join.
+    genesis: Vec<Member>,
+    inbox: RefCell<Vec<DriverInput>>,
+    /// Number of accepted connections of members, and of those whose other end has not identified
+    /// itself.
+    accepted: Cell<usize>,
+    strangers: Cell<usize>,
+    wake: Rc<dyn Fn()>,
+    /// For URLs with `https`.
+    credentials: OnceCell<Arc<Credentials>>,
+    observer: Rc<dyn Observer>,
+    /// The last warning about each peer.
+    complained: RefCell<BTreeMap<MemberId, String>>,
+    /// The time up to which the rate limit of warnings about accepted connections is used up.
+    next_complaint: Cell<Instant>,
+}
+
+impl Peers {
+    /// No peers yet: see [`Peers::update`]. `wake` is called when an event waits in the inbox. The
+    /// observer gets a warning when a connection is refused or damaged.
+    pub fn new(
+        local: LocalPeer,
+        genesis: Vec<Member>,
+        wake: Rc<dyn Fn()>,
+        observer: Rc<dyn Observer>,
+    ) -> Rc<Peers> {
+        Rc::new(Peers {
+            admission: RefCell::new(Admission::new(local.member, local.hello.birth)),
+            local: RefCell::new(local),
+            queues: RefCell::default(),
+            genesis,
+            inbox: RefCell::new(Vec::new()),
+            accepted: Cell::new(0),
+            strangers: Cell::new(0),
+            wake,
+            credentials: OnceCell::new(),
+            observer,
+            complained: RefCell::new(BTreeMap::new()),
+            next_complaint: Cell::new(Instant(0)),
+        })
+    }
+
+    /// Changes the introduction that this member sends on new connections.
+    pub fn set_hello(&self, hello: PeerHello) {
+        self.local.borrow_mut().hello = hello;
+    }
+
+    /// Queues a message. Drops it if the peer is unknown or not connected, or if its queue is full.
+    pub fn send(&self, to: MemberId, message: Message) {
+        let queues = self.queues.borrow();
+        let Some(queue) = queues.get(&to) else { return };
+        let bytes = weight(&message);
+        if !queue.connected.get() || queue.bytes.get() + bytes > QUEUE_BYTES_MAX {
+            return queue.tally.sent_failures.add(1);
+        }
+        queue.bytes.set(queue.bytes.get() + bytes);
+        queue.messages.borrow_mut().push(message);
+        queue.ring.notify_one();
+    }
+
+    /// Moves the messages and events of peers to `inbox`.
+    pub fn collect(&self, inbox: &mut Vec<DriverInput>) {
+        inbox.append(&mut self.inbox.borrow_mut());
+    }
+
+    /// Number of connected peers.
+    pub fn connected(&self) -> usize {
+        self.queues.borrow().values().filter(|queue| queue.connected.get()).count()
+    }
+
+    /// Whether this peer is connected.
+    pub fn is_connected(&self, peer: MemberId) -> bool {
+        self.queues.borrow().get(&peer).is_some_and(|queue| queue.connected.get())
+    }
+
+    /// Visits the counters of all peers, with the peer's id and whether it is connected.
+    pub fn tallies(&self, visit: &mut dyn FnMut(MemberId, &PeerTally, bool)) {
+        for (peer, queue) in &*self.queues.borrow() {
+            visit(*peer, &queue.tally, queue.connected.get());
+        }
+    }
+
+    /// Counts a message that this member sends to a peer about a snapshot, in either direction. If
+    /// the message confirms that a snapshot is complete here, logs that.
+    pub fn count_sent_transfer(&self, now: Instant, to: MemberId, transfer: &Transfer) {
+        if let Some(queue) = self.queues.borrow().get(&to)
+            && let Some(shipped) = queue.tally.told(now, transfer)
+        {
+            info!(
+                "remote-snapshot-sender-id" = %Hex(to.0),
+                "incoming-snapshot-index" = shipped.index.0,
+                "incoming-snapshot-size-bytes" = shipped.bytes,
+                "download-took" = %took(shipped.took),
+                "received and saved database snapshot"
+            );
+        }
+    }
+
+    /// Dials a peer whenever there is no connection, until the peer is removed. Reports that the
+    /// peer's process has ended if the address refuses connections at which the peer was lost, and
+    /// the connections that the peer has dialled are closed, too. Everything that the peer has sent
+    /// is handled before that.
+    fn dial<R: Runtime>(self: &Rc<Peers>, runtime: &R, peer: MemberId, queue: Rc<Queue>) {
+        let (peers, runtime) = (self.clone(), runtime.clone());
+        runtime.clone().spawn(async move {
+            // Where and when the peer was just lost, and the pauses before the next attempts.
+            let (mut lost, mut pauses) = (None::<(String, Instant)>, [].iter());
+            while !queue.gone.get() {
+                let mut places = queue.places.borrow().all();
+                if let Some(pause) = pauses.next() {
+                    runtime.sleep(Duration::from_millis(*pause)).await;
+                    let now = runtime.now();
+                    if let Some((place, _)) = lost.as_ref().filter(|lost| now.since(lost.1) < RETRY)
+                    {
+                        // The others may be out of reach, so that trying them takes seconds.
+                        places = vec![place.clone()];
+                    }
+                }
+                for place in places {
+                    let stream = match peers.reach(&runtime, peer, &place).await {
+                        Ok(stream) => stream,
+                        Err(why) => {
+                            let is_closed = why == Unreached::Refused && queue.heard.get() == 0;
+                            if is_closed && lost.take_if(|lost| lost.0 == place).is_some() {
+                                peers.tell(DriverInput::Ended { peer });
+                            }
+                            continue;
+                        }
+                    };
+                    let begun = runtime.now();
+                    peers.talk(&runtime, peer, stream, &queue).await;
+                    let dropped = queue.messages.borrow_mut().drain(..).count();
+                    queue.tally.sent_failures.add(dropped as u64);
+                    queue.bytes.set(0);
+                    if queue.connected.replace(false) {
+                        queue.tally.lost.add(1);
+                        queue.places.borrow_mut().reached = Some(place.clone());
+                        peers.tell(DriverInput::Disconnected { peer });
+                        let now = runtime.now();
+                        lost = Some((place, now));
+                        // A peer may close each connection after the greeting.
+                        if now.since(begun) >= RETRY {
+                            pauses = RETRY_SOON_MS.iter();
+                        }
+                        break;
+                    }
+                }
+                if pauses.len() == 0 {
+                    runtime.sleep(RETRY).await;
+                }
+            }
+        });
+    }
+
+    /// Serves a connection that the other end has dialled, until it breaks or falls silent.
+    pub async fn listen_to<R: Runtime>(
+        self: &Rc<Peers>,
+        runtime: &R,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    ) {
+        let Some(mut _place) = Place::take(&self.strangers, STRANGERS_MAX) else {
+            return self.complain_limited(runtime, None, ONE_TOO_MANY);
+        };
+        // The peer, once the other end has identified itself.
+        let mut known: Option<Heard> = None;
+        let mut link = self.link(Role::Acceptor, None);
+        let mut events = Vec::new();
+        let mut buffer = vec![0; READ_BYTES];
+        let mut heard = true;
+        let mut tick = pin!(runtime.sleep(SILENCE));
+        loop {
+            let read = tokio::select! {
+                biased;
+                read = stream.read(&mut buffer) => read,
+                () = &mut tick => {
+                    if !std::mem::take(&mut heard) || known.is_none() {
+                        known.iter().for_each(|heard| heard.0.tally.received_failures.add(1));
+                        return self.complain_limited(runtime, link.met(), FELL_SILENT);
+                    }
+                    tick.set(runtime.sleep(SILENCE));
+                    continue;
+                }
+            };
+            let Ok(read @ 1..) = read else { return };
+            heard = true;
+            link.receive(&buffer[..read], &mut events);
+            let mut closed = self.heard_from(runtime, &mut link, &mut events);
+            if known.is_none()
+                && let Some(peer) = link.peer()
+            {
+                // Members have a limit of their own, so that others cannot use it up.
+                let queue = self.queues.borrow().get(&peer).cloned().unwrap_or_default();
+                known = Some(Heard::new(queue));
+                match Place::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
+                    Some(of_member) => _place = of_member,
+                    None => {
+                        self.complain_limited(runtime, link.met(), ONE_TOO_MANY);
+                        closed = true;
+                    }
+                }
+            }
+            let output = link.take_output();
+            if let Some(Heard(queue)) = &known {
+                queue.tally.received_bytes.add(read as u64);
+                queue.tally.sent_bytes.add(output.len() as u64);
+            }
+            if !write(runtime, &mut stream, &output).await {
+                return;
+            }
+            if closed {
+                // Gives the other end time to read the reason before the connection closes.
+                drop(within(runtime, stream.shutdown()).await);
+                return;
+            }
+        }
+    }
+
+    /// Handles the events of an accepted connection. Returns whether it must be closed.
+    fn heard_from<R: Runtime>(
+        self: &Rc<Peers>,
+        runtime: &R,
+        link: &mut Link,
+        events: &mut Vec<LinkEvent>,
+    ) -> bool {
+        let mut closed = false;
+        for event in events.drain(..) {
+            match event {
+                LinkEvent::Opened { peer, hello, urls } => {
+                    let objection = self.objection(link, peer, hello.birth);
+                    if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
+                        link.refuse(why);
+                        closed = true;
+                    }
+                }
+                LinkEvent::Inquired => {
+                    link.tell_roster(&self.roster());
+                    closed = true;
+                }
+                LinkEvent::Alive => {}
+                LinkEvent::Message(message) => match link.peer() {
+                    Some(from) if self.queues.borrow().contains_key(&from) => {
+                        if let Message::Transfer(transfer) = &message {
+                            self.count_received_transfer(runtime.now(), from, transfer);
+                        }
+                        self.tell(DriverInput::Message { from, message });
+                    }
+                    Some(_) => {
+                        link.refuse(Refusal::Removed);
+                        closed = true;
+                    }
+                    None => {}
+                },
+                LinkEvent::Closed(error) => {
+                    link.met().into_iter().for_each(|peer| self.closed(peer, &error));
+                    let queues = self.queues.borrow();
+                    let met = link.met().and_then(|peer| queues.get(&peer));
+                    met.iter().for_each(|queue| queue.tally.received_failures.add(1));
+                    drop(queues);
+                    self.complain_limited(runtime, link.met(), &error.to_string());
+                    closed = true;
+                }
+            }
+        }
+        closed
+    }
+
+    /// Sends messages on a connection that this member has dialled, until it breaks or a ping is
+    /// not answered.
+    async fn talk<R: Runtime>(
+        &self,
+        runtime: &R,
+        peer: MemberId,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        queue: &Queue,
+    ) {
+        let mut link = self.link(Role::Dialer, Some(peer));
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let mut buffer = vec![0; 16 << 10];
+        // Since when the other end owes an answer: first to the handshake, then to a ping.
+        let (mut asked, mut pinged) = (Some(runtime.now()), false);
+        let mut tick = pin!(runtime.sleep(PING_EVERY));
+        loop {
+            for message in queue.messages.borrow_mut().drain(..) {
+                match link.send(&message) {
+                    // `TooOld`: the peer does not know how to compare hashes. It is treated like
+                    // one that is not connected.
+                    Ok(()) | Err(SendError::TooOld) => {}
+                    Err(SendError::TooLarge | SendError::NotOpen) => {
+                        self.complain(peer, "a message larger than a frame may be was dropped");
+                    }
+                }
+            }
+            queue.bytes.set(0);
+            let output = link.take_output();
+            let written = write(runtime, &mut writer, &output).await;
+            queue.tally.sent_failures.add(u64::from(!written));
+            if !written || queue.gone.get() {
+                return;
+            }
+            queue.tally.sent_bytes.add(output.len() as u64);
+            if std::mem::take(&mut pinged) {
+                let now = runtime.now();
+                queue.tally.pinged(now);
+                asked.get_or_insert(now);
+            }
+            if output.len() >= WRITE_BYTES && asked.is_some() {
+                // The answer to a ping comes after everything that the socket has buffered.
+                // Progress of the write also shows that the peer is alive.
+                asked = Some(runtime.now());
+            }
+            if !queue.messages.borrow().is_empty() {
+                continue;
+            }
+            let read = tokio::select! {
+                biased;
+                read = reader.read(&mut buffer) => read,
+                () = queue.ring.notified() => continue,
+                () = &mut tick => {
+                    if asked.is_some_and(|since| runtime.now().since(since) >= SILENCE) {
+                        return self.complain(peer, FELL_SILENT);
+                    }
+                    tick.set(runtime.sleep(PING_EVERY));
+                    link.ping();
+                    pinged = true;
+                    continue;
+                }
+            };
+            let Ok(read @ 1..) = read else { return };
+            asked = None;
+            queue.tally.received_bytes.add(read as u64);
+            if let Err(error) = self.answered(runtime, &mut link, &buffer[..read], queue) {
+                self.closed(peer, &error);
+                self.complain(peer, &error.to_string());
+                // If this member refuses the other one, the output has the reason.
+                write(runtime, &mut writer, &link.take_output()).await;
+                return;
+            }
+        }
+    }
+
+    /// Handles the other end's answers on a dialled connection.
+    fn answered<R: Runtime>(
+        &self,
+        runtime: &R,
+        link: &mut Link,
+        bytes: &[u8],
+        queue: &Queue,
+    ) -> Result<(), LinkError> {
+        let mut events = Vec::new();
+        link.receive(bytes, &mut events);
+        for event in events {
+            match event {
+                LinkEvent::Opened { peer, hello, .. } => {
+                    if let Some(why) = self.objection(link, peer, hello.birth) {
+                        link.refuse(why);
+                        let cluster = self.local.borrow().cluster;
+                        return Err(LinkError::Refused { why, cluster, peer });
+                    }
+                    queue.connected.set(true);
+                    self.complained.borrow_mut().remove(&peer);
+                    self.tell(DriverInput::Connected { peer, hello });
+                }
+                LinkEvent::Alive => queue.tally.ponged(runtime.now()),
+                // Peers send these only on the connections that they have dialled.
+                LinkEvent::Message(_) | LinkEvent::Inquired => {}
+                LinkEvent::Closed(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn count_received_transfer(&self, now: Instant, from: MemberId, transfer: &Transfer) {
+        if let Some(queue) = self.queues.borrow().get(&from)
+            && let Some(shipped) = queue.tally.heard(now, transfer)
+        {
+            info!(
+                "snapshot-index" = shipped.index.0,
+                "remote-peer-id" = %Hex(from.0),
+                bytes = shipped.bytes,
+                took = %took(shipped.took),
+                "sent database snapshot"
+            );
+        }
+    }
+
+    /// Warns once for each reason, because a refused connection is tried again all the time.
+    fn complain(&self, peer: MemberId, why: &str) {
+        let before = self.complained.borrow_mut().insert(peer, why.to_string());
+        if before.is_some_and(|before| before == why) {
+            return;
+        }
+        self.observer.warn(&format!("connection with peer {peer}: {why}"));
+    }
+
+    /// Warns about an accepted connection, with a rate limit, because anyone who can reach the port
+    /// can cause warnings without end. `peer` is the id that the other end claims.
+    fn complain_limited<R: Runtime>(&self, runtime: &R, peer: Option<MemberId>, why: &str) {
+        let now = runtime.now();
+        let due = self.next_complaint.get().max(now);
+        if due.since(now) >= COMPLAINTS_BURST {
+            return;
+        }
+        self.next_complaint.set(due + Duration::from_secs(1));
+        match peer.filter(|peer| self.queues.borrow().contains_key(peer)) {
+            Some(peer) => self.observer.warn(&format!("connection from peer {peer}: {why}")),
+            None => self
+                .observer
+                .warn(&format!("connection at the peer port from an unknown peer: {why}")),
+        }
+    }
+
+    fn tell(&self, event: DriverInput) {
+        self.inbox.borrow_mut().push(event);
+        (self.wake)();
+    }
+}
+
+/// A permit for an accepted connection, returned when it is dropped.
+struct Place<'a>(&'a Cell<usize>);
+
+impl Place<'_> {
+    fn take(taken: &Cell<usize>, max: usize) -> Option<Place<'_>> {
+        (taken.get() < max).then(|| {
+            taken.set(taken.get() + 1);
+            Place(taken)
+        })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+/// An open connection that a peer has dialled.
+struct Heard(Rc<Queue>);
+
+impl Heard {
+    fn new(queue: Rc<Queue>) -> Heard {
+        queue.heard.set(queue.heard.get() + 1);
+        Heard(queue)
+    }
+}
+
+impl Drop for Heard {
+    fn drop(&mut self) {
+        self.0.heard.set(self.0.heard.get() - 1);
+    }
+}
+
+/// Waits for `work`, but at most for [`SILENCE`].
+async fn within<R: Runtime, T>(runtime: &R, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = runtime.sleep(SILENCE) => None,
+    }
+}
+
+/// Writes all bytes. Returns whether the connection still works.
+async fn write<R: Runtime>(
+    runtime: &R,
+    writer: &mut (impl AsyncWrite + Unpin),
+    bytes: &[u8],
+) -> bool {
+    for piece in bytes.chunks(WRITE_BYTES) {
+        if !matches!(within(runtime, writer.write_all(piece)).await, Some(Ok(()))) {
+            return false;
+        }
+    }
+    true
+}
+
+/// The approximate memory of a queued message in bytes.
+fn weight(message: &Message) -> usize {
+    let payload = match message {
+        Message::Raft(raft) => raft.entries.iter().map(|entry| entry.data.len() + 64).sum(),
+        Message::Transfer(holdfast_core::message::Transfer::Chunk { data, .. }) => data.len(),
+        _ => 0,
+    };
+    payload + 128
+}
+
+#[cfg(test)]
+mod tests;

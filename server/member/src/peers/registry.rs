@@ -1,0 +1,149 @@
+//! The set of peers that this member connects to, while the members change.
+//!
+//! Leaves out the connections themselves.
+//!
+//! Laws:
+//!  1. A member in the replicated state is dialled at its peer URLs there, then at those that it
+//!     names itself, then where it was reached last. Only directly after a loss, the last place
+//!     comes first. A removed member is not dialled. New URLs do not end a connection that works.
+//!  2. A peer that the state does not list is dialled at the URLs that it names, until the state
+//!     says that it was removed. There are at most [`REMOTES_MAX`] of these peers.
+//!  3. [`Admission`](holdfast_core::history::Admission) decides which peers are refused.
+//!
+//! Worked example: n4 was added while n3 was down. n3 starts without knowing n4, accepts its
+//! connection and dials back. When n3 has caught up, n4 is a member like the others.
+
+use std::rc::Rc;
+
+use holdfast_core::api::membership::{Membership, PeerRefusal};
+use holdfast_core::api::response::Member;
+use holdfast_core::history::{Introduction, LogFacts};
+use holdfast_core::id::MemberId;
+use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::place_of;
+
+use super::{Peers, Places, Queue};
+use crate::driver::DriverInput;
+
+/// Maximum number of connected peers that the state does not list.
+const REMOTES_MAX: usize = 16;
+
+impl Peers {
+    /// Connects to these members from now on, but not to removed ones.
+    pub fn update<R: Runtime>(self: &Rc<Peers>, runtime: &R, membership: Membership) {
+        let own = self.local.borrow().member;
+        for member in membership.members.values().filter(|member| member.id != own) {
+            let listed = places_of(&member.peer_urls);
+            self.find_at(runtime, member.id, |places| places.listed = listed);
+        }
+        self.queues.borrow_mut().retain(|peer, queue| {
+            let gone = membership.removed.contains(peer);
+            if gone {
+                queue.gone.set(true);
+                queue.ring.notify_one();
+            }
+            !gone
+        });
+        self.set_membership(membership);
+    }
+
+    /// Judges peers by these members from now on.
+    pub(crate) fn set_membership(&self, membership: Membership) {
+        self.admission.borrow_mut().set_membership(membership);
+    }
+
+    /// Judges peers by these facts from now on.
+    pub(crate) fn set_log_facts(&self, facts: &LogFacts) {
+        self.admission.borrow_mut().set_log_facts(facts);
+    }
+
+    /// Adds members that were reported by others, with their URLs. The state of a member that is
+    /// just beginning may be older.
+    pub fn introduce<R: Runtime>(self: &Rc<Peers>, runtime: &R, members: &[Member]) {
+        let own = self.local.borrow().member;
+        for member in members.iter().filter(|member| member.id != own) {
+            let told = places_of(&member.peer_urls);
+            self.find_at(runtime, member.id, |places| places.told = told);
+        }
+    }
+
+    /// This member's end of a new connection.
+    pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
+        let standing = self.admission.borrow().standing();
+        Link::with_standing(role, self.local.borrow().clone(), expect, standing)
+    }
+
+    /// Tells the core of a peer's Hello. Returns the reason to refuse the peer, if there is one.
+    pub(super) fn objection(&self, link: &Link, peer: MemberId, birth: u64) -> Option<Refusal> {
+        let told = Introduction { peer, birth, standing: link.peer_standing().cloned() };
+        let objection = self.admission.borrow_mut().objection(&told);
+        self.tell(DriverInput::Met(told));
+        objection.map(|why| match why {
+            PeerRefusal::Unknown => Refusal::Unknown,
+            PeerRefusal::Removed => Refusal::Removed,
+            PeerRefusal::Reborn => Refusal::OtherBirth,
+            PeerRefusal::OtherHistory => Refusal::OtherHistory,
+        })
+    }
+
+    /// Tells the core if a peer has closed a connection because it refuses this member for good.
+    pub(super) fn closed(&self, peer: MemberId, error: &LinkError) {
+        let why = match error {
+            LinkError::RefusedBy(Refusal::Removed) => PeerRefusal::Removed,
+            LinkError::RefusedBy(Refusal::OtherBirth) => PeerRefusal::Reborn,
+            LinkError::RefusedBy(Refusal::OtherHistory) => PeerRefusal::OtherHistory,
+            _ => return,
+        };
+        self.admission.borrow_mut().refused_by(peer);
+        self.tell(DriverInput::Refused { peer, why });
+    }
+
+    /// Notes where a peer can be dialled that has connected. Refuses it if there is no room for it.
+    pub(super) fn welcome<R: Runtime>(
+        self: &Rc<Peers>,
+        runtime: &R,
+        peer: MemberId,
+        urls: &[String],
+    ) -> Option<Refusal> {
+        let listed = self.admission.borrow().membership().members.len();
+        let full = urls.is_empty() || self.queues.borrow().len() >= listed + REMOTES_MAX;
+        if full && !self.queues.borrow().contains_key(&peer) {
+            return Some(Refusal::Unknown);
+        }
+        let told = places_of(urls);
+        self.find_at(runtime, peer, |places| places.told = told);
+        None
+    }
+
+    /// The answer to a member that wants to join.
+    pub(super) fn roster(&self) -> MemberList {
+        MemberList {
+            cluster: self.local.borrow().cluster,
+            members: self.admission.borrow().membership().members.values().cloned().collect(),
+            genesis: self.genesis.clone(),
+        }
+    }
+
+    /// Records addresses of a peer, and dials it if it is new.
+    fn find_at<R: Runtime>(
+        self: &Rc<Peers>,
+        runtime: &R,
+        peer: MemberId,
+        note: impl FnOnce(&mut Places),
+    ) {
+        let known = self.queues.borrow().get(&peer).cloned();
+        if let Some(queue) = known {
+            return note(&mut queue.places.borrow_mut());
+        }
+        let queue = Rc::new(Queue::default());
+        note(&mut queue.places.borrow_mut());
+        self.queues.borrow_mut().insert(peer, queue.clone());
+        self.dial(runtime, peer, queue);
+    }
+}
+
+/// The addresses in these URLs, as [`Places`] has them.
+fn places_of(urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| place_of(url)).collect()
+}

@@ -1,0 +1,93 @@
+//! Peer connections over TLS.
+//!
+//! The members' protocol is the same with and without TLS. Laws: (1) a URL's scheme alone decides,
+//! on both sides; (2) during its handshake, an accepted connection counts among those whose other
+//! end has not identified itself.
+//!
+//! Worked example: m2's peer URL is `https://10.0.0.2:2380`. m1 dials 10.0.0.2:2380, demands a
+//! certificate for 10.0.0.2 and shows its own. Then both exchange the same greetings as without
+//! TLS.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use holdfast_core::id::MemberId;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::{address_of, is_secure};
+use holdfast_net::runtime::socket::host_of;
+use holdfast_net::tls::MaybeTls;
+use holdfast_tls::Credentials;
+use holdfast_tls::accept::accept;
+use holdfast_tls::dial::dial;
+
+use super::{ONE_TOO_MANY, Peers, Place, STRANGERS_MAX, within};
+
+impl Peers {
+    /// Sets the certificates and keys for URLs with `https`.
+    pub fn secure(&self, credentials: Arc<Credentials>) {
+        // Called once. A second call would have no effect.
+        let _ = self.credentials.set(credentials);
+    }
+
+    /// Like [`Peers::listen_to`], after a TLS handshake.
+    pub async fn listen_securely<R: Runtime>(
+        self: &std::rc::Rc<Peers>,
+        runtime: &R,
+        mut stream: R::Stream,
+    ) {
+        let Some(credentials) = self.credentials.get() else { return };
+        let Some(place) = Place::take(&self.strangers, STRANGERS_MAX) else {
+            return self.complain_limited(runtime, None, ONE_TOO_MANY);
+        };
+        let session = accept(runtime, credentials, &mut stream, &[]).await;
+        drop(place);
+        if let Some(session) = session {
+            self.listen_to(runtime, session.on(stream)).await;
+        }
+    }
+
+    /// Connects to an address, with TLS if it wants that. Warns if TLS fails.
+    ///
+    /// # Errors
+    /// There is no connection.
+    pub(super) async fn reach<R: Runtime>(
+        &self,
+        runtime: &R,
+        peer: MemberId,
+        place: &str,
+    ) -> Result<MaybeTls<R::Stream>, Unreached> {
+        let address = address_of(place);
+        let stream = match within(runtime, runtime.connect(address)).await {
+            Some(Ok(stream)) => stream,
+            Some(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                return Err(Unreached::Refused);
+            }
+            Some(Err(_)) | None => return Err(Unreached::Otherwise),
+        };
+        if !is_secure(place) {
+            return Ok(MaybeTls::Plain(stream));
+        }
+        let Some(credentials) = self.credentials.get() else {
+            self.complain(peer, NO_CREDENTIALS);
+            return Err(Unreached::Otherwise);
+        };
+        match within(runtime, dial(runtime, credentials, stream, host_of(address))).await {
+            Some(Ok(stream)) => return Ok(MaybeTls::Tls(stream)),
+            Some(Err(why)) => self.complain(peer, &format!("no TLS with {address}: {why}")),
+            None => {}
+        }
+        Err(Unreached::Otherwise)
+    }
+}
+
+/// Why there is no connection to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unreached {
+    /// The address refuses connections.
+    Refused,
+    /// It does not answer, or TLS has failed.
+    Otherwise,
+}
+
+const NO_CREDENTIALS: &str = "its peer URL says https, and this member has no TLS for its peers: start it with \
+                              --peer-trusted-ca-file, --peer-cert-file and --peer-key-file";

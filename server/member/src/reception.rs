@@ -1,0 +1,236 @@
+//! Recognizes the protocol of a new client connection, and passes the connection on: TLS or not,
+//! gRPC or HTTP/1.
+//!
+//! ```text
+//! first bytes ─► TLS ─► handshake ─► ALPN, or the first bytes within ─► gRPC: an edge
+//!             └► plain: the first bytes ──────────────────────────────► HTTP/1: the gate
+//! ```
+//!
+//! Laws: (1) a port serves the schemes of its URLs, `http`, `https` or both. If a client without
+//! TLS connects to a port for TLS only, the log says so, and a client of HTTP/1 gets an error that
+//! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
+//! connections nothing.
+//!
+//! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
+//! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_net::grpc::{self, GrpcOptions, Services, Sleep, Streams};
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::{address_of, is_secure};
+use holdfast_net::sniff::{Sniffed, sniff};
+use holdfast_net::tls::MaybeTls;
+use holdfast_tls::Credentials;
+use holdfast_tls::accept::{Session, Speaks, accept};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// A client connection that uses HTTP/2.
+pub struct Accepted<IO> {
+    /// The connection.
+    pub io: IO,
+    /// The TLS session, if there is one. The edge that gets the connection continues it.
+    pub tls: Option<Session>,
+    /// The bytes that were already read from the connection.
+    pub first: Bytes,
+    /// The connection's share of [`MemberConfig::connections_max`]. It is returned when the
+    /// connection ends.
+    pub place: OwnedSemaphorePermit,
+}
+
+/// Distributes client connections over the further edges.
+pub trait Spread<IO> {
+    /// Takes a connection, or returns it for the first edge, which has `own` connections at
+    /// present.
+    fn give(&self, own: usize, accepted: Accepted<IO>) -> Option<Accepted<IO>>;
+}
+
+/// Serves connections on a client port that are not gRPC.
+pub trait Gate<IO> {
+    /// Serves one connection. `first` has the bytes that were already read.
+    fn serve(&self, io: MaybeTls<IO>, first: Bytes) -> Sleep;
+}
+
+/// The longest wait for the first bytes of a connection.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The answer of Go's server to HTTP on a port for HTTPS.
+const WANTS_TLS: &[u8] =
+    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+
+/// A port for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ClientPort {
+    /// `host:port`
+    pub address: String,
+    /// Whether a URL with `http` names the port.
+    pub plain: bool,
+    /// Whether a URL with `https` names the port.
+    pub secure: bool,
+}
+
+impl ClientPort {
+    /// The ports of these addresses, each once, in their order.
+    pub fn all(places: &[String]) -> Vec<ClientPort> {
+        let mut doors: Vec<ClientPort> = Vec::new();
+        for place in places {
+            let (address, secure) = (address_of(place), is_secure(place));
+            let known = doors.iter().position(|door| door.address == address);
+            let at = known.unwrap_or_else(|| {
+                doors.push(ClientPort { address: address.to_owned(), plain: false, secure: false });
+                doors.len() - 1
+            });
+            doors[at].plain |= !secure;
+            doors[at].secure |= secure;
+        }
+        doors
+    }
+}
+
+/// Receives the client connections of a member.
+#[doc(hidden)]
+pub struct ConnectionAcceptor<R: Runtime> {
+    pub runtime: R,
+    pub services: Rc<RefCell<dyn Services>>,
+    pub streams: Rc<Streams>,
+    pub options: GrpcOptions,
+    pub gate: Rc<dyn Gate<R::Stream>>,
+    pub spread: Rc<dyn Spread<R::Stream>>,
+    pub credentials: Option<Arc<Credentials>>,
+}
+
+impl<R: Runtime> ConnectionAcceptor<R> {
+    /// Serves a connection to this port until it ends.
+    pub async fn receive(&self, door: &ClientPort, io: R::Stream, place: OwnedSemaphorePermit) {
+        let Some((mut io, first, kind)) = identify(io, &self.runtime).await else { return };
+        let credentials = self.credentials.as_ref().filter(|_| door.secure);
+        match (kind, credentials) {
+            (Sniffed::Tls, Some(credentials)) => {
+                // On the heap, so that plain connections reserve no memory for it.
+                Box::pin(self.secure(credentials, io, first, place)).await;
+            }
+            (kind, Some(credentials)) if !door.plain => {
+                credentials.tell_of_plain(self.runtime.remote(&io));
+                if kind == Sniffed::Http1 {
+                    // Writing fails if the client has gone.
+                    let _ = io.write_all(WANTS_TLS).await;
+                    let _ = io.shutdown().await;
+                }
+            }
+            (Sniffed::Garbage, _) => {}
+            (Sniffed::Http2, _) => self.hand_over(Accepted { io, tls: None, first, place }).await,
+            _ => {
+                self.gate.serve(MaybeTls::Plain(io), first).await;
+                drop(place);
+            }
+        }
+    }
+
+    async fn secure(
+        &self,
+        credentials: &Arc<Credentials>,
+        mut io: R::Stream,
+        first: Bytes,
+        place: OwnedSemaphorePermit,
+    ) {
+        let session = accept(&self.runtime, credentials, &mut io, &first).await;
+        let Some(Session { connection, speaks, user }) = session else { return };
+        if speaks == Some(Speaks::Http2) {
+            let tls = Some(Session { connection, speaks, user });
+            return self.hand_over(Accepted { io, tls, first: Bytes::new(), place }).await;
+        }
+        let stream = Session { connection, speaks, user: None }.on(io);
+        if speaks == Some(Speaks::Http1) {
+            self.gate.serve(MaybeTls::Tls(stream), Bytes::new()).await;
+            return drop(place);
+        }
+        // Without ALPN the first bytes tell the protocol.
+        let Some((stream, first, kind)) = identify(stream, &self.runtime).await else { return };
+        match kind {
+            Sniffed::Http2 => {
+                let (io, connection) = stream.into_parts();
+                let tls = Some(Session { connection, speaks, user });
+                self.hand_over(Accepted { io, tls, first, place }).await;
+            }
+            Sniffed::Garbage => {}
+            _ => {
+                self.gate.serve(MaybeTls::Tls(stream), first).await;
+                drop(place);
+            }
+        }
+    }
+
+    async fn hand_over(&self, accepted: Accepted<R::Stream>) {
+        if let Some(own) = self.spread.give(self.streams.connections(), accepted) {
+            let (services, streams) = (self.services.clone(), self.streams.clone());
+            let mut options = self.options.clone();
+            options.remote = self.runtime.remote(&own.io);
+            serve(own, services, streams, options).await;
+        }
+    }
+}
+
+/// Serves gRPC on a connection until its end.
+pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
+    accepted: Accepted<IO>,
+    services: Rc<RefCell<dyn Services>>,
+    streams: Rc<Streams>,
+    mut options: GrpcOptions,
+) {
+    let Accepted { io, tls, first, place } = accepted;
+    // Errors concern only this client or its socket, and need no reaction.
+    match tls {
+        None => drop(grpc::serve(io, first, services, streams, options).await),
+        Some(session) => {
+            options.certified_user.clone_from(&session.user);
+            drop(Box::pin(grpc::serve(session.on(io), first, services, streams, options)).await);
+        }
+    }
+    drop(place);
+}
+
+/// Reads the first bytes of a connection to recognize its protocol. `None` if they do not arrive in
+/// time.
+async fn identify<IO: AsyncRead + AsyncWrite + Unpin, R: Runtime>(
+    mut stream: IO,
+    runtime: &R,
+) -> Option<(IO, Bytes, Sniffed)> {
+    let mut first = BytesMut::with_capacity(4096);
+    let patience = runtime.sleep(PATIENCE);
+    tokio::pin!(patience);
+    loop {
+        match sniff(&first) {
+            Sniffed::More => {}
+            kind => return Some((stream, first.freeze(), kind)),
+        }
+        tokio::select! {
+            biased;
+            read = stream.read_buf(&mut first) => {
+                if !matches!(read, Ok(1..)) {
+                    return None;
+                }
+            }
+            () = &mut patience => return None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_of_one_port_are_one_door() {
+        let places = ["a:1", "https://a:1", "https://b:1", "c:1"].map(str::to_owned);
+        let door =
+            |address: &str, plain, secure| ClientPort { address: address.into(), plain, secure };
+        let doors = [door("a:1", true, true), door("b:1", false, true), door("c:1", true, false)];
+        assert_eq!(ClientPort::all(&places), doors);
+    }
+}

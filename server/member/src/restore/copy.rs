@@ -1,0 +1,49 @@
+//! Copies a restored state. The copy depends only on the data, not on how the state was restored.
+//!
+//! The members of a new cluster may begin with different snapshots of an archive, and apply more or
+//! less of its log. Their states then have the same data, but may count it differently. The copies
+//! are equal in everything.
+
+use std::ops::ControlFlow;
+
+use holdfast_core::machine::import::Import;
+use holdfast_core::machine::{self};
+use holdfast_core::mvcc::Budget;
+use holdfast_core::mvcc::kept::Kept;
+use holdfast_core::store::{Store, View};
+
+use super::{Progress, REPORT_EACH, Target, dump, fault_of, told};
+
+/// Copies everything except alarms and members. Returns the number of records of keys.
+///
+/// # Errors
+/// The disk fails.
+pub fn import(
+    from: &dyn View,
+    target: &Target<'_>,
+    store: &mut dyn Store,
+    progress: &mut Progress<'_>,
+) -> Result<u64, String> {
+    let mark = from.mark();
+    let (newest, compacted) = target.revisions(mark.revision.0, mark.compacted.0)?;
+    let mut import = Import::new(store, target.at, target.members, compacted);
+    let mut kept = Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions();
+    let (mut count, mut failed) = (0, None);
+    let done = kept.each(from, &mut Budget::unbounded(), &mut |record| {
+        let taken = import.record(store, record.at, record.tombstone, &record.kv);
+        failed = taken.and_then(|()| fault_of(store)).err();
+        count += 1;
+        if count % REPORT_EACH == 0 {
+            let (at, all) = (record.at.main.0.unsigned_abs(), mark.revision.0.unsigned_abs());
+            progress(at, all);
+        }
+        if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    done.map_err(told)?;
+    failed.map_or(Ok(()), Err)?;
+    import.end_of_records(store, newest);
+    dump::take_tables(&mut import, store, from);
+    import.finish(store, machine::auth_state(from));
+    fault_of(store)?;
+    Ok(count)
+}

@@ -1,0 +1,96 @@
+//! Imports a database of etcd into Holdfast's store.
+//!
+//! Leaves out entries of the log that the database lacks (`restore::log` of `holdfast-host`).
+//!
+//! Law: memory does not grow with the size of the values.
+//!
+//! Worked example: a database of two million records becomes value files of 64 MiB each while it is
+//! read.
+
+use bytes::Bytes;
+use holdfast_bolt::ReadAt;
+use holdfast_core::api::auth::{AuthState, Permission, PermissionType, Role, Secret, User};
+use holdfast_core::id::{LeaseId, MemberId, RevSub, Revision};
+use holdfast_core::machine::import::Import;
+use holdfast_core::store::Store;
+use holdfast_etcdfile::{Database, State, database_bytes};
+
+use super::{Progress, REPORT_EACH, Target, fault_of, text};
+
+/// Imports everything in the database except alarms and members. Returns the number of records of
+/// keys.
+#[doc(hidden)]
+pub fn import<S: ReadAt>(
+    database: &Database<S>,
+    state: &State,
+    target: &Target<'_>,
+    store: &mut dyn Store,
+    progress: &mut Progress<'_>,
+) -> Result<u64, String> {
+    let newest = database.newest_revision(state).map_err(text)?;
+    let compacted = state.scheduled_compaction.max(state.finished_compaction).unwrap_or(-1);
+    let (newest, compacted) = target.revisions(newest, compacted)?;
+    let mut import = Import::new(store, target.at, target.members, compacted);
+    let mut records = database.records(0).map_err(text)?;
+    let (mut count, mut bytes) = (0, 0);
+    let total = database_bytes(database.reader().file_bytes());
+    while let Some(record) = records.next_record().map_err(text)? {
+        let key = record.key;
+        let sub = u32::try_from(key.sub).map_err(|_| format!("{key} has too many changes"))?;
+        let at = RevSub { main: Revision(key.main), sub };
+        let taken = import.record(store, at, key.deleted, record.value);
+        taken.map_err(|why| format!("the record {key} is damaged: {why}"))?;
+        fault_of(store)?;
+        count += 1;
+        bytes += (record.value.len() + RECORD_BYTES) as u64;
+        if count % REPORT_EACH == 0 {
+            progress(bytes.min(total), total);
+        }
+    }
+    import.end_of_records(store, newest);
+    for id in target.removed {
+        import.removed(store, MemberId(*id));
+    }
+    take_state(&mut import, store, state)?;
+    let auth = AuthState { enabled: state.auth_enabled, revision: state.auth_revision.max(1) };
+    import.finish(store, auth);
+    progress(total, total);
+    Ok(count)
+}
+
+/// Bytes of a record in etcd's file besides its value, roughly. Only the progress needs them.
+const RECORD_BYTES: usize = 33;
+
+/// Imports leases, users and roles.
+fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Result<(), String> {
+    for lease in &state.leases {
+        let left = Some(lease.remaining_ttl).filter(|left| *left > 0);
+        import.lease(store, LeaseId(lease.id), lease.ttl, left);
+    }
+    for user in &state.users {
+        let no_password = user.options.is_some_and(|options| options.no_password);
+        let password = Secret(Bytes::copy_from_slice(&user.password));
+        let roles = user.roles.clone();
+        import.user(store, name(&user.name)?, User { password, no_password, roles });
+    }
+    for role in &state.roles {
+        import.role(store, name(&role.name)?, Role { permissions: permissions_of(role) });
+    }
+    fault_of(store)
+}
+
+/// The permissions of a role, in etcd's order.
+#[doc(hidden)]
+pub fn permissions_of(role: &holdfast_etcdfile::Role) -> Vec<Permission> {
+    let permissions = role.permissions.iter().map(|permission| Permission {
+        key: Bytes::copy_from_slice(&permission.key),
+        range_end: Bytes::copy_from_slice(&permission.range_end),
+        kind: PermissionType(permission.kind),
+    });
+    permissions.collect()
+}
+
+fn name(bytes: &[u8]) -> Result<&str, String> {
+    str::from_utf8(bytes)
+        .map_err(|_| format!("the name {} of a user or role is no text", bytes.escape_ascii()))
+}

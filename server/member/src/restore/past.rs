@@ -1,0 +1,175 @@
+//! Applies an archive's log to the state of a snapshot, up to a wanted moment.
+//!
+//! Laws:
+//!  1. Every request has the same outcome as in the old cluster.
+//!  2. An entry is applied once, even if several pieces have it. A gap, or a piece of another
+//!     history, is an error.
+//!  3. No request after the wanted moment is applied, not even one from the same entry.
+//!
+//! Requests that concern only the old cluster are skipped: changes of its members, their versions,
+//! and comparisons of their data.
+//!
+//! Worked example: revision 700 is wanted. Entry 90 has ten puts, and the fourth one leads to
+//! revision 700. The other six are not applied.
+
+use std::collections::BTreeMap;
+
+use holdfast_archive::piece::{Dated, Segment};
+use holdfast_archive::time::Time;
+use holdfast_core::api::request::{LeaseNote, Op};
+use holdfast_core::entry::{EntryKind, codec};
+use holdfast_core::id::{Index, LeaseId, Position, Revision};
+use holdfast_core::machine;
+use holdfast_core::store::Store;
+
+use super::site::Site;
+
+/// The place in the log at which to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// At the end of the log.
+    End,
+    /// After this entry.
+    Entry(Index),
+    /// Right after this revision.
+    Revision(Revision),
+    /// Before the first entry that its piece dates later. If clocks may have jumped, find the
+    /// entry with [`History::locate`](holdfast_archive::history::History::locate) instead.
+    Time(Time),
+}
+
+/// The progress of a restore through the log.
+pub struct LogReplay {
+    until: Until,
+    /// The last entry that is applied, or that the snapshot contains.
+    last: Position,
+    /// The time of that entry, if it is from the log.
+    time: Option<Time>,
+    /// Leases that the log has granted, with the indexes of those entries in the old log.
+    granted: BTreeMap<LeaseId, Index>,
+}
+
+impl LogReplay {
+    /// Begins after a snapshot that ends with the entry `last`.
+    pub fn new(last: Position, until: Until) -> LogReplay {
+        LogReplay { until, last, time: None, granted: BTreeMap::new() }
+    }
+
+    /// The last entry that was applied, at least in part.
+    pub fn last(&self) -> Position {
+        self.last
+    }
+
+    /// The time of that entry. `None` if no entry was applied.
+    #[doc(hidden)]
+    pub fn time(&self) -> Option<Time> {
+        self.time
+    }
+
+    /// Applies a piece of the log. Returns whether the wanted moment is reached.
+    ///
+    /// # Errors
+    /// The piece does not follow what was applied, or cannot be read, or the disk fails.
+    pub fn apply(
+        &mut self,
+        segment: &Segment,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<bool, String> {
+        let mut before = segment.before;
+        for dated in &segment.entries {
+            let at = dated.entry.at;
+            if at.index > self.last.index {
+                if before != self.last {
+                    let (has, last) = (before, self.last);
+                    return Err(format!(
+                        "it follows entry {has}, but the restored log ends with entry {last}"
+                    ));
+                }
+                if self.is_reached(dated, site.store()) {
+                    return Ok(true);
+                }
+                self.last = at;
+                // Earlier releases have archived an entry with the time at which they applied it.
+                self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
+                let applied = self.apply_entry(dated, site);
+                if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
+                    return Ok(true);
+                }
+            }
+            before = at;
+        }
+        Ok(false)
+    }
+
+    /// Whether the wanted moment is before this entry.
+    fn is_reached(&self, next: &Dated, store: &impl Store) -> bool {
+        match self.until {
+            Until::End => false,
+            Until::Entry(last) => next.entry.at.index > last,
+            Until::Revision(revision) => store.mark().revision >= revision,
+            Until::Time(time) => next.time > time,
+        }
+    }
+
+    /// Applies an entry. Returns whether the wanted moment is within it.
+    fn apply_entry(
+        &mut self,
+        dated: &Dated,
+        site: &mut Site<'_, impl Store>,
+    ) -> Result<bool, String> {
+        let entry = &dated.entry;
+        // Entries of the other kinds change members.
+        if entry.kind != EntryKind::Normal || entry.data.is_empty() {
+            return Ok(false);
+        }
+        for command in codec::decode_entry(&entry.data).map_err(|error| error.to_string())? {
+            if let Until::Revision(revision) = self.until
+                && site.store().mark().revision >= revision
+            {
+                return Ok(true);
+            }
+            let Some(op) = self.translated(command.op, site.store()) else { continue };
+            let lease = match op {
+                Op::LeaseGrant { id, .. } => Some(id),
+                _ => None,
+            };
+            let is_done = site.apply(command.identity, op)?;
+            if let Some(lease) = lease.filter(|_| is_done) {
+                self.granted.insert(lease, entry.at.index);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The request as the new state needs it. `None` if it concerns only the old cluster, or a
+    /// lease that is gone.
+    fn translated(&self, mut op: Op, store: &impl Store) -> Option<Op> {
+        match &mut op {
+            Op::Audit(_)
+            | Op::Publish { .. }
+            | Op::Member(_)
+            | Op::Started { .. }
+            | Op::ClusterVersion(_) => return None,
+            Op::LeaseExpire { id, granted } => {
+                *granted = self.granted_here(*id, *granted, store)?
+            }
+            Op::LeaseCheckpoint(notes) => {
+                let known = notes.iter().filter_map(|note| {
+                    let granted = self.granted_here(note.id, note.granted, store)?;
+                    Some(LeaseNote { granted, ..*note })
+                });
+                *notes = known.collect();
+            }
+            _ => {}
+        }
+        Some(op)
+    }
+
+    /// The entry that has granted a lease, in the new state. `None` if the lease is gone, or if the
+    /// old log has granted it with another entry than `granted`. For leases of the snapshot, that
+    /// entry is unknown, so any `granted` is accepted.
+    fn granted_here(&self, id: LeaseId, granted: Index, store: &impl Store) -> Option<Index> {
+        let is_same = self.granted.get(&id).is_none_or(|known| *known == granted);
+        machine::lease_granted(store, id).filter(|_| is_same)
+    }
+}

@@ -1,0 +1,65 @@
+//! Decides which calls a learner serves: its status, snapshots and serializable reads.
+//!
+//! As in etcd's interceptor, this check comes before other checks of the request. Only a message
+//! that cannot be decoded is refused for that reason first.
+//!
+//! Only the beginning of a call is checked, as in etcd. An open stream needs no check: a member
+//! loses its vote only by its removal, which ends the process. A new member serves clients only
+//! after it knows whether it has a vote (`server/member/src/member.rs` first publishes its attributes
+//! through the log).
+//!
+//! Worked example: a learner answers a serializable Range. A linearizable one is refused with "rpc
+//! not supported for learner" even if it has no key, and so is a transaction that only reads.
+
+use bytes::Bytes;
+use holdfast_core::api::query::Query;
+use holdfast_net::call::Method;
+use holdfast_net::proto::etcdserverpb::RangeRequest;
+use holdfast_net::wire;
+
+/// Whether a learner serves any call of this method.
+pub fn may_serve(method: Method) -> bool {
+    matches!(method, Method::Range | Method::Status | Method::Snapshot)
+}
+
+/// Whether a learner answers this query.
+pub fn may_answer(query: &Query) -> bool {
+    match query {
+        Query::Range(range) => range.serializable,
+        Query::RangePiece(_) => true,
+        Query::Status => true,
+        _ => false,
+    }
+}
+
+/// The same for a message that is not checked yet. One that cannot be decoded passes here and is
+/// refused later.
+pub fn may_check(method: Method, message: &Bytes) -> bool {
+    match method {
+        Method::Range => {
+            let range = wire::decode_message::<RangeRequest>(message);
+            range.map_or(true, |range| range.serializable)
+        }
+        Method::Status => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn only_what_need_not_be_fresh_is_answered() {
+        let range = |serializable| {
+            let range = RangeRequest { serializable, ..RangeRequest::default() };
+            may_check(Method::Range, &range.encode_to_vec().into())
+        };
+        assert!(range(true) && !range(false));
+        assert!(may_check(Method::Range, &Bytes::from_static(b"\xff")));
+        assert!(may_check(Method::Status, &Bytes::new()));
+        assert!(!may_check(Method::Txn, &Bytes::new()));
+    }
+}

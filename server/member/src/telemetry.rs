@@ -1,0 +1,12 @@
+//! What a member reports about itself: facts, counters, spans and slow calls.
+//!
+//! The crate `holdfast-host` writes these to the log, the page of metrics and a collector of traces.
+
+pub mod notation;
+pub mod observer;
+#[doc(hidden)]
+pub mod prefix_usage;
+#[doc(hidden)]
+pub mod series;
+pub mod slow_log;
+pub mod spans;

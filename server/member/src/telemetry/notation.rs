@@ -1,0 +1,100 @@
+//! Writes times and durations as etcd's logs show them.
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A duration as etcd's logs show it, in Go's notation: `1.5s`, `2m3s`, `150ms`, `7.2µs`.
+pub fn took(duration: Duration) -> impl fmt::Display {
+    Took(duration)
+}
+
+struct Took(Duration);
+
+impl fmt::Display for Took {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.0.as_secs();
+        if self.0.is_zero() {
+            return f.write_str("0s");
+        }
+        if seconds < 60 {
+            // Up to here Rust's notation is the same.
+            return write!(f, "{:?}", self.0);
+        }
+        if seconds >= 3600 {
+            write!(f, "{}h", seconds / 3600)?;
+        }
+        let rest = Duration::new(seconds % 60, self.0.subsec_nanos());
+        write!(f, "{}m", seconds / 60 % 60)?;
+        let fraction = format!("{:09}", rest.subsec_nanos());
+        let fraction = fraction.trim_end_matches('0');
+        let point = if fraction.is_empty() { "" } else { "." };
+        write!(f, "{}{point}{fraction}s", rest.as_secs())
+    }
+}
+
+/// The time in UTC with microseconds.
+pub fn timestamp(at: SystemTime) -> String {
+    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let (days, second) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
+    let (year, month, day) = civil(days);
+    format!(
+        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:06}Z",
+        second / 3600,
+        second / 60 % 60,
+        second % 60,
+        since.subsec_micros()
+    )
+}
+
+/// Year, month and day of a number of days after 1970-01-01. Years are counted from March within
+/// 400-year eras, so that the leap day is the last of its year.
+fn civil(days: u64) -> (u64, u64, u64) {
+    let days = days + 719_468;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era =
+        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
+    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_utc() {
+        let at = |seconds, micros: u32| UNIX_EPOCH + Duration::new(seconds, micros * 1000);
+        let cases = [
+            (at(0, 0), "1970-01-01T00:00:00.000000Z"),
+            (at(951_782_399, 999_999), "2000-02-28T23:59:59.999999Z"),
+            (at(951_782_400, 0), "2000-02-29T00:00:00.000000Z"),
+            (at(951_868_800, 0), "2000-03-01T00:00:00.000000Z"),
+            (at(1_795_532_645, 123_456), "2026-11-24T15:04:05.123456Z"),
+            (at(4_107_542_400, 0), "2100-03-01T00:00:00.000000Z"),
+            (at(4_107_542_399, 0), "2100-02-28T23:59:59.000000Z"),
+            (UNIX_EPOCH - Duration::from_secs(1), "1970-01-01T00:00:00.000000Z"),
+        ];
+        for (at, text) in cases {
+            assert_eq!(timestamp(at), text);
+        }
+    }
+
+    #[test]
+    fn durations_are_go_s() {
+        let cases = [
+            (Duration::ZERO, "0s"),
+            (Duration::from_micros(7), "7µs"),
+            (Duration::from_micros(150_500), "150.5ms"),
+            (Duration::from_millis(1500), "1.5s"),
+            (Duration::from_secs(60), "1m0s"),
+            (Duration::from_millis(123_250), "2m3.25s"),
+            (Duration::from_secs(3601), "1h0m1s"),
+        ];
+        for (duration, text) in cases {
+            assert_eq!(took(duration).to_string(), text);
+        }
+    }
+}

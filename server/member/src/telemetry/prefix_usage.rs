@@ -1,0 +1,246 @@
+//! Estimates how much each user reads and writes below each prefix, from a sample of the requests.
+//!
+//! About one request in [`EVERY`] is sampled, and counts for all of them. The choice is random, so
+//! that a client's regular pattern does not distort the result. A prefix is a key's first two
+//! folders. The table has at most [`ROWS_MAX`] rows. When it is full, the row with the lowest rank
+//! is replaced. The new row inherits its rank, but not its numbers (the space-saving algorithm), so
+//! that frequent users stay in the table.
+//!
+//! Laws: (1) a request that is not sampled costs a subtraction; (2) a row never includes the
+//! numbers of a row that it has replaced. A user who returns to the table begins at zero.
+//!
+//! Worked example: 1,000 puts of `/registry/pods/default/a` by user `kube` make about 62 samples,
+//! and `holdfast_prefix_writes_total{prefix="/registry/pods/",user="kube"}` about 992.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{Txn, TxnOp};
+use holdfast_core::support::rng::Rng;
+
+use super::series::{Page, escaped, label};
+
+/// One request in this many is sampled.
+const EVERY: u64 = 16;
+
+/// Maximum number of rows in a thread's table.
+const ROWS_MAX: usize = 64;
+
+/// Maximum number of bytes that are kept of a prefix or a user's name.
+const NAME_BYTES_MAX: usize = 128;
+
+/// The requests of one user below one prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Row {
+    prefix: Box<[u8]>,
+    user: Box<[u8]>,
+    rank: u64,
+    reads: u64,
+    writes: u64,
+    written_bytes: u64,
+}
+
+/// The table of one thread.
+#[derive(Clone, Debug)]
+pub struct PrefixUsage {
+    /// Requests until the next sample.
+    left: u64,
+    rng: Rng,
+    /// Frequent ones move to the front.
+    rows: Vec<Row>,
+}
+
+impl PrefixUsage {
+    /// An empty table.
+    pub fn new(seed: u64) -> PrefixUsage {
+        PrefixUsage { left: 1, rng: Rng::new(seed), rows: Vec::new() }
+    }
+
+    /// Counts a request. Returns whether to sample it.
+    #[inline]
+    pub fn is_sample(&mut self) -> bool {
+        self.left -= 1;
+        if self.left > 0 {
+            return false;
+        }
+        self.left = 1 + self.rng.below(2 * EVERY - 1);
+        true
+    }
+
+    /// Counts a sample.
+    pub fn add(&mut self, query: &Query, user: &[u8]) {
+        let Some((key, written)) = touched(query) else { return };
+        let (prefix, user) = (prefix_of(key), &user[..user.len().min(NAME_BYTES_MAX)]);
+        let row = self.row(prefix, user);
+        row.rank += EVERY;
+        match written {
+            Some(bytes) => {
+                row.writes += EVERY;
+                row.written_bytes += EVERY * bytes as u64;
+            }
+            None => row.reads += EVERY,
+        }
+    }
+
+    fn row(&mut self, prefix: &[u8], user: &[u8]) -> &mut Row {
+        let known = self.rows.iter().position(|row| *row.prefix == *prefix && *row.user == *user);
+        if let Some(at) = known {
+            let at = if at > 0 {
+                self.rows.swap(at, at - 1);
+                at - 1
+            } else {
+                at
+            };
+            return &mut self.rows[at];
+        }
+        let mut rank = 0;
+        if self.rows.len() == ROWS_MAX {
+            let least = self.rows.iter().enumerate().min_by_key(|(_, row)| row.rank);
+            let (at, _) = least.expect("a full table has rows");
+            rank = self.rows.remove(at).rank;
+        }
+        let (prefix, user) = (prefix.into(), user.into());
+        self.rows.push(Row { prefix, user, rank, reads: 0, writes: 0, written_bytes: 0 });
+        self.rows.last_mut().expect("it was added")
+    }
+}
+
+/// The first key of a request. If the request writes, also the number of bytes.
+fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
+    match query {
+        Query::Range(range) | Query::RangePiece(range) => Some((&range.keys.start[..], None)),
+        Query::Write(Write::Put(put)) => {
+            Some((&put.key[..], Some(put.key.len() + put.value.len())))
+        }
+        Query::Write(Write::DeleteRange(delete)) => Some((&delete.keys.start[..], Some(0))),
+        Query::Txn(txn) => touched_by(txn),
+        _ => None,
+    }
+}
+
+/// The first write of a transaction, or its first read if it has no write. Nested transactions are
+/// ignored.
+fn touched_by(txn: &Txn) -> Option<(&[u8], Option<usize>)> {
+    let ops = || txn.success.iter().chain(&txn.failure);
+    let write = ops().find_map(|op| match op {
+        TxnOp::Put(put) => Some((&put.key[..], Some(put.key.len() + put.value.len()))),
+        TxnOp::DeleteRange(delete) => Some((&delete.keys.start[..], Some(0))),
+        TxnOp::Range(_) | TxnOp::Txn(_) => None,
+    });
+    write.or_else(|| {
+        ops().find_map(|op| match op {
+            TxnOp::Range(range) => Some((&range.keys.start[..], None)),
+            _ => None,
+        })
+    })
+}
+
+/// The first two folders: `/registry/pods/` for `/registry/pods/default/a`. If a key has fewer
+/// folders, all of them.
+fn prefix_of(key: &[u8]) -> &[u8] {
+    let key = &key[..key.len().min(NAME_BYTES_MAX)];
+    // A slash at the beginning of a key does not end a folder.
+    let slashes = key.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
+    slashes.take(2).last().map_or(&[], |(at, _)| &key[..=at])
+}
+
+/// Appends the series of the tables of all threads.
+pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
+    let mut sums: BTreeMap<String, [u64; 3]> = BTreeMap::new();
+    for row in tables.iter().flat_map(|table| &table.rows) {
+        let (prefix, user) = (escaped(&label(&row.prefix)), escaped(&label(&row.user)));
+        let sum = sums.entry(format!("{{prefix=\"{prefix}\",user=\"{user}\"}}")).or_default();
+        let counts = [row.reads, row.writes, row.written_bytes];
+        sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+    }
+    for (at, (name, help)) in [
+        ("holdfast_prefix_reads_total", "Ranges below a prefix, by who asks; from a sample."),
+        ("holdfast_prefix_writes_total", "Writes below a prefix, by who asks; from a sample."),
+        ("holdfast_prefix_written_bytes_total", "Bytes of their keys and values."),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut family = page.counter(name, help);
+        sums.iter().for_each(|(labels, counts)| family.labelled(labels, counts[at]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use holdfast_core::api::request::{KeyRange, Put, Range};
+    use holdfast_core::id::LeaseId;
+
+    use super::*;
+
+    fn put(key: &str) -> Query {
+        Query::Write(Write::Put(Put {
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            value: Bytes::from_static(b"value"),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        }))
+    }
+
+    #[test]
+    fn a_prefix_is_two_folders() {
+        for (key, prefix) in [
+            ("/registry/pods/default/a", "/registry/pods/"),
+            ("/registry/pods/", "/registry/pods/"),
+            ("registry/pods/a/b", "registry/pods/"),
+            ("/service/x", "/service/"),
+            ("//a/b", "//a/"),
+            ("/", ""),
+            ("alone", ""),
+            ("", ""),
+        ] {
+            assert_eq!(prefix_of(key.as_bytes()), prefix.as_bytes(), "{key:?}");
+        }
+        assert!(prefix_of(&[b"a/".as_slice(), &[b'x'; 1000], b"/b"].concat()).len() == 2);
+    }
+
+    /// A frequent user is found among many rare ones, with about the right number.
+    #[test]
+    fn who_writes_much_stays() {
+        let (mut heat, mut rng) = (PrefixUsage::new(5), Rng::new(6));
+        let (mut busy, mut read) = (0, 0);
+        for _ in 0..400_000 {
+            let query = match rng.below(10) {
+                0..2 => {
+                    busy += 1;
+                    put("/registry/events/default/x")
+                }
+                2 => {
+                    read += 1;
+                    Query::Range(Range::of(KeyRange::single(Bytes::from_static(b"/r/leases/y"))))
+                }
+                _ => put(&format!("/u/{}/x", rng.below(100_000))),
+            };
+            if heat.is_sample() {
+                heat.add(&query, b"kube");
+            }
+        }
+        assert_eq!(heat.rows.len(), ROWS_MAX);
+        let of = |prefix: &[u8]| heat.rows.iter().find(|row| *row.prefix == *prefix).cloned();
+        let events = of(b"/registry/events/").expect("it is the busiest");
+        let near = |told: u64, all: u64| told.abs_diff(all) < all / 10;
+        assert!(near(events.writes, busy), "{} of {busy}", events.writes);
+        assert_eq!(events.written_bytes, events.writes * (26 + 5));
+        let leases = of(b"/r/leases/").expect("it is busy");
+        assert!(near(leases.reads, read) && leases.writes == 0, "{} of {read}", leases.reads);
+    }
+
+    #[test]
+    fn names_of_users_and_keys_stay_text() {
+        let mut heat = PrefixUsage::new(1);
+        heat.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
+        let mut text = String::new();
+        render(&mut Page::new(&mut text), &[heat.clone(), heat]);
+        let line =
+            r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 32"#;
+        assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");
+    }
+}
