@@ -211,8 +211,8 @@ async fn many_renewals_at_once_are_all_answered() {
     let channel = client::channel(&proxy.layout.client_url(0)).await.expect("it listens");
     let mut leases = LeaseClient::new(channel);
     leases.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("is granted");
-    let asked = [pb::LeaseKeepAliveRequest { id: 7 }; 20_000];
-    let answers = leases.lease_keep_alive(tokio_stream::iter(asked)).await;
+    let asked = vec![pb::LeaseKeepAliveRequest { id: 7 }; 20_000];
+    let answers = leases.lease_keep_alive(tokio_stream::iter(asked.clone())).await;
     let (mut answers, mut count) = (answers.expect("it opens").into_inner(), 0);
     loop {
         let answer = timeout(PATIENCE, answers.message()).await.expect("in time");

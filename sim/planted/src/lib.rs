@@ -53,6 +53,14 @@ fn cargo(subcommand: &str) -> Result<Command, String> {
     Ok(cargo)
 }
 
+/// Checks that each bug can be planted. It builds nothing.
+///
+/// # Errors
+/// A patch does not fit the source.
+pub fn check_patches() -> Result<(), String> {
+    workspace_copy().update()
+}
+
 /// Writes the changes that were made in the copy to the patches.
 ///
 /// # Errors
