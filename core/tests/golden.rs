@@ -38,7 +38,7 @@ use golden::world::World;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["mvcc", "txn", "lease", "compaction", "auth", "members", "alarm"], 23, || {
+    runner::check(&["mvcc", "txn", "lease", "compaction", "auth", "members", "alarm"], 40, || {
         let mut world = World::new();
         move |command: &str| world.command(command)
     });

@@ -294,7 +294,7 @@ fn options(words: &str) -> HubOptions {
 
 #[test]
 fn watch_scripts() {
-    runner::check(&["watch"], 10, || {
+    runner::check(&["watch"], 23, || {
         let mut runner = Runner::new(HubOptions::default());
         move |command: &str| {
             if let Some(words) = command.strip_prefix("options ") {

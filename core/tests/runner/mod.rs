@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 /// What a command prints, or why it cannot be understood.
 pub type Printed = Result<Vec<String>, String>;
 
-/// Runs every script in these folders, each with a new executor of commands. There must be at least
-/// `least` of them.
+/// Runs every script in these folders and their subfolders, each with a new executor of commands.
+/// Each of `folders` must contain a script, and all together at least `least` scripts.
 pub fn check<C: FnMut(&str) -> Printed>(folders: &[&str], least: usize, new: impl Fn() -> C) {
     let update = std::env::var_os("UPDATE").is_some();
     let paths = scripts(folders);
@@ -37,13 +37,20 @@ pub fn check<C: FnMut(&str) -> Printed>(folders: &[&str], least: usize, new: imp
 
 fn scripts(folders: &[&str]) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let entries = folders
-        .iter()
-        .flat_map(|folder| fs::read_dir(root.join(folder)).expect("the folder of scripts exists"));
-    let mut paths: Vec<PathBuf> =
-        entries.map(|entry| entry.expect("a readable folder").path()).collect();
+    let mut paths = Vec::new();
+    for folder in folders.iter().map(|folder| root.join(folder)) {
+        let found = files_below(&folder);
+        assert!(!found.is_empty(), "{} contains no script", folder.display());
+        paths.extend(found);
+    }
     paths.sort();
     paths
+}
+
+fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).expect("the folder of scripts exists");
+    let paths = entries.map(|entry| entry.expect("a readable folder").path());
+    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
 /// The script with every command's output replaced by what it prints now.
