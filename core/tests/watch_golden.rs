@@ -1,4 +1,4 @@
-//! Runs the golden scripts of the watch hub, `tests/scripts/watch/*`.
+//! Runs the golden scripts of the watch hub, in `tests/scripts/watch`.
 //!
 //! A line that starts with `> ` is a command, and one with `#` a comment. The other lines are the
 //! hub's answers. `UPDATE=1 cargo test -p holdfast-core watch_scripts` rewrites the answers; check
