@@ -15,7 +15,7 @@
 //!  4. `created` is the first message. Nothing follows a cancellation that the client has asked
 //!     for.
 //!  5. A watcher that starts before the compacted revision ends with a message that names that
-//!     revision (W8, which only `core/tests/watch_properties.rs` has).
+//!     revision (W8, which only `core/tests/properties/watch.rs` has).
 //!  6. A watcher gets no event from before its start, and no progress before the store has reached
 //!     its start (W9).
 //!  7. A watcher that is behind only because events were left out of a publication is not cancelled

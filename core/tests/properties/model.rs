@@ -76,7 +76,7 @@ impl Model {
                 }
             },
             Op::AlarmList => Ok(AnswerBody::Alarms(Vec::new())),
-            Op::Auth(_) => panic!("users have a model of their own, in auth_properties"),
+            Op::Auth(_) => panic!("users have a model of their own, in auth"),
             Op::Alarm(_)
             | Op::LeaseExpire { .. }
             | Op::LeaseCheckpoint(_)

@@ -14,8 +14,11 @@ use std::process::{Command, Stdio};
 
 use copy::Copy;
 
-/// The tests that need the bugs, by their files. The first one is that of the simulator.
-const TESTS: [&str; 4] = ["mutants", "watch_properties", "lessor_properties", "engine"];
+/// The test programs that need the bugs. The first one is that of the simulator.
+const TESTS: [&str; 3] = ["mutants", "properties", "engine"];
+
+/// The modules of the program `properties` that must each run a test with the bugs.
+const PROPERTY_MODULES: [&str; 2] = ["lessor", "watch"];
 
 const FEATURES: [&str; 2] = ["--features", "holdfast-sim/mutants"];
 
@@ -99,14 +102,17 @@ pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
     let mut child = started.map_err(|error| format!("cargo does not start: {error}"))?;
     let lines = child.stdout.take().expect("it is piped");
     let mut results = Vec::new();
+    let mut not_run = if numbers.is_some() { Vec::new() } else { PROPERTY_MODULES.to_vec() };
     for line in BufReader::new(lines).lines() {
         let line = line.map_err(|error| format!("the output of cargo: {error}"))?;
         println!("{line}");
+        not_run.retain(|module| !line.contains(&format!("test {module}::")));
         results.extend(line.starts_with("test result: ").then_some(line));
     }
     let status = child.wait().map_err(|error| format!("cargo: {error}"))?;
-    let have_run =
-        results.len() == tests.len() && !results.iter().any(|line| line.contains(" 0 passed"));
+    let have_run = not_run.is_empty()
+        && results.len() == tests.len()
+        && !results.iter().any(|line| line.contains(" 0 passed"));
     match (status.success(), have_run) {
         (true, true) => Ok(()),
         (true, false) => Err("a file has no test with `mutant` in its name".to_owned()),

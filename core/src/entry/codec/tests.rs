@@ -1,4 +1,4 @@
-//! Examples of the codec; the round trip over random commands is in `tests/properties.rs`.
+//! Examples of the codec; the round trip over random commands is in `tests/properties`.
 
 use super::*;
 use crate::api::request::{Identity, Put};

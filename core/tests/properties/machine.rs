@@ -1,11 +1,6 @@
 //! Compares the state machine with a simple model of etcd, and checks that the codecs are
 //! reversible.
 
-mod properties {
-    pub mod model;
-    pub mod strategy;
-}
-
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -27,10 +22,11 @@ use holdfast_core::mvcc::resolve::{Resolution, Resolved, begin, read_txn, resolv
 use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::mvcc::{Budget, ReadError, point};
 use holdfast_core::store::{Store, View};
-use properties::model::{Change, Model, Work};
-use properties::strategy::{self, Turn};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::model::{Change, Model, Work};
+use crate::strategy::{self, Turn};
 
 /// A state machine with a store of its own.
 struct Member {

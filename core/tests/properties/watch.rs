@@ -9,8 +9,6 @@
 //! a watcher only if it removes revisions that the watcher still needs. W12: a stream that is not
 //! ready has got all answers and events.
 
-mod naive;
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -26,7 +24,7 @@ use holdfast_core::watch::{
 };
 use proptest::prelude::*;
 
-use naive::{NaiveStore, Write};
+use crate::naive::{NaiveStore, Write};
 
 const STREAMS: u64 = 3;
 

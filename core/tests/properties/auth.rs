@@ -1,9 +1,8 @@
-//! Compares users and permissions with a simple model (`auth_properties/model.rs`).
+//! Compares users and permissions with a simple model (`auth/model.rs`).
 //!
 //! It tries every call with every kind of permission and identity, and random histories of Auth
 //! calls.
 
-#[path = "auth_properties/model.rs"]
 mod model;
 
 use std::collections::BTreeMap;
