@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 17] = [
+const EDGES: [(&str, &str); 18] = [
     ("core", ""),
     ("storage", "core"),
     ("storage/archive", "core"),
@@ -26,9 +26,10 @@ const EDGES: [(&str, &str); 17] = [
     ("server/host", "archive bolt client core etcdfile member net storage tls"),
     ("server/cli", "archive bolt client core etcdfile host member net storage tls"),
     ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
-    ("sim", "archive core member net storage tls"),
+    ("sim", "archive core member model net storage tls"),
+    ("sim/model", "core"),
     ("sim/planted", ""),
-    ("fuzz", "archive bolt core etcdfile host member net sim storage"),
+    ("fuzz", "archive bolt core etcdfile host member model net sim storage"),
     ("jepsen", "core net"),
     ("benches", "core host jepsen member net storage"),
 ];

@@ -14,7 +14,6 @@ pub mod checker;
 pub mod clock;
 pub mod disk;
 pub mod history;
-pub mod model;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod nemesis;
@@ -30,5 +29,7 @@ pub mod wire;
 pub mod workload;
 pub mod world;
 
+/// The model of etcd, with which the checkers compare answers.
+pub use holdfast_model as model;
 /// The crate `holdfast_net`. Programs that test real processes use its client stubs.
 pub use holdfast_net as net;

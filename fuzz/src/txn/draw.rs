@@ -12,7 +12,7 @@ use holdfast_core::api::request::{
     SortTarget, Txn, TxnOp,
 };
 use holdfast_core::id::LeaseId;
-use holdfast_sim::model::Model;
+use holdfast_model::Model;
 
 use crate::choices::Choices;
 
