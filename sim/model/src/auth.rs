@@ -15,6 +15,8 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Identity, KeyRange, Op, Put, RangeEnd, Txn, TxnOp};
 use holdfast_core::id::LeaseId;
 
+use super::txn::has_only_ranges;
+
 /// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct User {
@@ -38,6 +40,23 @@ impl Default for Users {
     }
 }
 
+/// What a request that does not go through the log wants to do.
+#[derive(Clone, Copy, Debug)]
+pub enum Access<'a> {
+    /// Read or watch a range.
+    Range(&'a KeyRange),
+    /// Run a transaction of reads.
+    Txn(&'a Txn),
+    /// Renew a lease to which these keys are attached.
+    RenewLease(&'a [Bytes]),
+    /// List leases to which these keys are attached.
+    ListLeases(&'a [Bytes]),
+    /// Make a call that needs a user, but no permission.
+    AnyUser,
+    /// Make a call that needs the role root.
+    Root,
+}
+
 type Decision = Result<(), Rejection>;
 
 /// The keys attached to a lease.
@@ -54,45 +73,63 @@ impl Users {
         self.revision
     }
 
+    /// Whether `who` has the permissions for a request that does not go through the log.
+    ///
+    /// # Errors
+    /// etcd's refusal.
+    pub fn permit(&self, who: &Identity, access: Access<'_>) -> Decision {
+        if !self.enabled || *who == Identity::SYSTEM {
+            return Ok(());
+        }
+        match access {
+            Access::Range(keys) => self.may_touch(who, keys, false),
+            Access::Txn(txn) => self.may_txn(who, txn, &|_| Vec::new()),
+            Access::RenewLease(keys) => {
+                identified(who).and_then(|()| self.may_touch_all(who, keys, true))
+            }
+            Access::ListLeases(keys) => {
+                identified(who).and_then(|()| self.may_touch_all(who, keys, false))
+            }
+            Access::AnyUser => identified(who),
+            Access::Root => self.root(who),
+        }
+    }
+
     /// Whether a user may read a range. A client without a user may not.
     pub fn may_read(&self, user: &str, keys: &KeyRange) -> bool {
-        !self.enabled || self.right(user, keys, false).is_ok()
+        self.allows(user, Access::Range(keys))
     }
 
     /// Whether a user may run a transaction of reads.
     pub fn may_read_txn(&self, user: &str, txn: &Txn) -> bool {
-        let reads = |op: &TxnOp| match op {
-            TxnOp::Range(range) => self.may_read(user, &range.keys),
-            _ => false,
-        };
-        txn.compares.iter().all(|compare| self.may_read(user, &compare.keys))
-            && txn.success.iter().chain(&txn.failure).all(reads)
+        has_only_ranges(txn) && self.allows(user, Access::Txn(txn))
     }
 
     /// Whether a user may renew a lease to which these keys are attached.
     pub fn may_renew(&self, user: &str, attached: impl FnOnce() -> Vec<Bytes>) -> bool {
-        self.may_have(user, attached, true)
+        self.may_administer(user) || self.allows(user, Access::RenewLease(&attached()))
     }
 
     /// Whether a user may list leases to which these keys are attached.
     pub fn may_list(&self, user: &str, attached: impl FnOnce() -> Vec<Bytes>) -> bool {
-        self.may_have(user, attached, false)
-    }
-
-    fn may_have(&self, user: &str, keys: impl FnOnce() -> Vec<Bytes>, write: bool) -> bool {
-        let may = |key| self.right(user, &KeyRange::single(key), write).is_ok();
-        self.may_administer(user) || !user.is_empty() && keys().into_iter().all(may)
+        self.may_administer(user) || self.allows(user, Access::ListLeases(&attached()))
     }
 
     /// Whether a user may make the calls that need a user, but no permission.
     pub fn may_ask(&self, user: &str) -> bool {
-        !self.enabled || !user.is_empty()
+        self.allows(user, Access::AnyUser)
     }
 
     /// Whether a user may make the calls that need the role root.
     pub fn may_administer(&self, user: &str) -> bool {
-        let is_root = |user: &User| user.roles.contains("root");
-        !self.enabled || self.users.get(user).is_some_and(is_root)
+        self.allows(user, Access::Root)
+    }
+
+    /// Decides for a token of the present auth revision. An empty name is a client without a user.
+    fn allows(&self, user: &str, access: Access<'_>) -> bool {
+        let auth_revision = if user.is_empty() { 0 } else { self.revision };
+        let who = Identity { user: Bytes::copy_from_slice(user.as_bytes()), auth_revision };
+        self.permit(&who, access).is_ok()
     }
 
     /// The checks that etcd makes before it looks at alarms: a lease request needs a user, and a
@@ -102,9 +139,7 @@ impl Users {
             return Ok(());
         }
         match op {
-            Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } if *who == Identity::default() => {
-                Err(Rejection::UserEmpty)
-            }
+            Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } => identified(who),
             Op::Compact { .. } => self.root(who),
             _ => Ok(()),
         }
@@ -115,8 +150,6 @@ impl Users {
         if !self.enabled || *who == Identity::SYSTEM {
             return Ok(());
         }
-        let named = *who != Identity::default();
-        let named = if named { Ok(()) } else { Err(Rejection::UserEmpty) };
         match op {
             Op::Put(put) => self.may_put(who, put, attached),
             Op::DeleteRange(delete) => {
@@ -125,9 +158,11 @@ impl Users {
             }
             Op::Txn(txn) => self.may_txn(who, txn, attached),
             Op::Compact { .. } | Op::Member(_) => self.root(who),
-            Op::LeaseGrant { .. } | Op::AlarmList | Op::Alarm(AlarmOp::List(_)) => named,
+            Op::LeaseGrant { .. } | Op::AlarmList | Op::Alarm(AlarmOp::List(_)) => identified(who),
             Op::Alarm(_) => self.root(who),
-            Op::LeaseRevoke { id } => named.and_then(|()| self.may_take(who, *id, attached)),
+            Op::LeaseRevoke { id } => {
+                identified(who).and_then(|()| self.may_take(who, *id, attached))
+            }
             Op::Publish { .. }
             | Op::Started { .. }
             | Op::ClusterVersion(_)
@@ -170,11 +205,13 @@ impl Users {
     /// To attach a key to a lease, or to revoke the lease, a user must be allowed to write all keys
     /// of the lease.
     fn may_take(&self, who: &Identity, id: LeaseId, attached: Attached<'_>) -> Decision {
-        if self.root(who).is_ok() {
-            return Ok(());
-        }
-        let keys = attached(id.0).into_iter();
-        keys.map(KeyRange::single).try_for_each(|key| self.may_touch(who, &key, true))
+        self.root(who).or_else(|_| self.may_touch_all(who, &attached(id.0), true))
+    }
+
+    /// Checks the keys of leases. The role root is enough, even with an old auth revision.
+    fn may_touch_all(&self, who: &Identity, keys: &[Bytes], write: bool) -> Decision {
+        let may = |key: &Bytes| self.may_touch(who, &KeyRange::single(key.clone()), write);
+        self.root(who).or_else(|_| keys.iter().try_for_each(may))
     }
 
     fn may_call(&self, who: &Identity, op: &AuthOp) -> Decision {
@@ -275,7 +312,8 @@ impl Users {
             AuthOp::RoleList => return Ok(AuthReply::Roles(self.roles.keys().cloned().collect())),
             AuthOp::RoleGet { name } => {
                 let granted = self.roles.get(name).ok_or(Rejection::RoleNotFound)?;
-                return Ok(AuthReply::Role(granted.clone()));
+                let shown = if name == "root" { vec![ALL_KEYS] } else { granted.clone() };
+                return Ok(AuthReply::Role(shown));
             }
             _ => {
                 if self.change(op)? {
@@ -289,6 +327,7 @@ impl Users {
     /// Changes users or roles. Returns whether anything changed.
     fn change(&mut self, op: &AuthOp) -> Result<bool, Rejection> {
         match op {
+            AuthOp::RoleAdd { name } if name.is_empty() => return Err(Rejection::RoleEmpty),
             AuthOp::RoleAdd { name } => {
                 if self.roles.contains_key(name) {
                     return Err(Rejection::RoleAlreadyExists);
@@ -306,6 +345,10 @@ impl Users {
             }
             AuthOp::RoleGrantPermission { role, permission } => {
                 let grant = permission.as_ref().ok_or(Rejection::PermissionNotGiven)?;
+                // A valid range contains its own first key, which is not empty.
+                if grant.key.is_empty() || !is_within(&grant.key, grant) {
+                    return Err(Rejection::InvalidAuthMgmt);
+                }
                 let granted = self.roles.get_mut(role).ok_or(Rejection::RoleNotFound)?;
                 granted.retain(|old| (&old.key, &old.range_end) != (&grant.key, &grant.range_end));
                 granted.push(grant.clone());
@@ -373,6 +416,17 @@ impl Users {
     fn protects(&self, name: &str) -> bool {
         self.enabled && name == "root"
     }
+}
+
+/// The permission that etcd shows for the role root, whatever was granted to that role.
+const ALL_KEYS: Permission = Permission {
+    key: Bytes::new(),
+    range_end: Bytes::from_static(b"\0"),
+    kind: PermissionType::READ_WRITE,
+};
+
+fn identified(who: &Identity) -> Decision {
+    if *who == Identity::default() { Err(Rejection::UserEmpty) } else { Ok(()) }
 }
 
 fn is_within(key: &[u8], grant: &Permission) -> bool {

@@ -1,10 +1,11 @@
-//! A simple model of etcd, the oracle of the simulator.
+//! A simple model of etcd, which computes the right answer to each command.
 //!
-//! It computes the right answer to each command.
+//! The simulator, the fuzzer and the property tests of the core compare Holdfast with this model.
 //!
 //! The model applies the committed log, command by command. It keeps every version of every key in
 //! plain lists, so it also knows every earlier state. It shares only the types of requests and
-//! answers with Holdfast.
+//! answers with Holdfast. It must not call Holdfast's logic, because a bug there would then be on
+//! both sides of a comparison.
 //!
 //! Leaves out everything that is not replicated: watch streams, time, and each member's quota.
 //!
@@ -184,7 +185,7 @@ impl Model {
         let named = self.users.may_begin(who, op);
         let permitted = named.and_then(|()| match space::refusal(&self.alarms, op) {
             Some(rejection) => Err(rejection),
-            None => self.users.may(who, op, &|id| self.lease_keys(id)),
+            None => self.permit(who, op),
         });
         let verdict = permitted.and_then(|()| self.perform(entry, op));
         self.count(changes, matches!(op, Op::Compact { .. }));
@@ -201,6 +202,14 @@ impl Model {
             self.members_were.push((self.steps.len(), self.members.all.clone()));
         }
         self.steps.last().expect("one was pushed")
+    }
+
+    /// Whether `who` has the permissions for a command now. It does not apply the command.
+    ///
+    /// # Errors
+    /// etcd's refusal.
+    pub fn permit(&self, who: &Identity, op: &Op) -> Result<(), Rejection> {
+        self.users.may(who, op, &|id| self.lease_keys(id))
     }
 
     /// The present users.
@@ -347,6 +356,7 @@ impl Model {
                 self.compacted = *revision;
                 Ok((self.revision, AnswerBody::Compact))
             }
+            Op::LeaseGrant { id: LeaseId::NONE, .. } => Err(Rejection::LeaseNotFound),
             Op::LeaseGrant { id, ttl } => {
                 if self.leases.contains_key(&id.0) {
                     return Err(Rejection::LeaseExists);

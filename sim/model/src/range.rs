@@ -6,7 +6,6 @@ use bytes::Bytes;
 use holdfast_core::api::query::RangeAnswer;
 use holdfast_core::api::request::{Range, SortOrder, SortTarget};
 use holdfast_core::id::RevSub;
-use holdfast_core::mvcc::Pairs;
 
 use super::{Model, Version, encode};
 
@@ -15,7 +14,7 @@ pub(super) fn evaluate(model: &Model, below: RevSub, range: &Range) -> RangeAnsw
     let mut found = model.live(&range.keys, below);
     let count = found.len() as i64;
     if range.count_only {
-        return RangeAnswer { kvs: Pairs::default(), more: false, count };
+        return RangeAnswer { count, ..RangeAnswer::default() };
     }
     let limit = usize::try_from(range.limit).unwrap_or(0);
     // Without an order and filters, etcd first takes one key more than the limit, in key order.

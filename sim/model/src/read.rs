@@ -20,7 +20,7 @@ impl Model {
             Query::Range(range) => {
                 txn::check_range(self, &Range { revision: range.revision.max(0), ..range.clone() })
             }
-            Query::Txn(txn) if txn.is_read_only() => txn::check_taken(self, txn),
+            Query::Txn(txn) if txn::has_only_ranges(txn) => txn::check_taken(self, txn),
             _ => return None,
         };
         Some(refused.map(|()| {

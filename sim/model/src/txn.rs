@@ -40,6 +40,11 @@ impl Model {
     }
 }
 
+/// Whether both branches consist of ranges. Such a transaction does not go through the log.
+pub(super) fn has_only_ranges(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| matches!(op, TxnOp::Range(_)))
+}
+
 fn branch<'a>(txn: &'a Txn, path: &Path) -> &'a [TxnOp] {
     if path.succeeded { &txn.success } else { &txn.failure }
 }
