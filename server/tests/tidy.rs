@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
 const EDGES: [(&str, &str); 18] = [
-    ("core", ""),
+    // Only the tests of `core` use the model.
+    ("core", "model"),
     ("storage", "core"),
     ("storage/archive", "core"),
     ("storage/bolt", ""),

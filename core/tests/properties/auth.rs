@@ -1,110 +1,96 @@
-//! Compares users and permissions with a simple model (`auth/model.rs`).
+//! Compares users and permissions with the model of etcd.
 //!
 //! It tries every call with every kind of permission and identity, and random histories of Auth
 //! calls.
 
-mod model;
-
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, AuthReply, Permission, PermissionType, Secret};
 use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::AnswerBody;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, Op, Put, Range,
     RangeEnd, Txn, TxnOp,
 };
 use holdfast_core::api::response::{AlarmKind, Body};
-use holdfast_core::entry::command::Command;
-use holdfast_core::id::{LeaseId, MemberId, Position, RequestId, Revision};
+use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::guard::{Act, Guard};
-use holdfast_core::machine::{Applied, Machine, lease_keys, leases};
-use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::mvcc::state_hash::state_hash;
+use holdfast_core::machine::{auth_state, lease_keys, leases};
 use holdfast_core::store::View;
+use holdfast_model::Model;
+use holdfast_model::auth::Access;
 use proptest::prelude::*;
 
-use model::{Look, Model};
+use crate::member::Member;
+
+/// A request that does not go through the log. The numbers are ids of leases.
+#[derive(Clone, Debug)]
+enum Look {
+    Range(KeyRange),
+    Txn(Txn),
+    Renew(i64),
+    LeaseKeys(i64),
+    AllLeases,
+    Identified,
+    Admin,
+}
 
 /// A state machine and its model, which get the same commands.
-#[derive(Clone)]
 struct Pair {
-    machine: Machine,
-    store: MemoryStore,
+    member: Member,
     model: Model,
-    index: u64,
 }
 
 impl Pair {
     fn new() -> Pair {
-        let store = MemoryStore::default();
-        let machine = Machine::load(&Limits::default(), &store);
-        Pair { machine, store, model: Model::default(), index: 0 }
-    }
-
-    fn apply(&mut self, who: &Identity, op: &Op) -> Result<Body, Rejection> {
-        self.index += 1;
-        let command = Command { id: RequestId::default(), identity: who.clone(), op: op.clone() };
-        let mut out = Applied::default();
-        let at = Position::new(self.index, 1);
-        self.machine.apply(at, &command, &mut self.store, &mut out).expect("memory works");
-        out.result
+        Pair { member: Member::new(Limits::default()), model: Model::default() }
     }
 
     /// Makes an Auth call on both, and asserts that they agree.
     fn call(&mut self, who: &Identity, op: AuthOp) {
-        let ours = self.apply(who, &Op::Auth(op.clone()));
-        let theirs = self.model.may(who, &Op::Auth(op.clone())).and_then(|()| self.model.call(&op));
-        let ours = ours.map(|body| match body {
-            Body::Auth(AuthReply::Authenticated { revision, .. }) => {
-                AuthReply::Authenticated { token: Secret::default(), revision }
-            }
-            Body::Auth(reply) => reply,
+        let op = Op::Auth(op);
+        let ours = self.member.apply_as(who, &op).result.map(|body| match body {
+            Body::Auth(reply) => without_token(reply),
             body => panic!("an Auth call answers {body:?}"),
         });
+        let theirs = self.model.apply_at(Index(self.member.index), who, &op).verdict.clone();
+        let theirs = theirs.map(|(_, body)| match body {
+            AnswerBody::Auth(reply) => without_token(reply),
+            body => panic!("the model answers an Auth call with {body:?}"),
+        });
         assert_eq!(ours, theirs, "{op:?} of {who:?}");
-        let state = holdfast_core::machine::auth_state(&self.store);
-        assert_eq!((state.enabled, state.revision), (self.model.enabled, self.model.revision));
+        let (state, users) = (auth_state(&self.member.store), self.model.users());
+        assert_eq!((state.enabled, state.revision), (users.enabled(), users.revision()));
     }
 
+    /// Applies an operation of the cluster itself to both.
     fn system(&mut self, op: Op) {
-        self.apply(&Identity::SYSTEM, &op).expect("the cluster may do everything");
+        let applied = self.member.apply_as(&Identity::SYSTEM, &op);
+        applied.result.expect("the cluster may do everything");
+        assert!(self.model.apply(&op).verdict.is_ok(), "{op:?}");
     }
 
     fn user(&self, name: &str, back: u64) -> Identity {
         let user = Bytes::copy_from_slice(name.as_bytes());
-        Identity { user, auth_revision: self.model.revision - back }
-    }
-
-    /// Copies the keys of each lease into the model.
-    fn note_leases(&mut self) {
-        let mut attached = BTreeMap::new();
-        for (id, _) in leases(&self.store) {
-            let keys: &mut std::collections::BTreeSet<Bytes> = attached.entry(id.0).or_default();
-            lease_keys(&self.store, id, &mut |key| {
-                keys.insert(Bytes::copy_from_slice(key));
-                ControlFlow::Continue(())
-            });
-        }
-        self.model.leases = attached;
+        Identity { user, auth_revision: self.model.users().revision() - back }
     }
 
     /// Asserts that the machine refuses an operation with the same error as the model, and that it
     /// refuses no other one for lack of permission. Returns whether the operation is allowed.
     fn agree_on(&self, who: &Identity, op: &Op) -> bool {
-        let decided = self.model.may(who, op);
-        let mut guard = Guard::load(&self.store);
-        assert_eq!(guard.permit(&self.store, who, Act::Op(op)), decided, "{op:?} of {who:?}");
-        let mut after = self.clone();
-        let result = after.apply(who, op);
+        let decided = self.model.permit(who, op);
+        let store = &self.member.store;
+        let mut guard = Guard::load(store);
+        assert_eq!(guard.permit(store, who, Act::Op(op)), decided, "{op:?} of {who:?}");
+        let mut after = self.member.clone();
+        let result = after.apply_as(who, op).result;
         if let Err(refusal) = decided {
             assert_eq!(result, Err(refusal), "{op:?} of {who:?}");
-            let hash = |store| state_hash(store).expect("memory works");
-            assert_eq!(hash(&after.store), hash(&self.store), "a refusal changes nothing");
+            assert_eq!(after.hash(), self.member.hash(), "a refusal changes nothing");
         } else {
             let login = matches!(op, Op::Auth(AuthOp::Authenticate { .. }));
             let old = result == Err(Rejection::AuthOldRevision) && !login;
@@ -115,22 +101,40 @@ impl Pair {
     }
 
     fn agree_on_look(&self, who: &Identity, look: &Look) -> bool {
-        let decided = self.model.may_look(who, look);
-        let mut guard = Guard::load(&self.store);
+        let decided = self.decision_of_model(who, look);
+        let store = &self.member.store;
+        let mut guard = Guard::load(store);
         let ours = match look {
-            Look::Range(keys) => guard.permit(&self.store, who, Act::Range(keys)),
-            Look::Txn(txn) => guard.permit(&self.store, who, Act::Txn(txn)),
-            Look::Renew(id) => guard.permit(&self.store, who, Act::LeaseKeepAlive(LeaseId(*id))),
+            Look::Range(keys) => guard.permit(store, who, Act::Range(keys)),
+            Look::Txn(txn) => guard.permit(store, who, Act::Txn(txn)),
+            Look::Renew(id) => guard.permit(store, who, Act::LeaseKeepAlive(LeaseId(*id))),
             Look::LeaseKeys(id) => self.read_leases(&mut guard, who, &[LeaseId(*id)]),
             Look::AllLeases => {
-                let all: Vec<LeaseId> = leases(&self.store).iter().map(|(id, _)| *id).collect();
+                let all: Vec<LeaseId> = leases(store).iter().map(|(id, _)| *id).collect();
                 self.read_leases(&mut guard, who, &all)
             }
-            Look::Identified => guard.permit(&self.store, who, Act::Identified),
-            Look::Admin => guard.permit(&self.store, who, Act::Admin),
+            Look::Identified => guard.permit(store, who, Act::Identified),
+            Look::Admin => guard.permit(store, who, Act::Admin),
         };
         assert_eq!(ours, decided, "{look:?} of {who:?}");
         decided.is_ok()
+    }
+
+    fn decision_of_model(&self, who: &Identity, look: &Look) -> Result<(), Rejection> {
+        let (model, users) = (&self.model, self.model.users());
+        let attached = |id| model.lease_keys(id);
+        match look {
+            Look::Range(keys) => users.permit(who, Access::Range(keys)),
+            Look::Txn(txn) => users.permit(who, Access::Txn(txn)),
+            Look::Renew(id) => users.permit(who, Access::RenewLease(&attached(*id))),
+            Look::LeaseKeys(id) => users.permit(who, Access::ListLeases(&attached(*id))),
+            Look::AllLeases => {
+                let all: Vec<Bytes> = model.leases().keys().copied().flat_map(attached).collect();
+                users.permit(who, Access::ListLeases(&all))
+            }
+            Look::Identified => users.permit(who, Access::AnyUser),
+            Look::Admin => users.permit(who, Access::Root),
+        }
     }
 
     fn read_leases(
@@ -139,17 +143,26 @@ impl Pair {
         who: &Identity,
         ids: &[LeaseId],
     ) -> Result<(), Rejection> {
-        guard.permit(&self.store, who, Act::Identified)?;
-        let Some(reader) = guard.reader(&self.store, who) else { return Ok(()) };
+        let store = &self.member.store;
+        guard.permit(store, who, Act::Identified)?;
+        let Some(reader) = guard.reader(store, who) else { return Ok(()) };
         let mut decision = Ok(());
         for id in ids {
-            lease_keys(&self.store, *id, &mut |key| {
+            lease_keys(store, *id, &mut |key| {
                 decision = decision.and_then(|()| reader.permit(key));
                 ControlFlow::Continue(())
             });
         }
         decision
     }
+}
+
+/// The model leaves out how tokens are made.
+fn without_token(mut reply: AuthReply) -> AuthReply {
+    if let AuthReply::Authenticated { token, .. } = &mut reply {
+        *token = Secret::default();
+    }
+    reply
 }
 
 /// Permissions for bob: all ways in which their ranges can lie around the range `[b, d)` and the
@@ -360,7 +373,6 @@ fn world(permissions: &[Permission], leases: bool) -> Pair {
         pair.system(Op::Put(put("c", 1, false)));
         pair.system(Op::Put(put("b", 2, false)));
         pair.system(Op::Put(put("f", 2, false)));
-        pair.note_leases();
     }
     pair.call(&nobody, AuthOp::Enable);
     let root = pair.user("root", 0);
@@ -395,7 +407,7 @@ fn every_call_is_decided_as_the_specification_says() {
             }
         }
         // All operations ran on copies of this store.
-        assert_eq!(pair.store.mark().revision, Revision(4), "{shape}");
+        assert_eq!(pair.member.store.mark().revision, Revision(4), "{shape}");
     }
     assert!(allowed > 10_000 && refused > 10_000, "{allowed} allowed, {refused} refused");
 }
@@ -483,7 +495,7 @@ proptest! {
     ) {
         let mut pair = Pair::new();
         for (caller, back, system, op) in calls {
-            let revision = pair.model.revision.saturating_sub(back / 2);
+            let revision = pair.model.users().revision().saturating_sub(back / 2);
             let who = match system {
                 true => Identity::SYSTEM,
                 false => Identity { user: caller.into(), auth_revision: revision },
@@ -497,10 +509,10 @@ proptest! {
             pair.agree_on(&who, &Op::DeleteRange(DeleteRange { keys: keys.clone(), prev_kv: true }));
         }
         // The permissions that the guard remembers are those that it would load again.
-        let loaded = Machine::load(&Limits::default(), &pair.store);
-        let mut again = Pair { machine: loaded, ..pair.clone() };
+        let mut again = pair.member.clone();
+        again.restart();
         let who = pair.user("bob", 0);
         let op = Op::DeleteRange(DeleteRange { keys, prev_kv: false });
-        prop_assert_eq!(pair.apply(&who, &op), again.apply(&who, &op));
+        prop_assert_eq!(pair.member.apply_as(&who, &op).result, again.apply_as(&who, &op).result);
     }
 }

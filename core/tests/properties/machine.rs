@@ -1,16 +1,13 @@
-//! Compares the state machine with a simple model of etcd, and checks that the codecs are
-//! reversible.
+//! Compares keys, transactions, compactions and leases of the state machine with the model of etcd.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::api::kv::KeyValue;
-use holdfast_core::api::query::AnswerBody;
-use holdfast_core::api::request::{Identity, KeyRange, Op, Range, RangeEnd};
+use holdfast_core::api::query::{AnswerBody, Query, RangeAnswer};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Op, Range, RangeEnd};
 use holdfast_core::api::response::Body;
-use holdfast_core::entry::codec::{decode_change, decode_entry, encode_entry, encoded_len};
-use holdfast_core::entry::command::Command;
-use holdfast_core::id::{LeaseId, Position, RequestId, RevSub, Revision};
+use holdfast_core::id::{LeaseId, Position, RevSub};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::import::Import;
 use holdfast_core::machine::{self, Applied, Machine};
@@ -19,89 +16,27 @@ use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::{RangeScan, range};
 use holdfast_core::mvcc::resolve::{Resolution, Resolved, begin, read_txn, resolve};
-use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::mvcc::{Budget, ReadError, point};
 use holdfast_core::store::{Store, View};
+use holdfast_model::{Change, Model};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::model::{Change, Model, Work};
+use crate::member::Member;
 use crate::strategy::{self, Turn};
 
-/// A state machine with a store of its own.
-struct Member {
-    machine: Machine,
-    store: MemoryStore,
-    index: u64,
-    limits: Limits,
+/// A member that needs several slices for most physical compactions.
+fn new_member() -> Member {
+    Member::new(Limits { compaction_batch: 2, ..Limits::default() })
 }
 
-impl Member {
-    fn new() -> Member {
-        let limits = Limits { compaction_batch: 2, ..Limits::default() };
-        let store = MemoryStore::default();
-        Member { machine: Machine::load(&limits, &store), store, index: 0, limits }
-    }
-
-    /// A member of a cluster with a first state, so that it computes digests.
-    fn founded() -> Member {
-        let mut member = Member::new();
-        member.store.absorb(&mut machine::genesis(&[]));
-        member.index = member.store.mark().applied.index.0;
-        member.machine = Machine::load(&member.limits, &member.store);
-        member
-    }
-
-    fn apply(&mut self, op: &Op) -> Applied {
-        self.index += 1;
-        let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command { id, identity, op: op.clone() };
-        let at = Position::new(self.index, 1);
-        let mut out = Applied::default();
-        let applied = self.machine.apply(at, &command, &mut self.store, &mut out);
-        applied.expect("memory does not fail");
-        assert_eq!(self.store.mark().applied, at);
-        out
-    }
-
-    /// Applies an operation in slices of this budget. Also returns the number of slices.
-    fn apply_in_slices(&mut self, op: &Op, budget: Budget) -> (Applied, usize) {
-        self.index += 1;
-        let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command { id, identity, op: op.clone() };
-        let at = Position::new(self.index, 1);
-        let (mut out, mut events, mut slices) = (Applied::default(), Vec::new(), 1);
-        let mut slice = |machine: &mut Machine, out: &mut Applied| {
-            let store = &mut self.store;
-            let done = machine.advance((at, &command), store, out, &mut budget.clone());
-            events.append(&mut out.events);
-            done.expect("memory does not fail")
-        };
-        while !slice(&mut self.machine, &mut out) {
-            slices += 1;
-        }
-        out.events = events;
-        (out, slices)
-    }
-
-    fn end_entry(&mut self) {
-        self.machine.end_entry(Position::new(self.index, 1), &mut self.store);
-    }
-
-    fn changes(&self, applied: &Applied) -> Vec<Change> {
-        let pair = |at| self.store.record(at).expect("not reclaimed yet").kv;
-        let events = applied.events.iter();
-        events
-            .map(|event| {
-                assert_eq!(event.at.main, applied.revision, "events belong to the new revision");
-                (event.key.clone(), event.kv.clone(), event.delete, event.prev.map(pair))
-            })
-            .collect()
-    }
-
-    fn hash(&self) -> u64 {
-        state_hash(&self.store).expect("memory does not fail")
-    }
+/// A member of a cluster with a first state, so that it computes digests.
+fn founded_member() -> Member {
+    let mut member = new_member();
+    member.store.absorb(&mut machine::genesis(&[]));
+    member.index = member.store.mark().applied.index.0;
+    member.restart();
+    member
 }
 
 proptest! {
@@ -113,7 +48,7 @@ proptest! {
     fn the_machine_does_what_the_model_does(turns in vec(strategy::turn(), 1..10)) {
         let mut model = Model::default();
         let lists = ListCache::new(2000, 200);
-        let (mut member, mut lazy) = (Member::new(), Member::new());
+        let (mut member, mut lazy) = (new_member(), new_member());
         for turn in &turns {
             apply_turn(turn, &mut model, &mut member)?;
             turn.ops.iter().for_each(|op| drop(lazy.apply(op)));
@@ -132,7 +67,7 @@ proptest! {
         before in vec(strategy::turn(), 1..8),
         after in vec(strategy::turn(), 1..4),
     ) {
-        let (mut model, mut member) = (Model::default(), Member::new());
+        let (mut model, mut member) = (Model::default(), new_member());
         let lists = ListCache::new(2000, 200);
         for turn in &before {
             apply_turn(turn, &mut model, &mut member)?;
@@ -157,7 +92,7 @@ proptest! {
         keys in 1..12_usize,
         bytes in prop_oneof![1..40_usize, Just(usize::MAX)],
     ) {
-        let (mut whole, mut sliced) = (Member::founded(), Member::founded());
+        let (mut whole, mut sliced) = (founded_member(), founded_member());
         for turn in &turns {
             for op in &turn.ops {
                 let expected = whole.apply(op);
@@ -176,70 +111,6 @@ proptest! {
         prop_assert!(whole.machine.digest().is_some());
         prop_assert_eq!(sliced.machine.digest(), whole.machine.digest());
     }
-
-    #[test]
-    fn entries_come_back_as_they_went(commands in vec(strategy::command(), 0..6)) {
-        let data = encode_entry(&commands);
-        let len: usize = commands.iter().map(encoded_len).sum();
-        prop_assert_eq!(data.len(), len + 2);
-        prop_assert_eq!(decode_entry(&data), Ok(commands));
-    }
-
-    /// A membership change is decoded as it was encoded, and is not taken for an ordinary entry.
-    #[test]
-    fn a_change_comes_back_alone(change in strategy::change(), other in strategy::command()) {
-        let command = Command { op: Op::Member(change), ..other.clone() };
-        let data = encode_entry(std::slice::from_ref(&command));
-        prop_assert_eq!(data.len(), encoded_len(&command) + 2);
-        prop_assert!(decode_entry(&data).is_err());
-        prop_assert_eq!(decode_change(&data), Ok(command.clone()));
-        prop_assert!(decode_change(&encode_entry(&[command, other.clone()])).is_err());
-        prop_assert!(decode_change(&encode_entry(&[other])).is_err());
-    }
-
-    #[test]
-    fn damaged_entries_never_panic(
-        commands in vec(strategy::command(), 1..4),
-        damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
-    ) {
-        let mut data = encode_entry(&commands).to_vec();
-        for (index, byte) in &damage {
-            let at = index.index(data.len());
-            data[at] = *byte;
-        }
-        let data = Bytes::from(data);
-        if let Ok(commands) = decode_entry(&data) {
-            prop_assert_eq!(decode_entry(&encode_entry(&commands)), Ok(commands));
-        }
-    }
-
-    #[test]
-    fn any_bytes_decode_to_something_or_an_error(mut data in vec(any::<u8>(), 0..200)) {
-        let _ = KeyValue::decode(&data);
-        if let Some(first) = data.first_mut() {
-            *first = 1;
-        }
-        let _ = decode_entry(&data.into());
-    }
-
-    #[test]
-    fn pairs_come_back_as_they_went(
-        key in vec(any::<u8>(), 0..200),
-        value in vec(any::<u8>(), 0..200),
-        numbers in any::<[i64; 4]>(),
-    ) {
-        let [create, modified, version, lease] = numbers;
-        let kv = KeyValue {
-            key: &key,
-            create_revision: Revision(create),
-            mod_revision: Revision(modified),
-            version,
-            value: &value,
-            lease: LeaseId(lease),
-        };
-        let data = kv.encode();
-        prop_assert_eq!(KeyValue::decode(&data), Some(kv));
-    }
 }
 
 /// Applies all operations, publishes, and only then resolves the answers: later operations of the
@@ -247,15 +118,17 @@ proptest! {
 fn apply_turn(turn: &Turn, model: &mut Model, member: &mut Member) -> Result<(), TestCaseError> {
     let mut answers = Vec::new();
     for op in &turn.ops {
-        let (expected, revision, events) = model.apply(op);
+        let earlier = model.changes().len();
+        let expected = model.apply(op).verdict.clone();
+        let events = &model.changes()[earlier..];
         let before = member.hash();
         let applied = member.apply(op);
         let silent =
             matches!(op, Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_)) && events.is_empty();
         prop_assert_eq!(member.hash() == before, silent || expected.is_err(), "{:?}", op);
-        prop_assert_eq!(applied.revision, Revision(revision), "{:?}", op);
-        prop_assert_eq!(member.changes(&applied), events, "{:?}", op);
-        answers.push((op, applied.result, expected));
+        prop_assert_eq!(applied.revision, model.revision(), "{:?}", op);
+        prop_assert_eq!(changes(member, &applied), events, "{:?}", op);
+        answers.push((op, applied.result, expected.map(|(_, body)| body)));
     }
     for (op, result, expected) in answers {
         let answer = result.map(|body| {
@@ -267,6 +140,17 @@ fn apply_turn(turn: &Turn, model: &mut Model, member: &mut Member) -> Result<(),
         prop_assert_eq!(answer, expected, "{:?}", op);
     }
     Ok(())
+}
+
+/// The events of a command, with their previous pairs from the store.
+fn changes(member: &Member, applied: &Applied) -> Vec<Change> {
+    let pair = |at| member.store.record(at).expect("not reclaimed yet").kv;
+    let changes = applied.events.iter().map(|event| {
+        assert_eq!(event.at.main, applied.revision, "events belong to the new revision");
+        let (key, kv) = (event.key.clone(), event.kv.clone());
+        Change { at: event.at, key, delete: event.delete, kv, prev: event.prev.map(pair) }
+    });
+    changes.collect()
 }
 
 /// A new member with the state of another, imported record by record.
@@ -302,7 +186,7 @@ fn compact(turn: &Turn, member: &mut Member) {
     }
     if turn.reclaim {
         member.store.reclaim();
-        member.machine = Machine::load(&member.limits, &member.store);
+        member.restart();
     }
     if !member.machine.compaction_pending() {
         let compacted = member.store.mark().compacted;
@@ -322,22 +206,33 @@ struct Reader<'a> {
 fn check_reads(turn: &Turn, model: &Model, reader: &Reader<'_>) -> Result<(), TestCaseError> {
     let store = reader.store;
     let all = Range::of(everything());
-    for revision in 0..=model.revision() + 1 {
+    for revision in 0..=model.revision().0 + 1 {
         check_read(&Range { revision, ..all.clone() }, model, reader)?;
     }
     for asked in &turn.reads {
         check_read(asked, model, reader)?;
-        for revision in model.compacted.max(1)..=model.revision() {
+        for revision in model.compacted().0.max(1)..=model.revision().0 {
             check_read(&Range { revision, ..asked.clone() }, model, reader)?;
         }
     }
     check_points(turn, model, store)?;
-    let expected = model.txn(&turn.read_txn, &mut Work::on(model));
+    let expected = expected_read(model, &Query::Txn(turn.read_txn.clone()));
     let answer = read_txn(store, &turn.read_txn).map(AnswerBody::Txn).map_err(rejection);
     prop_assert_eq!(&answer, &expected);
     let sliced = in_steps(store, Resolution::of_reads(turn.read_txn.clone())).map_err(rejection);
     prop_assert_eq!(sliced, expected, "in steps");
     Ok(())
+}
+
+fn expected_read(model: &Model, query: &Query) -> Result<AnswerBody, Rejection> {
+    model.read(query).expect("the query is a read").map(|(_, body)| body)
+}
+
+fn expected_range(model: &Model, asked: &Range) -> Result<RangeAnswer, Rejection> {
+    expected_read(model, &Query::Range(asked.clone())).map(|body| match body {
+        AnswerBody::Range(answer) => answer,
+        body => panic!("the model answers a range with {body:?}"),
+    })
 }
 
 fn resolve_in_steps(store: &MemoryStore, body: Body) -> Option<AnswerBody> {
@@ -355,7 +250,7 @@ fn in_steps(store: &MemoryStore, mut reading: Resolution) -> Result<AnswerBody, 
 
 fn check_read(asked: &Range, model: &Model, reader: &Reader<'_>) -> Result<(), TestCaseError> {
     let Reader { store, lists } = *reader;
-    let expected = model.range(asked);
+    let expected = expected_range(model, asked);
     prop_assert_eq!(range(store, asked, None).map_err(rejection), expected.clone(), "{:?}", asked);
     let sliced = RangeScan::new(store, asked).map(|scan| {
         let mut scan = scan.with_lists(lists);
@@ -369,7 +264,8 @@ fn check_read(asked: &Range, model: &Model, reader: &Reader<'_>) -> Result<(), T
 /// Reads single keys together, the first of them twice.
 fn check_points(turn: &Turn, model: &Model, store: &MemoryStore) -> Result<(), TestCaseError> {
     let starts = turn.reads.iter().map(|asked| asked.keys.start.clone());
-    let mut keys: Vec<Bytes> = model.now().keys().cloned().chain(starts).collect();
+    let live = model.newest().filter(|(_, version)| version.value.is_some());
+    let mut keys: Vec<Bytes> = live.map(|(key, _)| key.clone()).chain(starts).collect();
     keys.extend(keys.first().cloned());
     let asked: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let mut answers = vec![None; keys.len()];
@@ -381,7 +277,7 @@ fn check_points(turn: &Turn, model: &Model, store: &MemoryStore) -> Result<(), T
     for (key, answer) in keys.iter().zip(answers) {
         let single = Range::of(KeyRange { start: key.clone(), end: RangeEnd::Single });
         prop_assert!(point::is_newest(&single));
-        let expected = model.range(&single).expect("no revision is named");
+        let expected = expected_range(model, &single).expect("no revision is named");
         let row = store.row(key).filter(|row| !row.is_tombstone());
         let is_at_hand = row.is_none_or(|row| store.is_in_memory(row.modified));
         prop_assert_eq!(answer, is_at_hand.then_some(expected));
@@ -390,7 +286,7 @@ fn check_points(turn: &Turn, model: &Model, store: &MemoryStore) -> Result<(), T
 }
 
 fn check_leases(model: &Model, store: &MemoryStore) -> Result<(), TestCaseError> {
-    let expected: Vec<_> = model.leases.iter().map(|(id, ttl)| (LeaseId(*id), *ttl)).collect();
+    let expected: Vec<_> = model.leases().iter().map(|(id, ttl)| (LeaseId(*id), *ttl)).collect();
     prop_assert_eq!(machine::leases(store), expected);
     for id in 1..4 {
         let mut keys = Vec::new();
@@ -398,9 +294,7 @@ fn check_leases(model: &Model, store: &MemoryStore) -> Result<(), TestCaseError>
             keys.push(Bytes::copy_from_slice(key));
             ControlFlow::Continue(())
         });
-        let attached = model.now().iter().filter(|(_, pair)| pair.lease == id);
-        let expected: Vec<Bytes> = attached.map(|(key, _)| key.clone()).collect();
-        prop_assert_eq!(keys, expected);
+        prop_assert_eq!(keys, model.lease_keys(id));
     }
     Ok(())
 }
@@ -409,7 +303,7 @@ fn everything() -> KeyRange {
     KeyRange { start: Bytes::new(), end: RangeEnd::Open }
 }
 
-fn rejection(error: ReadError) -> holdfast_core::api::rejection::Rejection {
+fn rejection(error: ReadError) -> Rejection {
     match error {
         ReadError::Rejection(rejection) => rejection,
         ReadError::Fault(fault) => panic!("{fault}"),

@@ -5,10 +5,11 @@
 //! tries the saved seeds first, so rename both files together.
 
 mod auth;
+mod codec;
 mod hash;
 mod lessor;
 mod machine;
-mod model;
+mod member;
 #[path = "../naive/mod.rs"]
 mod naive;
 mod reads;

@@ -1,4 +1,4 @@
-//! Examples of the codec; the round trip over random commands is in `tests/properties`.
+//! Examples of the codec; the round trip over random commands is in `tests/properties/codec.rs`.
 
 use super::*;
 use crate::api::request::{Identity, Put};
