@@ -2,7 +2,7 @@
 //! send false messages, and the state machine in comparison with the simulator's reference model.
 //!
 //! Each target takes any bytes, and panics only if a law is broken. cargo-fuzz runs them through
-//! `fuzz_targets/`. In plain `cargo test`, `tests/replay.rs` runs the committed corpus and some
+//! `fuzz_targets/`. In plain `cargo test`, `src/tests.rs` runs the committed corpus and some
 //! thousands of mutations of it. `fuzz/README.md` has the commands.
 //!
 //! A fuzzer does not find correct checksums by chance. So for formats with checksums, an input is a
@@ -155,3 +155,6 @@ pub fn replay(target: fn(&[u8])) -> std::io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,12 +1,16 @@
 //! Runs every fuzz target over its committed corpus and over mutations of it, in plain `cargo
-//! test`. `UPDATE=1` writes the seeds that `holdfast_fuzz::seeds` makes. Other files in a corpus,
+//! test`. `UPDATE=1` writes the seeds that `crate::seeds` makes. Other files in a corpus,
 //! such as inputs that once failed, remain and are run, too.
+//!
+//! These are unit tests on purpose. If the package had a folder `tests`, every `cargo test` would
+//! build and link all programs of `fuzz_targets`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::support::rng::Rng;
-use holdfast_fuzz::{TARGETS, seeds};
+
+use crate::{TARGETS, seeds};
 
 /// The number of mutations of each seed.
 const MUTATIONS: usize = 200;
