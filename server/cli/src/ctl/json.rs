@@ -8,6 +8,8 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
@@ -69,7 +71,7 @@ impl Json {
 
     /// Bytes, in base64.
     pub fn bytes(bytes: &[u8]) -> Json {
-        Json::Text(base64(bytes))
+        Json::Text(BASE64_STANDARD.encode(bytes))
     }
 
     /// An array with the value of each item.
@@ -121,21 +123,6 @@ fn write_text(text: &str, out: &mut Formatter<'_>) -> fmt::Result {
         }
     }
     out.write_char('"')
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let mut group = [0; 3];
-        group[..chunk.len()].copy_from_slice(chunk);
-        let bits = u32::from_be_bytes([0, group[0], group[1], group[2]]);
-        for at in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * at)) as usize & 63];
-            out.push(if at <= chunk.len() { char::from(letter) } else { '=' });
-        }
-    }
-    out
 }
 
 impl From<Object> for Json {

@@ -3,6 +3,8 @@
 //! Worked example: `exclude=a&verbose&exclude=b%20c` has `exclude` twice, as `a` and as `b c`, and
 //! `verbose` with an empty value.
 
+use percent_encoding::percent_decode_str;
+
 /// Names and values, decoded, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
@@ -34,21 +36,14 @@ impl Query {
     }
 }
 
+/// `None` if an escape is malformed, or if the result is not UTF-8. The crate `form_urlencoded`
+/// reports neither, so it cannot leave such pairs out.
 fn decode(text: &str) -> Option<String> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::with_capacity(text.len());
-    while let Some(byte) = bytes.next() {
-        decoded.push(match byte {
-            b'+' => b' ',
-            b'%' => digit(bytes.next()?)? << 4 | digit(bytes.next()?)?,
-            other => other,
-        });
+    let is_hex = |digits: &str| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if !text.split('%').skip(1).all(|escape| escape.get(..2).is_some_and(is_hex)) {
+        return None;
     }
-    String::from_utf8(decoded).ok()
-}
-
-fn digit(byte: u8) -> Option<u8> {
-    (byte as char).to_digit(16).map(|digit| digit as u8)
+    percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(String::from)
 }
 
 #[cfg(test)]
@@ -65,5 +60,7 @@ mod tests {
             assert!(!query.has(absent), "{absent}");
         }
         assert_eq!(Query::parse(None), Query::default());
+        assert_eq!(Query::parse(Some("a=%&b=%4&c=%%41&d=%é")), Query::default());
+        assert_eq!(Query::parse(Some("a=%2B%2541")).first("a"), Some("+%41"));
     }
 }
