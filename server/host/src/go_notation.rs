@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use holdfast_member::telemetry::notation::took;
+
 /// Parses a boolean.
 pub fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
@@ -58,78 +60,58 @@ fn base_of(digits: &str) -> (u32, &str) {
 /// Parses a duration: decimal numbers with units, as in `1h2m3.5s`. A negative duration becomes
 /// zero.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("time: invalid duration {}", quote(text));
-    let negative = text.starts_with('-');
-    let mut left = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if left == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if left.is_empty() {
-        return Err(invalid());
-    }
-    let mut nanos = 0.0_f64;
-    while !left.is_empty() {
-        let digits = left.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(left.len());
-        let number: f64 = left[..digits].parse().map_err(|_| invalid())?;
-        left = &left[digits..];
-        let letters = left.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(left.len());
-        let unit = &left[..letters];
-        nanos += number * nanos_of(unit, text)?;
-        left = &left[letters..];
-    }
-    if nanos > i64::MAX as f64 {
-        return Err(invalid());
-    }
-    Ok(if negative { Duration::ZERO } else { Duration::from_nanos(nanos as u64) })
+    Ok(Duration::from_nanos(u64::try_from(parse_duration_ns(text)?).unwrap_or(0)))
 }
 
-fn nanos_of(unit: &str, whole: &str) -> Result<f64, String> {
-    Ok(match unit {
-        "ns" => 1.0,
-        "us" | "µs" | "μs" => 1e3,
-        "ms" => 1e6,
-        "s" => 1e9,
-        "m" => 60e9,
-        "h" => 3600e9,
-        "" => return Err(format!("time: missing unit in duration {}", quote(whole))),
-        _ => {
-            return Err(format!("time: unknown unit {} in duration {}", quote(unit), quote(whole)));
+/// Parses a duration that may be negative, and returns its nanoseconds.
+pub(crate) fn parse_duration_ns(text: &str) -> Result<i64, String> {
+    let invalid = || format!("time: invalid duration {}", quote(text));
+    let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
+    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
+    match rest {
+        "0" => return Ok(0),
+        "" => return Err(invalid()),
+        _ => {}
+    }
+    let mut total_ns: i128 = 0;
+    while !rest.is_empty() {
+        let (number, unit);
+        (number, rest) = rest.split_at(rest.find(|c| !is_numeric(c)).unwrap_or(rest.len()));
+        (unit, rest) = rest.split_at(rest.find(is_numeric).unwrap_or(rest.len()));
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
+            return Err(invalid());
         }
-    })
+        total_ns = total_ns.saturating_add(decimal_times(whole, fraction, unit_ns(unit, text)?));
+    }
+    i64::try_from(if text.starts_with('-') { -total_ns } else { total_ns }).map_err(|_| invalid())
+}
+
+/// The nanoseconds of a unit. `duration` is the text that errors quote.
+fn unit_ns(unit: &str, duration: &str) -> Result<i128, String> {
+    match unit {
+        "ns" => Ok(1),
+        "us" | "µs" | "μs" => Ok(1_000),
+        "ms" => Ok(1_000_000),
+        "s" => Ok(1_000_000_000),
+        "m" => Ok(60_000_000_000),
+        "h" => Ok(3_600_000_000_000),
+        "" => Err(format!("time: missing unit in duration {}", quote(duration))),
+        _ => Err(format!("time: unknown unit {} in duration {}", quote(unit), quote(duration))),
+    }
+}
+
+/// Multiplies the number `whole.fraction` by `factor`, and rounds down. The result saturates.
+fn decimal_times(whole: &str, fraction: &str, factor: i128) -> i128 {
+    let digit_times = |digit: u8| i128::from(digit - b'0') * factor;
+    let append = |sum: i128, digit| sum.saturating_mul(10).saturating_add(digit_times(digit));
+    let fraction = fraction.bytes().rfold(0, |sum, digit| (sum + digit_times(digit)) / 10);
+    whole.bytes().fold(0, append).saturating_add(fraction)
 }
 
 /// Writes a duration: `11.968062ms`, `1.5s`, `1h0m3s`.
 pub fn duration(span: Duration) -> String {
-    let nanos = span.as_nanos();
-    let scaled = |unit: u128, name: &str| format!("{}{name}", decimal(nanos, unit));
-    match nanos {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => scaled(1_000, "µs"),
-        1_000_000..1_000_000_000 => scaled(1_000_000, "ms"),
-        _ => {
-            let (seconds, minutes) = (nanos % MINUTE, nanos / MINUTE);
-            let seconds = format!("{}s", decimal(seconds, 1_000_000_000));
-            match (minutes / 60, minutes % 60) {
-                (0, 0) => seconds,
-                (0, minutes) => format!("{minutes}m{seconds}"),
-                (hours, minutes) => format!("{hours}h{minutes}m{seconds}"),
-            }
-        }
-    }
-}
-
-const MINUTE: u128 = 60_000_000_000;
-
-/// `value / unit`, exactly, without trailing zeros; the unit is a power of ten.
-fn decimal(value: u128, unit: u128) -> String {
-    let (whole, part) = (value / unit, value % unit);
-    if part == 0 {
-        return whole.to_string();
-    }
-    let width = unit.ilog10() as usize;
-    let digits = format!("{part:0width$}");
-    format!("{whole}.{}", digits.trim_end_matches('0'))
+    took(span).to_string()
 }
 
 /// Writes a size with two digits in powers of a thousand: `20 kB`, `2.1 GB`.

@@ -3,13 +3,11 @@
 //!
 //! Worked example: `0x10` is the number 16, `1h30m` is 5,400 s, `T` is on.
 
+use crate::go_notation;
+
 /// On or off.
 pub fn switch(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(MALFORMED.into()),
-    }
+    go_notation::parse_bool(text).map_err(|_| MALFORMED.into())
 }
 
 /// A number that is not negative, with Go's prefixes and underscores.
@@ -36,45 +34,7 @@ pub fn signed(text: &str) -> Result<i64, String> {
 
 /// A duration in nanoseconds: `300ms`, `1.5h`, `-2m3s`, `0`.
 pub fn duration_ns(text: &str) -> Result<i64, String> {
-    let (negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(MALFORMED.into());
-    }
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let (part, after) = duration_part(rest).ok_or(MALFORMED)?;
-        total = total.saturating_add(part);
-        rest = after;
-    }
-    i64::try_from(if negative { -total } else { total }).map_err(|_| MALFORMED.into())
-}
-
-/// The first number with its unit, in nanoseconds, and the remaining text.
-fn duration_part(text: &str) -> Option<(i128, &str)> {
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, rest) = text.split_at(end);
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-        return None;
-    }
-    // Longer numbers are beyond an i64 of nanoseconds in any unit, and would overflow here.
-    if whole.len() > 19 || fraction.len() > 18 {
-        return None;
-    }
-    let unit_end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-    let (unit, rest) = rest.split_at(unit_end);
-    let unit = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-    let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let part: i128 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
-    let scale = 10_i128.pow(fraction.len() as u32);
-    Some((whole * unit + part * unit / scale, rest))
+    go_notation::parse_duration_ns(text).map_err(|_| MALFORMED.into())
 }
 
 fn radix(text: &str) -> (u32, &str) {
@@ -97,17 +57,6 @@ fn strip_underscores(digits: &str, after_prefix: bool) -> Option<String> {
     Some(digits.replace('_', ""))
 }
 
-const UNITS: [(&str, i128); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
-
 const MALFORMED: &str = "parse error";
 const OUT_OF_RANGE: &str = "value out of range";
 
@@ -127,6 +76,10 @@ mod tests {
             ("-2m3s", -123_000_000_000),
             ("+7ns", 7),
             ("3us4µs5μs", 12_000),
+            ("1.001s", 1_001_000_000),
+            ("0.3333333333333333333333h", 1_199_999_999_999),
+            ("9223372036854775807ns", i64::MAX),
+            ("-9223372036854775808ns", i64::MIN),
         ];
         for (text, ns) in cases {
             assert_eq!(duration_ns(text), Ok(ns), "{text}");
@@ -134,6 +87,9 @@ mod tests {
         for text in ["", "-", "5", "s", ".s", "1..2s", "1x", "1 s", "99999999999h", "1h-2m", "1é"]
         {
             assert_eq!(duration_ns(text), Err("parse error".to_owned()), "{text:?}");
+        }
+        for text in ["9223372036854775808ns".to_owned(), format!("-{0}h{0}.5h", "9".repeat(50))] {
+            assert_eq!(duration_ns(&text), Err("parse error".to_owned()), "{text:?}");
         }
     }
 
