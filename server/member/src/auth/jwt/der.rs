@@ -1,101 +1,66 @@
-//! Reads just enough PEM and DER to find the key in a file.
+//! Finds the key in the PEM and DER structures of a key file.
 //!
-//! Law: any input gives an answer or `None`. It never causes a panic or a read beyond its end.
+//! The crates `pem` and `x509-parser` decode the bytes. Their errors are dropped, because they can
+//! quote a part of a key.
 //!
 //! Worked example: `-----BEGIN PUBLIC KEY-----` holds a SubjectPublicKeyInfo. [`public_bits`]
 //! returns the content of its BIT STRING.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::Pem;
+use x509_parser::asn1_rs::{Any, BitString, Class, FromDer, Tag};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// The label and the bytes of the first PEM block.
-pub(super) fn pem(text: &[u8]) -> Option<(String, Vec<u8>)> {
-    let text = str::from_utf8(text).ok()?;
-    let (_, rest) = text.split_once("-----BEGIN ")?;
-    let (label, rest) = rest.split_once("-----")?;
-    let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
-    let body: String = body.split_ascii_whitespace().collect();
-    Some((label.to_owned(), STANDARD.decode(body).ok()?))
-}
-
+/// The first byte of a SEQUENCE.
 pub(super) const SEQUENCE: u8 = 0x30;
-const OCTETS: u8 = 0x04;
-const BITS: u8 = 0x03;
-const INTEGER: u8 = 0x02;
-const TAGGED_0: u8 = 0xa0;
-const TAGGED_1: u8 = 0xa1;
 
-/// Takes one element off the front: its tag and its content.
-fn element<'a>(data: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
-    let (&tag, rest) = data.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (len, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x84 => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            (bytes.iter().fold(0usize, |len, byte| len << 8 | usize::from(*byte)), rest)
-        }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(len)?;
-    *data = rest;
-    Some((tag, content))
-}
-
-/// Takes the content of an element that must have this tag.
-fn expect<'a>(data: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let (found, content) = element(data)?;
-    (found == tag).then_some(content)
+/// The first PEM block. The reader of rustls would not do: it skips `RSA PUBLIC KEY`, and blocks
+/// that are indented or on one line.
+pub(super) fn first_block(text: &[u8]) -> Option<Pem> {
+    // `pem` takes all lines before an empty line for headers.
+    let lines = str::from_utf8(text).ok()?.lines().filter(|line| !line.trim().is_empty());
+    pem::parse(lines.collect::<Vec<_>>().join("\n")).ok()
 }
 
 /// The key bits of a SubjectPublicKeyInfo.
-pub(super) fn public_bits(mut spki: &[u8]) -> Option<Vec<u8>> {
-    let mut inside = expect(&mut spki, SEQUENCE)?;
-    expect(&mut inside, SEQUENCE)?;
-    bits(&mut inside)
+pub(super) fn public_bits(info: &[u8]) -> Option<Vec<u8>> {
+    let (_, info) = SubjectPublicKeyInfo::from_der(info).ok()?;
+    whole_bytes(&info.subject_public_key)
 }
 
 /// The key bits of a certificate.
-pub(super) fn certificate_bits(mut certificate: &[u8]) -> Option<Vec<u8>> {
-    let mut outer = expect(&mut certificate, SEQUENCE)?;
-    let mut signed = expect(&mut outer, SEQUENCE)?;
-    if signed.first() == Some(&TAGGED_0) {
-        element(&mut signed)?;
-    }
-    // Serial number, algorithm, issuer, validity, subject.
-    for _ in 0..5 {
-        element(&mut signed)?;
-    }
-    let mut spki = expect(&mut signed, SEQUENCE)?;
-    expect(&mut spki, SEQUENCE)?;
-    bits(&mut spki)
+pub(super) fn certificate_bits(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    whole_bytes(&certificate.public_key().subject_public_key)
 }
 
-/// The private and the public number of an ECPrivateKey (RFC 5915).
-pub(super) fn ec_private(mut key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let mut inside = expect(&mut key, SEQUENCE)?;
-    expect(&mut inside, INTEGER)?;
-    let private = expect(&mut inside, OCTETS)?.to_vec();
-    let mut public = None;
-    while let Some((tag, mut content)) = element(&mut inside) {
-        if tag == TAGGED_1 {
-            public = bits(&mut content);
-        }
-    }
-    Some((private, public?))
+/// The private and the public number of an ECPrivateKey (RFC 5915). The crate `sec1` would refuse a
+/// key that has the parameters of its curve instead of the name.
+pub(super) fn ec_private(key: &[u8]) -> Option<(&[u8], Vec<u8>)> {
+    let fields = sequence(key)?;
+    let [_version, private, optional @ ..] = &fields[..] else { return None };
+    let is_public = |field: &&Any<'_>| (field.class(), field.tag()) == PUBLIC_KEY_FIELD;
+    let (_, public) = BitString::from_der(optional.iter().find(is_public)?.data).ok()?;
+    Some((octets(private)?, whole_bytes(&public)?))
 }
+
+/// `publicKey [1]` in an ECPrivateKey.
+const PUBLIC_KEY_FIELD: (Class, Tag) = (Class::ContextSpecific, Tag(1));
 
 /// The inner key of a PKCS#8 PrivateKeyInfo.
-pub(super) fn pkcs8_inner(mut key: &[u8]) -> Option<Vec<u8>> {
-    let mut inside = expect(&mut key, SEQUENCE)?;
-    expect(&mut inside, INTEGER)?;
-    expect(&mut inside, SEQUENCE)?;
-    Some(expect(&mut inside, OCTETS)?.to_vec())
+pub(super) fn pkcs8_inner(key: &[u8]) -> Option<&[u8]> {
+    let [_version, _algorithm, inner, ..] = &sequence(key)?[..] else { return None };
+    octets(inner)
 }
 
-fn bits(data: &mut &[u8]) -> Option<Vec<u8>> {
-    match expect(data, BITS)?.split_first()? {
-        (0, bits) => Some(bits.to_vec()),
-        _ => None,
-    }
+fn sequence(der: &[u8]) -> Option<Vec<Any<'_>>> {
+    <Vec<Any<'_>> as FromDer<'_>>::from_der(der).ok().map(|(_, fields)| fields)
+}
+
+fn octets<'a>(field: &Any<'a>) -> Option<&'a [u8]> {
+    (field.tag() == Tag::OctetString).then_some(field.data)
+}
+
+fn whole_bytes(bits: &BitString<'_>) -> Option<Vec<u8>> {
+    (bits.unused_bits == 0).then(|| bits.data.to_vec())
 }

@@ -142,18 +142,19 @@ fn public_of(private: &Private) -> Vec<u8> {
 }
 
 fn read_private(method: Method, pem: &[u8]) -> Option<Private> {
-    let (label, key) = der::pem(pem)?;
-    match (method, label.as_str()) {
+    let block = der::first_block(pem)?;
+    let key = block.contents();
+    match (method, block.tag()) {
         (Method::Rs(_) | Method::Ps(_), "RSA PRIVATE KEY") => {
-            RsaKeyPair::from_der(&key).ok().map(Private::Rsa)
+            RsaKeyPair::from_der(key).ok().map(Private::Rsa)
         }
         (Method::Rs(_) | Method::Ps(_), "PRIVATE KEY") => {
-            RsaKeyPair::from_pkcs8(&key).ok().map(Private::Rsa)
+            RsaKeyPair::from_pkcs8(key).ok().map(Private::Rsa)
         }
-        (Method::Es(bits), "EC PRIVATE KEY") => curve_pair(bits, &key),
-        (Method::Es(bits), "PRIVATE KEY") => curve_pair(bits, &der::pkcs8_inner(&key)?),
+        (Method::Es(bits), "EC PRIVATE KEY") => curve_pair(bits, key),
+        (Method::Es(bits), "PRIVATE KEY") => curve_pair(bits, der::pkcs8_inner(key)?),
         (Method::EdDsa, "PRIVATE KEY") => {
-            Ed25519KeyPair::from_pkcs8_maybe_unchecked(&key).ok().map(Private::Edwards)
+            Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).ok().map(Private::Edwards)
         }
         _ => None,
     }
@@ -164,10 +165,10 @@ fn curve_pair(bits: u16, key: &[u8]) -> Option<Private> {
     let algorithm = match bits {
         256 => &sig::ECDSA_P256_SHA256_FIXED_SIGNING,
         384 => &sig::ECDSA_P384_SHA384_FIXED_SIGNING,
-        _ => return p521_key(&private, &public).map(Private::P521),
+        _ => return p521_key(private, &public).map(Private::P521),
     };
     let random = SystemRandom::new();
-    let pair = EcdsaKeyPair::from_private_key_and_public_key(algorithm, &private, &public, &random);
+    let pair = EcdsaKeyPair::from_private_key_and_public_key(algorithm, private, &public, &random);
     pair.ok().map(Private::Curve)
 }
 
@@ -177,11 +178,12 @@ fn p521_key(private: &[u8], public: &[u8]) -> Option<SigningKey> {
 }
 
 fn read_public(method: Method, pem: &[u8]) -> Option<Vec<u8>> {
-    let (label, key) = der::pem(pem)?;
-    let bits = match label.as_str() {
-        "PUBLIC KEY" => der::public_bits(&key)?,
-        "CERTIFICATE" => der::certificate_bits(&key)?,
-        "RSA PUBLIC KEY" if matches!(method, Method::Rs(_) | Method::Ps(_)) => key,
+    let block = der::first_block(pem)?;
+    let key = block.contents();
+    let bits = match block.tag() {
+        "PUBLIC KEY" => der::public_bits(key)?,
+        "CERTIFICATE" => der::certificate_bits(key)?,
+        "RSA PUBLIC KEY" if matches!(method, Method::Rs(_) | Method::Ps(_)) => key.to_vec(),
         _ => return None,
     };
     let fits = match method {

@@ -110,6 +110,31 @@ fn keys_come_in_several_wrappings() {
 }
 
 #[test]
+fn an_rsa_public_key_may_lack_its_wrapping() {
+    let info = der::first_block(file!("rsa.pub.pem")).expect("a block");
+    let bits = der::public_bits(info.contents()).expect("a key");
+    let public = pem::encode(&pem::Pem::new("RSA PUBLIC KEY", bits));
+    Signer::new(&options("RS256"), public.as_bytes(), file!("rsa.pem")).expect("they match");
+}
+
+#[test]
+fn a_curve_may_be_given_by_its_parameters() {
+    let private = file!("p256.explicit.pem");
+    Signer::new(&options("ES256"), file!("p256.pub.pem"), private).expect("they match");
+}
+
+/// Templates and editors change the lines of a file.
+#[test]
+fn the_white_space_of_a_key_does_not_matter() {
+    let key = str::from_utf8(file!("p521.pem")).expect("is text");
+    for line_end in ["", " ", "\r\n", "\n\n", "\r\n\r\n", "\n    "] {
+        let key = format!("A comment\n{key}").replace('\n', line_end);
+        let signer = Signer::new(&options("ES512"), file!("p521.pub.pem"), key.as_bytes());
+        assert!(signer.is_ok(), "{line_end:?}");
+    }
+}
+
+#[test]
 fn what_does_not_fit_is_refused() {
     let refusal = |method: &str, public: &[u8], private: &[u8]| {
         Signer::new(&options(method), public, private).map(|_| ()).expect_err(method)
