@@ -35,8 +35,6 @@ mod pace;
 mod pool;
 #[cfg(test)]
 mod queues;
-#[cfg(test)]
-pub(crate) mod scratch;
 mod skipped;
 #[cfg(target_os = "linux")]
 mod uring;

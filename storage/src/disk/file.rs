@@ -616,17 +616,17 @@ fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{conformance, scratch::Scratch};
+    use crate::disk::conformance;
 
     #[test]
     fn conforms() {
-        let scratch = Scratch::new("file-conforms");
+        let scratch = tempfile::tempdir().expect("a folder");
         conformance(&FileDisk::open(scratch.path()).expect("opens"));
     }
 
     #[test]
     fn conforms_without_fsync() {
-        let scratch = Scratch::new("file-no-fsync");
+        let scratch = tempfile::tempdir().expect("a folder");
         let disk = FileDisk::open_with(scratch.path(), FileOptions { no_fsync: true });
         let disk = disk.expect("opens");
         conformance(&disk);
@@ -635,7 +635,7 @@ mod tests {
 
     #[test]
     fn a_second_opener_is_told_so() {
-        let scratch = Scratch::new("file-lock");
+        let scratch = tempfile::tempdir().expect("a folder");
         let first = FileDisk::open(scratch.path()).expect("opens");
         let error = FileDisk::open(scratch.path()).err().expect("is locked");
         assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
@@ -647,7 +647,7 @@ mod tests {
     #[test]
     fn the_directory_is_private() {
         use std::os::unix::fs::PermissionsExt;
-        let scratch = Scratch::new("file-mode");
+        let scratch = tempfile::tempdir().expect("a folder");
         let dir = scratch.path().join("deep/data");
         let disk = FileDisk::open(&dir).expect("opens");
         let op = DiskOp::Create { file: FileName::new("wal", "1.seg"), len: BLOCK as u64 };

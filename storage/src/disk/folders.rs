@@ -177,7 +177,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::disk::scratch::Scratch;
     use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileDisk, FileName, FileOptions};
 
     /// The names that a power cut would leave: the names in each folder at its last sync.
@@ -216,7 +215,7 @@ mod tests {
 
     #[test]
     fn every_change_of_a_name_is_durable_when_its_order_has_ended() {
-        let (scratch, durable) = (Scratch::new("folders-orders"), Durable::default());
+        let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         // The two folders above the disk's own folder are missing, too.
         let root = scratch.path().join("some/where/member");
         let disk = FileDisk::open_in(&root, FileOptions::default(), durable.folders());
@@ -243,7 +242,7 @@ mod tests {
 
     #[test]
     fn what_a_killed_process_has_left_is_durable_after_the_start() {
-        let (scratch, durable) = (Scratch::new("folders-killed"), Durable::default());
+        let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         fs::create_dir_all(scratch.path().join("member/wal")).expect("it is made");
         fs::write(scratch.path().join("member/wal/1.seg"), "x").expect("it is written");
         let root = scratch.path().join("member");
@@ -254,7 +253,7 @@ mod tests {
 
     #[test]
     fn files_outside_the_disk_have_durable_names() {
-        let (scratch, durable) = (Scratch::new("folders-files"), Durable::default());
+        let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         let (folders, path) = (durable.folders(), |name: &str| scratch.path().join(name));
         folders.write(&path("a.part"), b"old").expect("it is written");
         durable.is_all_there_is(scratch.path(), "after the write");
@@ -268,7 +267,7 @@ mod tests {
     /// A folder whose sync fails once.
     #[test]
     fn a_name_whose_folder_could_not_be_synced_is_not_said_to_be_durable() {
-        let (scratch, durable) = (Scratch::new("folders-failing"), Durable::default());
+        let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         let (folders, fails) = (durable.folders(), Arc::new(Mutex::new(false)));
         let failing = fails.clone();
         let sync = move |folder: &Path| match std::mem::take(&mut *failing.lock().expect("held")) {

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 
-use super::scratch::Scratch;
 use super::{
     BLOCK, Buffer, Completion, Disk, DiskOp, DiskQueue, DiskSpace, Done, FileDisk, FileName, Owner,
     Pool, Token, conformance, skipped,
@@ -44,9 +43,9 @@ const QUEUES: [(&str, Make); 2] = [("pool", pool), ("uring", uring)];
 const QUEUES: [(&str, Make); 1] = [("pool", pool)];
 
 /// Runs `test` for each queue, with a directory and a disk of its own.
-fn each(name: &str, test: impl Fn(&Path, Make)) {
-    for (kind, make) in QUEUES {
-        let scratch = Scratch::new(&format!("{name}-{kind}"));
+fn each(test: impl Fn(&Path, Make)) {
+    for (_, make) in QUEUES {
+        let scratch = tempfile::tempdir().expect("a folder");
         if make(Arc::new(FileDisk::open(scratch.path()).expect("opens"))).is_some() {
             test(scratch.path(), make);
         }
@@ -127,12 +126,12 @@ impl Disk for Queued {
 
 #[test]
 fn conforms() {
-    each("queue-conforms", |dir, make| conformance(&Queued::new(open(dir), make)));
+    each(|dir, make| conformance(&Queued::new(open(dir), make)));
 }
 
 #[test]
 fn every_order_is_answered_once() {
-    each("queue-answers", |dir, make| {
+    each(|dir, make| {
         let disk = open(dir);
         let queue = make(disk.clone()).expect("worked before");
         let file = FileName::new("wal", "a");
@@ -190,7 +189,7 @@ fn commit(wal: &mut Wal, queue: &dyn DiskQueue, len: usize) {
 #[test]
 fn a_log_comes_back_after_each_run() {
     let options = WalOptions { segment_bytes: 64 << 10, depth: 2, ..WalOptions::default() };
-    each("queue-log", |dir, make| {
+    each(|dir, make| {
         for run in 0..4 {
             let disk = open(dir);
             let recovered = Wal::recover(&*disk, identity(run + 1), options, Position::default());

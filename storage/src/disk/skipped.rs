@@ -38,11 +38,10 @@ fn add(list: &Path, line: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::scratch::Scratch;
 
     #[test]
     fn tests_that_cannot_run_are_listed() {
-        let scratch = Scratch::new("skipped");
+        let scratch = tempfile::tempdir().expect("a folder");
         let list = scratch.path().join("list");
         for line in ["faults::one: it cannot", "faults::other: nor can it"] {
             add(&list, line);

@@ -24,8 +24,8 @@ fn checkpoint(engine: &mut Engine, disk: &dyn Disk, meta: SnapshotMeta) {
 
 #[test]
 fn a_real_directory_keeps_the_state() {
-    let dir = std::env::temp_dir().join(format!("holdfast-engine-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&dir);
+    let scratch = tempfile::tempdir().expect("a folder");
+    let dir = scratch.path().join("member");
     let rng = &mut Rng::new(1);
     let mut twin = Twin::new();
     {
@@ -44,5 +44,4 @@ fn a_real_directory_keeps_the_state() {
     twin.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
     assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four segments: {files:?}");
-    let _ = std::fs::remove_dir_all(&dir);
 }

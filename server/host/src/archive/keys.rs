@@ -146,13 +146,13 @@ impl Sealing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scratch::Scratch;
 
     #[test]
     fn whoever_has_the_secret_key_reads_what_was_sealed() {
-        let folder = std::env::temp_dir().join(format!("holdfast-keys-{}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a folder");
+        let scratch = Scratch::new("keys");
         let secret = "AGE-SECRET-KEY-1WDCLEQ4FJ50EGGZYGKDMGKPLJSTKQ7VNNDXU3U2ZMV0LS6N3SN7QLL4FR9";
-        let (pair, public) = (folder.join("pair"), folder.join("public"));
+        let (pair, public) = (scratch.path().join("pair"), scratch.path().join("public"));
         fs::write(&pair, format!("# made today\r\n{secret}\r\n")).expect("is written");
         let key: Identity = secret.parse().expect("a key");
         fs::write(&public, format!("\u{feff}{}\n", key.to_public())).expect("is written");
@@ -184,6 +184,5 @@ mod tests {
         );
         fs::write(&public, "# nothing\n").expect("is written");
         assert!(PublicKeys::read(&public).is_err_and(|why| why.contains("has no key")));
-        fs::remove_dir_all(folder).expect("it is ours");
     }
 }

@@ -14,9 +14,8 @@
 //! Worked example: a member answered a put and was killed. Its checkpoint ends with entry 90, its
 //! stored commit index is 92, and the put is entry 93. The state has the put.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -83,11 +82,7 @@ impl Stopped {
             )
         };
         let unreadable = |_| "the member's value files are damaged, or cannot be read".to_owned();
-        let path = folder.join(format!("holdfast-{:x}", identity::random().map_err(unwritable)?));
-        let file =
-            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
-        let mut file = file.map_err(unwritable)?;
-        fs::remove_file(&path).map_err(unwritable)?;
+        let mut file = tempfile::tempfile_in(&folder).map_err(unwritable)?;
         let mut making = Making::new(self.state.clone()).map_err(unreadable)?;
         loop {
             let Some(piece) = making.next(&mut Budget::unbounded()).map_err(unreadable)? else {

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use holdfast_core::id::Position;
 
 use super::{QUEUES, commit, identity, open};
-use crate::disk::scratch::Scratch;
 use crate::disk::{Disk, skipped};
 use crate::wal::{Wal, WalOptions};
 
@@ -58,7 +57,7 @@ fn run(command: &mut Command) -> Result<(), String> {
 #[test]
 fn a_log_goes_on_and_starts_on_a_full_btrfs() {
     for (kind, make) in QUEUES {
-        let scratch = Scratch::new(&format!("btrfs-{kind}"));
+        let scratch = tempfile::tempdir().expect("a folder");
         let mounted = match Btrfs::mount(scratch.path()) {
             Ok(mounted) => mounted,
             Err(cause) => return skipped(format!("no btrfs can be mounted here: {cause}")),

@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use super::flight::{Piece, Rest};
 use super::*;
-use crate::disk::scratch::Scratch;
 use crate::disk::{NoRoom, skipped};
 
 /// A queue on a directory of its own, with the log file `wal/a` of 8 blocks; `None` where the
 /// kernel does not permit io_uring.
-fn rig(scratch: &Scratch) -> Option<(Arc<FileDisk>, Uring, FileName)> {
+fn rig(scratch: &tempfile::TempDir) -> Option<(Arc<FileDisk>, Uring, FileName)> {
     let disk = Arc::new(FileDisk::open(scratch.path()).expect("opens"));
     let uring = match Uring::new(disk.clone(), Box::new(|| {})) {
         Ok(uring) => uring,
@@ -59,7 +58,7 @@ fn bytes(disk: &FileDisk, file: &FileName, blocks: usize) -> Vec<u8> {
 
 #[test]
 fn two_batches_are_in_flight_together() {
-    let scratch = Scratch::new("uring-two");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, uring, file)) = rig(&scratch) else { return };
     for round in 0..50 {
         let (first, second) = (2 * round, 2 * round + 1);
@@ -81,7 +80,7 @@ fn two_batches_are_in_flight_together() {
 
 #[test]
 fn the_event_announces_completions() {
-    let scratch = Scratch::new("uring-event");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, file)) = rig(&scratch) else { return };
     let event = uring.event().expect("can be cloned");
     let rung = |event: &OwnedFd| rustix::io::read(event, &mut [0; 8][..]).is_ok();
@@ -100,7 +99,7 @@ fn the_event_announces_completions() {
 
 #[test]
 fn what_cannot_be_opened_ends_at_once() {
-    let scratch = Scratch::new("uring-missing");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, _)) = rig(&scratch) else { return };
     uring.submit(token(1), write(&FileName::new("wal", "never"), &[(0, 1, 1)], true));
     let done = reap(&uring, 1);
@@ -112,7 +111,7 @@ fn what_cannot_be_opened_ends_at_once() {
 /// affected.
 #[test]
 fn a_write_that_fails_fails_its_order_alone() {
-    let scratch = Scratch::new("uring-failing");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, uring, file)) = rig(&scratch) else { return };
     // The kernel refuses offsets beyond the largest file size.
     let beyond = (i64::MAX as u64 / BLOCK as u64) - 1;
@@ -130,7 +129,7 @@ fn a_write_that_fails_fails_its_order_alone() {
 /// A write that the limit on file sizes cuts short is continued, and fails when no more fits.
 #[test]
 fn a_full_file_fails() {
-    let scratch = Scratch::new("uring-full");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, uring, file)) = rig(&scratch) else { return };
     if std::env::var_os(ALONE).is_none() {
         return run_alone("disk::uring::tests::a_full_file_fails");
@@ -165,7 +164,7 @@ fn run_alone(test: &str) {
 
 #[test]
 fn dropping_waits_for_what_was_submitted() {
-    let scratch = Scratch::new("uring-drop");
+    let scratch = tempfile::tempdir().expect("a folder");
     for kicked in [true, false] {
         let Some((disk, uring, file)) = rig(&scratch) else { return };
         for number in 0..40_u8 {
@@ -187,7 +186,7 @@ fn dropping_waits_for_what_was_submitted() {
 /// Submits more writes than the ring holds at once.
 #[test]
 fn a_full_ring_makes_room() {
-    let scratch = Scratch::new("uring-many");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, uring, file)) = rig(&scratch) else { return };
     for number in 0..200 {
         uring.submit(token(number), write(&file, &[(number % 8, 1, 5)], false));
@@ -201,7 +200,7 @@ fn a_full_ring_makes_room() {
 /// More completions than the ring has room for, with an owner that never waits in the kernel.
 #[test]
 fn completions_beyond_the_ring_are_found() {
-    let scratch = Scratch::new("uring-overflow");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, file)) = rig(&scratch) else { return };
     for number in 0..400 {
         uring.submit(token(number), write(&file, &[(number % 8, 1, 5)], false));
@@ -234,7 +233,7 @@ fn short_and_interrupted_writes_are_continued() {
     const INTR: i32 = -4;
     const AGAIN: i32 = -11;
     const INVAL: i32 = -22;
-    let scratch = Scratch::new("uring-short");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
     let mut flight = flight(&disk, &file);
     let mut next = |result| {
@@ -259,7 +258,7 @@ fn short_and_interrupted_writes_are_continued() {
 fn a_failure_is_final() {
     const IO: i32 = -5;
     const CANCELED: i32 = -125;
-    let scratch = Scratch::new("uring-final");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
     for first in [IO, CANCELED, 0] {
         let mut flight = flight(&disk, &file);
@@ -275,7 +274,7 @@ fn a_failure_is_final() {
 #[test]
 fn an_order_without_room_comes_back_and_so_does_what_was_in_flight_with_it() {
     const FULL: i32 = -28;
-    let scratch = Scratch::new("uring-no-room");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
     let (mut first, mut second) = (flight(&disk, &file), flight(&disk, &file));
     assert_eq!(first.returned(Piece::Write(1), FULL, &disk), None, "it is not begun again here");
@@ -296,7 +295,7 @@ fn an_order_without_room_comes_back_and_so_does_what_was_in_flight_with_it() {
 /// A kernel that postpones a write again and again does not keep the log busy for ever.
 #[test]
 fn patience_ends() {
-    let scratch = Scratch::new("uring-patience");
+    let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
     let mut flight = flight(&disk, &file);
     let mut rounds = 0;
