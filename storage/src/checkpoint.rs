@@ -2,9 +2,9 @@
 //!
 //! A checkpoint takes a published state, so nothing has to pause. If it reclaims space, it first
 //! finds the records that nobody can read any more ([`crate::checkpoint::reclaim`]). Then it writes these
-//! files, with one disk operation at a time: the value segment, if memory has records for one; the
-//! readable rest of older segments, or small ones as one; the changes of the key tree
-//! ([`crate::state_files::changes`]) or all its pages; the manifest. Last, the engine
+//! files, with one disk operation at a time: a value file with the records from memory, if there
+//! are any; a value file with the readable records of older or small ones; the changes of the key
+//! tree ([`crate::state_files::changes`]) or all its pages; the manifest. Last, the engine
 //! writes the superblock, which makes this state the durable one. Until then nothing refers to the
 //! new files. So abandoning a checkpoint only means removing them.
 //!
@@ -12,7 +12,7 @@
 //! published state.
 //!
 //! Worked example: only table rows have changed since the last checkpoint. The new one writes no
-//! value segment, a change file, and a manifest that lists the same segments as before.
+//! value file, a change file, and a manifest that lists the same value files as before.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::values::Values;
 use crate::values::active::SealedRun;
 use crate::values::sealed::Sealed;
-use crate::values::writer::SegmentWriter;
+use crate::values::writer::ValueFileWriter;
 use reclaim::rewrite::Rewriting;
 use reclaim::{Readable, ReclaimSearch, merge};
 
@@ -47,8 +47,8 @@ pub(crate) struct Written {
     pub(crate) meta: SnapshotMeta,
     pub(crate) manifest: Manifest,
     pub(crate) manifest_ref: ManifestRef,
-    /// The segments in the manifest.
-    pub(crate) segments: Arc<Vec<Arc<Sealed>>>,
+    /// The value files in the manifest.
+    pub(crate) value_files: Arc<Vec<Arc<Sealed>>>,
     /// The files that only this checkpoint refers to.
     pub(crate) made: Vec<DataFile>,
     /// The end of the records that were only in memory.
@@ -60,7 +60,7 @@ pub(crate) struct CheckpointInput {
     pub(crate) meta: SnapshotMeta,
     pub(crate) cluster: ClusterId,
     pub(crate) state: Snapshot,
-    /// The ids of the value segment, the rewritten segment, the file of the index and the manifest.
+    /// The ids of the new value file, the rewritten one, the file of the index and the manifest.
     pub(crate) ids: [u64; 4],
     /// The files of an earlier key tree, and the changes since. `None` if all pages are written.
     pub(crate) earlier: Option<(IndexFiles, Changes)>,
@@ -96,8 +96,8 @@ impl CheckpointInput {
         }
     }
 
-    fn writer(&self, id: u64) -> SegmentWriter {
-        SegmentWriter::new(id, self.sizes.value_block_bytes, self.formats)
+    fn writer(&self, id: u64) -> ValueFileWriter {
+        ValueFileWriter::new(id, self.sizes.value_block_bytes, self.formats)
     }
 }
 
@@ -119,9 +119,9 @@ struct State {
     /// The buffers of earlier pieces, for reuse: new memory costs a page fault for each 4 KiB.
     spare: Vec<Buffer>,
     created: Vec<FileName>,
-    segments: Vec<Arc<Sealed>>,
+    value_files: Vec<Arc<Sealed>>,
     made: Vec<DataFile>,
-    /// The rewrite of older segments, which follows the value segment.
+    /// The rewrite of older value files, which follows the new one.
     rewriting: Option<Box<Rewriting>>,
 }
 
@@ -147,7 +147,7 @@ impl Writing {
     /// Takes the state. Returns no operation yet.
     pub(crate) fn new(input: CheckpointInput) -> Writing {
         let id = input.ids[3];
-        let segments = input.state.values().sealed.to_vec();
+        let value_files = input.state.values().sealed.to_vec();
         let mut state = State {
             input,
             phase: Phase::Over,
@@ -155,7 +155,7 @@ impl Writing {
             output: None,
             spare: Vec::new(),
             created: Vec::new(),
-            segments,
+            value_files,
             made: Vec::new(),
             rewriting: None,
         };
@@ -277,13 +277,15 @@ impl State {
             Phase::Weigh(Box::new(ReclaimSearch::new(&self.input.state, bytes_max, self.sizes())));
     }
 
-    /// Takes the segments that become one out of the list, if there are any.
+    /// Takes the value files that are to be merged out of the list, if there are any.
     fn plan_merge(&mut self) {
         let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, .. } = &self.input;
-        let Some(group) = merge::choose(&self.segments, *rewrite_bytes, *formats) else { return };
+        let Some(group) = merge::choose(&self.value_files, *rewrite_bytes, *formats) else {
+            return;
+        };
         let (position, writer) = (group.start, self.input.writer(ids[1]));
         let old =
-            Values::sealed(state.values().source.clone(), self.segments.drain(group).collect());
+            Values::sealed(state.values().source.clone(), self.value_files.drain(group).collect());
         let rewriting = Rewriting::new(writer, position, old, Readable::all(), *sizes);
         self.rewriting = Some(Box::new(rewriting));
     }
@@ -298,15 +300,16 @@ impl State {
         match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Weigh(weighing) => {
                 let weighed = weighing.finish(self.input.writer(rewritten_id));
-                (self.segments, self.rewriting) = (weighed.stay, weighed.rewriting);
+                (self.value_files, self.rewriting) = (weighed.stay, weighed.rewriting);
                 self.write_values(weighed.run);
             }
             Phase::Values(values) => {
-                self.segments.push(Arc::new(values.finish(file().name)));
+                self.value_files.push(Arc::new(values.finish(file().name)));
                 self.rewrite();
             }
             Phase::Rewrite(rewriting) => {
-                self.segments.insert(rewriting.position, Arc::new(rewriting.finish(file().name)));
+                self.value_files
+                    .insert(rewriting.position, Arc::new(rewriting.finish(file().name)));
                 self.write_index();
             }
             Phase::Pages(pages) => {
@@ -323,7 +326,7 @@ impl State {
                     meta: self.input.meta.clone(),
                     manifest: *manifest,
                     manifest_ref,
-                    segments: Arc::new(std::mem::take(&mut self.segments)),
+                    value_files: Arc::new(std::mem::take(&mut self.value_files)),
                     made: std::mem::take(&mut self.made),
                     run: self.input.state.values().active.sealed(),
                 }));
@@ -377,14 +380,18 @@ impl State {
             cluster: self.input.cluster,
             mark: self.input.state.mark(),
             index,
-            segments: self.segments.iter().map(|segment| FileRef::of(segment)).collect(),
+            value_files: self
+                .value_files
+                .iter()
+                .map(|value_file| FileRef::of(value_file))
+                .collect(),
         };
         let (_, reference) = manifest.encode();
         self.enter(Phase::Manifest(Box::new(manifest), reference), Kind::Manifest, reference.id);
     }
 }
 
-/// Writes all records in memory as value segment `id`, with one disk operation at a time.
+/// Writes all records in memory as value file `id`, with one disk operation at a time.
 pub(crate) fn write_values(
     id: u64,
     from: &Values,
@@ -393,7 +400,7 @@ pub(crate) fn write_values(
 ) -> Result<Sealed, Fault> {
     let mut output = Output::new(Kind::Values.file(id));
     order(output.create())?;
-    let writer = SegmentWriter::new(id, sizes.value_block_bytes, Formats::First);
+    let writer = ValueFileWriter::new(id, sizes.value_block_bytes, Formats::First);
     let mut values = ValueFile::new(writer, from.active.clone(), Readable::all(), sizes);
     loop {
         let mut buffer = Buffer::with_capacity(sizes.piece_bytes + sizes.value_block_bytes + BLOCK);

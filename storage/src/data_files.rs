@@ -25,16 +25,16 @@ pub(crate) const FOLDER: &str = "data";
 /// The formats of the sealed files of a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Formats {
-    /// Manifest 1 and value segment 1, which every release reads.
+    /// Manifest 1 and value file 1, which every release reads.
     First,
-    /// Also manifest 2 with change files, and compressed value segments.
+    /// Also manifest 2 with change files, and compressed value files.
     Newest,
 }
 
 /// The content of a sealed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// A value segment.
+    /// A value file.
     Values,
     /// The pages of the key tree.
     Pages,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  absorb ──► tree (private root) ──publish──► Snapshot { root, sealed files, active run }
-//!        └──► active segment          │
+//!        └──► active run              │
 //!                                     └─ checkpoint ─► values, index, manifest ─► superblock
 //! ```
 //!
@@ -13,10 +13,10 @@
 //!  1. The engine's own state is the result of all batches that it has absorbed. A published state
 //!     never changes.
 //!  2. A crash at any moment leaves the last durable checkpoint intact (see [`superblock`]).
-//!  3. An abandoned checkpoint loses nothing: its records are still in the active segment.
+//!  3. An abandoned checkpoint loses nothing: its records are still in the active run.
 //!
 //! Worked example: absorb batches up to `10@4`, publish, begin a checkpoint, absorb `11@4`. The
-//! checkpoint contains `10@4`. Once it is durable, the active segment has only the records of
+//! checkpoint contains `10@4`. Once it is durable, the active run has only the records of
 //! `11@4`.
 //!
 //! [`superblock`]: crate::state_files::superblock
@@ -135,7 +135,7 @@ struct Durable {
     index: IndexFiles,
     /// The files of `index`, in its order.
     index_files: Vec<Arc<DataFile>>,
-    segments: Arc<Vec<Arc<Sealed>>>,
+    value_files: Arc<Vec<Arc<Sealed>>>,
 }
 
 impl Durable {
@@ -145,7 +145,7 @@ impl Durable {
         superblock: Superblock,
         pair: Pair,
         manifest: &Manifest,
-        segments: Arc<Vec<Arc<Sealed>>>,
+        value_files: Arc<Vec<Arc<Sealed>>>,
         known: &[Arc<DataFile>],
     ) -> Durable {
         let known: BTreeMap<_, _> = known.iter().map(|file| (&file.name, file)).collect();
@@ -159,17 +159,18 @@ impl Durable {
             index: manifest.index.clone(),
             superblock,
             pair,
-            segments,
+            value_files,
         }
     }
 
     fn files(&self) -> Vec<Arc<DataFile>> {
-        let segments = self.segments.iter().map(|segment| &segment.file);
-        [&self.manifest].into_iter().chain(segments).chain(&self.index_files).cloned().collect()
+        let value_files = self.value_files.iter().map(|value_file| &value_file.file);
+        [&self.manifest].into_iter().chain(value_files).chain(&self.index_files).cloned().collect()
     }
 
     fn formats(&self) -> Formats {
-        let is_compressed = self.segments.iter().any(|segment| segment.footer.is_compressed);
+        let is_compressed =
+            self.value_files.iter().any(|value_file| value_file.footer.is_compressed);
         if is_compressed || !self.index.changes.is_empty() {
             Formats::Newest
         } else {

@@ -60,7 +60,7 @@ impl Snapshot {
 
     /// The value files that this state keeps on the disk.
     pub fn value_files(&self) -> impl Iterator<Item = &FileName> {
-        self.0.values.sealed.iter().map(|segment| &segment.file.name)
+        self.0.values.sealed.iter().map(|value_file| &value_file.file.name)
     }
 
     pub(crate) fn root(&self) -> &Root {

@@ -58,7 +58,7 @@ pub(crate) struct Context<'a> {
     pub(crate) applied: Position,
     /// The number of bytes to read at a time.
     pub(crate) piece_bytes: usize,
-    pub(crate) segments: &'a [Arc<Sealed>],
+    pub(crate) value_files: &'a [Arc<Sealed>],
     /// The page file and the change files of the durable state.
     pub(crate) index_files: &'a [Arc<DataFile>],
     /// Files that only readers still use.
@@ -74,16 +74,17 @@ impl Context<'_> {
         self.outbox.push((to, Transfer::Stop { number }));
     }
 
-    /// The segment of the durable state with this name and length.
-    pub(crate) fn segment(&self, file: &DataFile) -> Option<Arc<Sealed>> {
-        self.segments.iter().find(|segment| *segment.file == *file).cloned()
+    /// The value file of the durable state with this name and length.
+    pub(crate) fn value_file(&self, file: &DataFile) -> Option<Arc<Sealed>> {
+        self.value_files.iter().find(|value_file| *value_file.file == *file).cloned()
     }
 
     /// A file of values or of the index that is on this disk, whether or not the durable state uses
     /// it. It stays on the disk as long as the caller holds the result.
     pub(crate) fn known_file(&self, file: &DataFile) -> Option<Arc<DataFile>> {
         let is_manifest = matches!(Kind::parse(file.name.name()), Some((Kind::Manifest, _)));
-        let needed = self.segments.iter().map(|segment| &segment.file).chain(self.index_files);
+        let needed =
+            self.value_files.iter().map(|value_file| &value_file.file).chain(self.index_files);
         needed.chain(self.unused_files).find(|known| !is_manifest && ***known == *file).cloned()
     }
 }

@@ -1,11 +1,11 @@
 //! The values of the store: one record for each change, in revision order.
 //!
-//! [`Values`] is a list of sealed files, which never change, followed by the active segment in
+//! [`Values`] is a list of sealed files, which never change, followed by the active run in
 //! memory. Their revision ranges ascend and do not overlap. So a binary search for the revision
-//! finds the segment, the block and the record. No index has to be updated when a record moves to
+//! finds the file, the block and the record. No index has to be updated when a record moves to
 //! another file.
 //!
-//! Worked example: there are the segments `r2.0–r40.1` and `r41.0–r90.0`, and the active segment
+//! Worked example: there are the files `r2.0–r40.1` and `r41.0–r90.0`, and the active run
 //! from `r91.0` on. Then `r41.3` is in the second file, in the last block whose first revision is
 //! not above it.
 
@@ -62,10 +62,11 @@ impl Values {
         match self.load(at, &mut None)? {
             Item::Record(record) => Ok(record),
             Item::Block(block) => {
-                let segment = self.segment(at)?;
-                let number = segment.footer.block_of(at).unwrap_or_default();
-                let found = block.find(at).map_err(|cause| segment.damaged_block(number, &cause));
-                found?.ok_or_else(|| missing(at, &segment.file.name.to_string()))
+                let value_file = self.value_file(at)?;
+                let number = value_file.footer.block_of(at).unwrap_or_default();
+                let found =
+                    block.find(at).map_err(|cause| value_file.damaged_block(number, &cause));
+                found?.ok_or_else(|| missing(at, &value_file.file.name.to_string()))
             }
         }
     }
@@ -113,9 +114,11 @@ impl Values {
     pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
         let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
         for at in at.iter().filter(|at| **at < first && self.cached(**at, &mut near).is_none()) {
-            let Ok(segment) = self.segment(*at) else { continue };
-            let Some(id) = segment.block_of(*at).filter(|id| Some(*id) != last) else { continue };
-            (last, bytes) = (Some(id), bytes + segment.expect(&self.source, id));
+            let Ok(value_file) = self.value_file(*at) else { continue };
+            let Some(id) = value_file.block_of(*at).filter(|id| Some(*id) != last) else {
+                continue;
+            };
+            (last, bytes) = (Some(id), bytes + value_file.expect(&self.source, id));
             if bytes >= PREFETCH_BYTES {
                 break;
             }
@@ -154,7 +157,7 @@ impl Values {
             if let Some(record) = cache.record(*history, at) {
                 return Some(record);
             }
-            let id = self.sealed.get(self.segment_at(at))?.block_of(at)?;
+            let id = self.sealed.get(self.value_file_at(at))?.block_of(at)?;
             *near = Some(cache.block(*history, id)?);
         }
         near.clone().map(Item::Block)
@@ -168,21 +171,23 @@ impl Values {
         if let Some(item) = self.cached(at, near) {
             return Ok(item);
         }
-        let segment = self.segment(at)?;
-        let id = segment.block_of(at).ok_or_else(|| missing(at, &segment.file.name.to_string()))?;
-        Ok(Item::Block(near.insert(segment.load(&self.source, id, at)?).clone()))
+        let value_file = self.value_file(at)?;
+        let id = value_file
+            .block_of(at)
+            .ok_or_else(|| missing(at, &value_file.file.name.to_string()))?;
+        Ok(Item::Block(near.insert(value_file.load(&self.source, id, at)?).clone()))
     }
 
-    /// The sealed segment that has a revision, if any segment has it.
-    fn segment(&self, at: RevSub) -> Result<&Sealed, Fault> {
-        let segment = self.sealed.get(self.segment_at(at));
-        Ok(segment.ok_or_else(|| missing(at, "the value segments"))?)
+    /// The sealed file that can have a revision.
+    fn value_file(&self, at: RevSub) -> Result<&Sealed, Fault> {
+        let value_file = self.sealed.get(self.value_file_at(at));
+        Ok(value_file.ok_or_else(|| missing(at, "the value segments"))?)
     }
 
-    /// The position of the sealed segment that has a revision, if any segment has it; the number of
-    /// segments if none can have it.
-    pub(crate) fn segment_at(&self, at: RevSub) -> usize {
-        self.sealed.partition_point(|segment| segment.last() < at)
+    /// The position of the sealed file that can have a revision, or the number of files if none
+    /// can have it.
+    pub(crate) fn value_file_at(&self, at: RevSub) -> usize {
+        self.sealed.partition_point(|value_file| value_file.last() < at)
     }
 
     /// The first revision in memory; the highest possible one if no record is in memory.
@@ -197,8 +202,8 @@ impl Values {
         from: RevSub,
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        for segment in &self.sealed[self.segment_at(from)..] {
-            if segment.scan(&self.source, from, visit)?.is_break() {
+        for value_file in &self.sealed[self.value_file_at(from)..] {
+            if value_file.scan(&self.source, from, visit)?.is_break() {
                 return Ok(());
             }
         }
@@ -211,7 +216,7 @@ impl Values {
         Ok(())
     }
 
-    /// Replaces the sealed segments. They contain the readable records of `run`, which leave
+    /// Replaces the sealed files. They contain the readable records of `run`, which leave
     /// memory. Returns their chunks, which the caller frees later.
     pub(crate) fn seal(
         &mut self,
@@ -224,12 +229,12 @@ impl Values {
 
     /// The revision of the last record.
     pub(crate) fn last(&self) -> Option<RevSub> {
-        self.active.last().or_else(|| self.sealed.last().map(|segment| segment.last()))
+        self.active.last().or_else(|| self.sealed.last().map(|value_file| value_file.last()))
     }
 
     /// The logical bytes of all sealed records.
     pub(crate) fn sealed_bytes(&self) -> u64 {
-        self.sealed.iter().map(|segment| segment.kept_bytes()).sum()
+        self.sealed.iter().map(|value_file| value_file.kept_bytes()).sum()
     }
 }
 

@@ -1,9 +1,9 @@
 //! Finds the records that nobody can read any more, so that a checkpoint can free their space.
 //!
 //! Records are not removed one by one. A checkpoint that reclaims space first computes how much of
-//! each segment can still be read. Segments without readable records are left out of the new
-//! manifest. The readable records of the emptiest segment, and of suitable segments beside it, are
-//! written to one new segment ([`rewrite`]). Of the records that are in no file yet, only the
+//! each value file can still be read. Files without readable records are left out of the new
+//! manifest. The readable records of the emptiest file, and of suitable files beside it, are
+//! written to one new file ([`rewrite`]). Of the records that are in no file yet, only the
 //! readable ones are written. Files are only written, read and removed as a whole. So there is no
 //! defragmentation, and readers of older states keep their files.
 //!
@@ -37,7 +37,7 @@ use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::tree::Root;
 use crate::values::sealed::Sealed;
-use crate::values::writer::SegmentWriter;
+use crate::values::writer::ValueFileWriter;
 use crate::values::{PAIR_OVERHEAD, Values};
 
 pub(crate) mod merge;
@@ -45,7 +45,7 @@ pub(crate) mod rewrite;
 
 use rewrite::Rewriting;
 
-/// Computes in steps which segments stay.
+/// Computes in steps which value files stay.
 pub(crate) struct ReclaimSearch {
     values: Values,
     root: Root,
@@ -57,11 +57,11 @@ pub(crate) struct ReclaimSearch {
     bytes_max: u64,
     sizes: Sizes,
     stage: Stage,
-    /// The usage of each sealed segment.
+    /// The usage of each sealed file.
     usages: Vec<Usage>,
     /// The records that rule 3 makes readable.
     past: Vec<RevSub>,
-    /// The segments that are rewritten, and their readable records before the bound.
+    /// The value files that are rewritten, and their readable records before the bound.
     group: Range<usize>,
     kept: Vec<RevSub>,
     /// The readable records before the bound that are in no file yet.
@@ -70,9 +70,9 @@ pub(crate) struct ReclaimSearch {
 
 /// The result of the search.
 pub(crate) struct ReclaimPlan {
-    /// The segments that stay unchanged.
+    /// The value files that stay unchanged.
     pub(crate) stay: Vec<Arc<Sealed>>,
-    /// The rewrite of other segments.
+    /// The rewrite of other value files.
     pub(crate) rewriting: Option<Box<Rewriting>>,
     /// The readable ones among the records that are in no file yet.
     pub(crate) run: Readable,
@@ -127,15 +127,15 @@ impl Readable {
 enum Stage {
     /// Reading the records from the bound on.
     Records(RevSub),
-    /// Scanning the index to compute the usage of each segment.
+    /// Scanning the index to compute the usage of each value file.
     Weigh(Vec<u8>),
     /// Scanning the index again, for the records that must be kept.
     Keep(Vec<u8>),
     Over,
 }
 
-/// The size of a segment, and of its readable part. The number of records is exact, their size is
-/// an estimate.
+/// The size of a value file, and of its readable part. The number of records is exact, their size
+/// is an estimate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Usage {
     bytes: u64,
@@ -146,8 +146,10 @@ struct Usage {
 impl ReclaimSearch {
     /// Begins the search in `state`. At most `bytes_max` bytes of old records will be rewritten.
     pub(crate) fn new(state: &Snapshot, bytes_max: u64, sizes: Sizes) -> ReclaimSearch {
-        let usage =
-            |segment: &Arc<Sealed>| Usage { bytes: segment.footer.kv_bytes, ..Usage::default() };
+        let usage = |value_file: &Arc<Sealed>| Usage {
+            bytes: value_file.footer.kv_bytes,
+            ..Usage::default()
+        };
         let usages = state.values().sealed.iter().map(usage).collect();
         let compacted = RevSub { main: state.mark().compacted, sub: 0 };
         let bound = compaction_cursor(state).min(compacted);
@@ -198,17 +200,17 @@ impl ReclaimSearch {
         Ok(matches!(self.stage, Stage::Over))
     }
 
-    /// The result. `writer` writes the rewritten segment. This runs on the driver's thread, and
+    /// The result. `writer` writes the rewritten value file. This runs on the driver's thread, and
     /// takes little time.
-    pub(crate) fn finish(self, writer: SegmentWriter) -> ReclaimPlan {
+    pub(crate) fn finish(self, writer: ValueFileWriter) -> ReclaimPlan {
         let ReclaimSearch { values, sizes, group, usages, kept, active, bound, .. } = self;
         let run = Readable::new(bound, active);
         let (mut stay, mut old, mut position) = (Vec::new(), Vec::new(), 0);
-        for (at, segment) in values.sealed.iter().enumerate() {
+        for (at, value_file) in values.sealed.iter().enumerate() {
             match usages[at].readable {
                 0 => {}
-                _ if group.contains(&at) => old.push(segment.clone()),
-                _ => stay.push(segment.clone()),
+                _ if group.contains(&at) => old.push(value_file.clone()),
+                _ => stay.push(value_file.clone()),
             }
             if at < group.start {
                 position = stay.len();
@@ -233,7 +235,7 @@ impl ReclaimSearch {
                 return ControlFlow::Break(());
             }
             (items, bytes) = (items + 1, bytes + record.kv.len());
-            if let Some(usage) = usages.get_mut(values.segment_at(record.at)) {
+            if let Some(usage) = usages.get_mut(values.value_file_at(record.at)) {
                 usage.add(record.kv.len() as u64);
             }
             let past_of = record.prev.filter(|prev| prev < bound && record.at >= *behind);
@@ -266,29 +268,29 @@ impl ReclaimSearch {
     }
 
     fn weigh(&mut self, at: RevSub, bytes: u64) {
-        let segment = self.values.segment_at(at);
-        if let Some(usage) = self.usages.get_mut(segment) {
+        let value_file = self.values.value_file_at(at);
+        if let Some(usage) = self.usages.get_mut(value_file) {
             usage.add(bytes);
         }
     }
 
     fn keep(&mut self, at: RevSub, _: u64) {
-        let segment = self.values.segment_at(at);
-        if segment == self.usages.len() {
+        let value_file = self.values.value_file_at(at);
+        if value_file == self.usages.len() {
             self.active.push(at);
-        } else if self.group.contains(&segment) {
+        } else if self.group.contains(&value_file) {
             self.kept.push(at);
         }
     }
 
-    /// Adds the records of rule 3 to the usage of their segments. Their sizes are unknown without
-    /// reading them, so the average of their segment is used.
+    /// Adds the records of rule 3 to the usage of their value files. Their sizes are unknown
+    /// without reading them, so the average of their value file is used.
     fn weigh_past(&mut self) {
         let ReclaimSearch { values, usages, past, .. } = self;
         for at in past {
-            let segment = values.segment_at(*at);
-            if let Some(held) = values.sealed.get(segment) {
-                usages[segment].add(held.footer.kv_bytes / held.footer.records.max(1));
+            let value_file = values.value_file_at(*at);
+            if let Some(held) = values.sealed.get(value_file) {
+                usages[value_file].add(held.footer.kv_bytes / held.footer.records.max(1));
             }
         }
     }
@@ -306,15 +308,15 @@ impl Usage {
         self.readable_bytes += bytes;
     }
 
-    /// Whether at least a fifth of the segment cannot be read.
+    /// Whether at least a fifth of the value file cannot be read.
     fn is_wasteful(&self) -> bool {
         self.bytes.saturating_sub(self.readable_bytes) * 5 >= self.bytes
     }
 }
 
-/// Chooses the segments that become one: the emptiest wasteful one, and segments beside it that are
-/// wasteful, too, or smaller than the group so far. Otherwise small segments would stay for ever.
-/// The readable records of the group have at most `bytes_max` bytes.
+/// Chooses the value files that become one: the emptiest wasteful one, and value files beside it
+/// that are wasteful, too, or smaller than the group so far. Otherwise small value files would stay
+/// for ever. The readable records of the group have at most `bytes_max` bytes.
 fn choose(usages: &[Usage], bytes_max: u64) -> Range<usize> {
     let fits = |usage: &Usage| usage.readable > 0 && usage.readable_bytes <= bytes_max;
     let worth = (usages.iter().enumerate()).filter(|(_, usage)| fits(usage) && usage.is_wasteful());

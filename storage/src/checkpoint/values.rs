@@ -1,4 +1,4 @@
-//! Encodes the readable records of a run as the bytes of a value segment, piece by piece.
+//! Encodes the readable records of a run as the bytes of a value file, piece by piece.
 //!
 //! Each new block is offered to the cache, because new values are often read next.
 //!
@@ -12,21 +12,21 @@ use crate::disk::{Buffer, FileName};
 use crate::sizes::Sizes;
 use crate::values::active::Run;
 use crate::values::sealed::{Sealed, Source};
-use crate::values::writer::SegmentWriter;
+use crate::values::writer::ValueFileWriter;
 
-/// A value segment that is being written.
+/// A value file that is being written.
 #[derive(Debug)]
 pub(super) struct ValueFile {
     run: Run,
     next: u64,
     readable: Readable,
-    writer: SegmentWriter,
+    writer: ValueFileWriter,
     piece_bytes: usize,
 }
 
 impl ValueFile {
-    /// Begins a segment with the records of `run`. At least one of them must be readable.
-    pub(super) fn new(writer: SegmentWriter, run: Run, readable: Readable, sizes: Sizes) -> Self {
+    /// Begins a value file with the records of `run`. At least one of them must be readable.
+    pub(super) fn new(writer: ValueFileWriter, run: Run, readable: Readable, sizes: Sizes) -> Self {
         ValueFile { next: run.start(), run, readable, writer, piece_bytes: sizes.piece_bytes }
     }
 
@@ -50,7 +50,7 @@ impl ValueFile {
         Ok(self.writer.pause(out))
     }
 
-    /// The segment that was written.
+    /// The value file that was written.
     pub(super) fn finish(self, name: FileName) -> Sealed {
         self.writer.finish(name)
     }

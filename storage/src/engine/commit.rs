@@ -1,7 +1,7 @@
 //! Runs checkpoints: writes the files and the superblock, and cleans up after success or failure.
 //!
 //! Worked example: the records `r8.0` and `r9.0` are in memory, a checkpoint at `r9` begins, and
-//! `r10.0` is written. Once the superblock is durable, only `r10.0` is left in the active segment.
+//! `r10.0` is written. Once the superblock is durable, only `r10.0` is left in the active run.
 //! If the disk was full, all three are.
 
 use std::collections::BTreeSet;
@@ -163,15 +163,20 @@ impl Engine {
     }
 
     fn adopt(&mut self, superblock: Superblock, written: Written) {
-        self.state.seal(written.segments.clone(), written.run);
+        self.state.seal(written.value_files.clone(), written.run);
         let mut values = self.published.values().clone();
-        drop(values.seal(written.segments, written.run));
+        drop(values.seal(written.value_files, written.run));
         let (mark, root) = (self.published.mark(), self.published.root().clone());
         self.published = Snapshot::new(mark, root, values);
         let at = written.meta.at;
-        let (pair, segments) = (self.durable.pair.other(), self.state.values.sealed.clone());
-        let durable =
-            Durable::new(superblock, pair, &written.manifest, segments, &self.durable.index_files);
+        let (pair, value_files) = (self.durable.pair.other(), self.state.values.sealed.clone());
+        let durable = Durable::new(
+            superblock,
+            pair,
+            &written.manifest,
+            value_files,
+            &self.durable.index_files,
+        );
         let old = std::mem::replace(&mut self.durable, durable);
         self.retire(old.files());
         self.events.push(EngineEvent::Checkpointed { at });

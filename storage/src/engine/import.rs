@@ -99,10 +99,10 @@ impl Import {
         let values = &self.state.values;
         let (id, sealed) = (self.files.fresh_id(), values.active.sealed());
         let mut order = |op| perform(&*self.disk, op, CREATING);
-        let segment = write_values(id, values, self.options.sizes, &mut order)?;
-        let mut segments = self.state.values.sealed.to_vec();
-        segments.push(Arc::new(segment));
-        self.state.seal(Arc::new(segments), sealed);
+        let value_file = write_values(id, values, self.options.sizes, &mut order)?;
+        let mut value_files = self.state.values.sealed.to_vec();
+        value_files.push(Arc::new(value_file));
+        self.state.seal(Arc::new(value_files), sealed);
         self.state.free_stale(usize::MAX);
         Ok(())
     }

@@ -141,7 +141,7 @@ impl Engine {
             cluster: self.identity.cluster,
             applied: self.state.mark().applied,
             piece_bytes: self.state.values.source.piece_bytes,
-            segments: &self.durable.segments,
+            value_files: &self.durable.value_files,
             index_files: &self.durable.index_files,
             unused_files: self.files.released(),
             operations: &mut self.operations,
@@ -185,8 +185,8 @@ impl Engine {
             return self.poison(Fault::new("cannot install a snapshot", place, error));
         }
         let superblock = self.install_superblock(&staged);
-        let Staged { meta, manifest, tree, segments, held, .. } = *staged;
-        let values = Values::sealed(self.state.values.source.anew(), segments);
+        let Staged { meta, manifest, tree, value_files, held, .. } = *staged;
+        let values = Values::sealed(self.state.values.source.anew(), value_files);
         let pair = self.durable.pair.other();
         let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &held);
         let old = std::mem::replace(&mut self.durable, durable);

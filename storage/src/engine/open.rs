@@ -25,7 +25,7 @@ use crate::engine::warm::Warming;
 use crate::operation_queue::{OperationQueue, Purpose};
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Journal;
-use crate::state_files::load::{OPENING, load_manifest, load_tree, open_segment};
+use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::{MEMBERS_MAX, Pair, Superblock};
 use crate::transfer::{Receiver, Sender};
@@ -72,10 +72,10 @@ impl Engine {
         let ids = [(); 4].map(|()| files.fresh_id());
         let input = CheckpointInput::first(meta, identity.cluster, snapshot, ids, options.sizes);
         let written = write_now(&*disk, &Writing::new(input))?;
-        let (segments, run) = (written.segments.clone(), written.run);
+        let (value_files, run) = (written.value_files.clone(), written.run);
         let birth = name_rng(&options, identity, 0).fork(2).next() | 1;
         let durable = first_superblock(&*disk, identity, written, birth, Position::default())?;
-        state.seal(segments, run);
+        state.seal(value_files, run);
         Ok(Engine::assemble(disk, options, state, files, durable))
     }
 
@@ -89,11 +89,11 @@ impl Engine {
         let (superblock, pair) = Superblock::read(&*disk)?;
         check_identity(superblock.identity, identity)?;
         let manifest = read_manifest(&*disk, &superblock)?;
-        let segments = open_segments(&*disk, &manifest)?;
+        let value_files = open_value_files(&*disk, &manifest)?;
         let tree = load_tree(&*disk, &manifest.index, options.sizes.piece_bytes)?;
         let refused = confirm(&*disk, &superblock, pair)?;
         let before = refused.as_ref().map_or_else(Vec::new, |_| files_of(&*disk, pair.other()));
-        let values = Values::sealed(source(&disk, &options), segments);
+        let values = Values::sealed(source(&disk, &options), value_files);
         let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &[]);
         let keep = [durable.files(), before.clone()].concat();
         remove_leftovers(&*disk, &keep.iter().map(|file| file.name.clone()).collect())?;
@@ -183,15 +183,15 @@ fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, F
     Ok(manifest)
 }
 
-fn open_segments(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Arc<Sealed>>, Fault> {
-    let mut segments: Vec<Arc<Sealed>> = Vec::with_capacity(manifest.segments.len());
-    for reference in &manifest.segments {
+fn open_value_files(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Arc<Sealed>>, Fault> {
+    let mut value_files: Vec<Arc<Sealed>> = Vec::with_capacity(manifest.value_files.len());
+    for reference in &manifest.value_files {
         let file = Arc::new(DataFile::new(Kind::Values, reference.id, reference.len));
-        let before = segments.last().map(|segment| &**segment);
-        let segment = open_segment(disk, *reference, file, before)?;
-        segments.push(Arc::new(segment));
+        let before = value_files.last().map(|value_file| &**value_file);
+        let value_file = open_value_file(disk, *reference, file, before)?;
+        value_files.push(Arc::new(value_file));
     }
-    Ok(segments)
+    Ok(value_files)
 }
 
 pub(super) fn write_now(disk: &dyn Disk, writing: &Writing) -> Result<Box<Written>, Fault> {
@@ -224,7 +224,7 @@ pub(super) fn first_superblock(
     perform(disk, DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES }, CREATING)?;
     perform(disk, superblock.write(file.clone(), pair), CREATING)?;
     perform(disk, DiskOp::Rename { from: file, to: Superblock::file() }, CREATING)?;
-    Ok(Durable::new(superblock, pair, &written.manifest, written.segments, &[]))
+    Ok(Durable::new(superblock, pair, &written.manifest, written.value_files, &[]))
 }
 
 /// Removes all data files except the superblock and the files in `keep`.

@@ -68,10 +68,10 @@ impl State {
         self.tree.image_bytes()
     }
 
-    /// Replaces the list of sealed segments. They contain the readable records of `run`, which
+    /// Replaces the list of sealed files. They contain the readable records of `run`, which
     /// leave memory.
-    pub(super) fn seal(&mut self, segments: Arc<Vec<Arc<Sealed>>>, run: SealedRun) {
-        self.stale.extend(self.values.seal(segments, run));
+    pub(super) fn seal(&mut self, value_files: Arc<Vec<Arc<Sealed>>>, run: SealedRun) {
+        self.stale.extend(self.values.seal(value_files, run));
         self.sealed_bytes = self.values.sealed_bytes();
     }
 

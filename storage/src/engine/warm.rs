@@ -48,7 +48,7 @@ impl Warming {
         if misses < sizes.warming_misses.max(1) {
             return false;
         }
-        let footers = || values.sealed.iter().map(|segment| &segment.footer);
+        let footers = || values.sealed.iter().map(|value_file| &value_file.footer);
         let blocks: u64 = footers().map(|footer| footer.blocks.len() as u64).sum();
         let records: u64 = footers().map(|footer| footer.records).sum();
         let bytes: u64 = footers().map(|footer| footer.kv_bytes).sum();
@@ -85,16 +85,16 @@ impl Warming {
 /// unless the pass is over.
 fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     let (values, source) = (state.values(), &state.values().source);
-    let segment = values.sealed.get(values.segment_at(from))?;
-    let first = segment.footer.block_of(from).unwrap_or(0);
-    let blocks = segment.blocks(source, first, source.piece_bytes).ok()?;
+    let value_file = values.sealed.get(values.value_file_at(from))?;
+    let first = value_file.footer.block_of(from).unwrap_or(0);
+    let blocks = value_file.blocks(source, first, source.piece_bytes).ok()?;
     let is_newest = |record: &RawRecord<'_>| {
         let row = KeyValue::decode(record.kv).and_then(|pair| state.row(pair.key));
         !record.tombstone && row.is_some_and(|row| row.modified == record.at)
     };
     for (number, block) in (first..).zip(&blocks) {
-        source.cache.insert_ahead(source.history, segment.block_id(number), block, &is_newest);
+        source.cache.insert_ahead(source.history, value_file.block_id(number), block, &is_newest);
     }
-    let behind = RevSub { sub: segment.last().sub.checked_add(1)?, ..segment.last() };
-    Some(segment.footer.blocks.get(first + blocks.len()).map_or(behind, |block| block.first))
+    let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
+    Some(value_file.footer.blocks.get(first + blocks.len()).map_or(behind, |block| block.first))
 }

@@ -3,7 +3,7 @@
 //! The engine loads its own state this way when it is opened, and the snapshots that other members
 //! send. All functions block.
 //!
-//! Left out: the blocks of value segments. They are verified when they are read.
+//! Left out: the blocks of value files. They are verified when they are read.
 //!
 //! Worked example: a manifest says that its page file has the checksum 7. [`load_tree`] reads the
 //! file to its end, and refuses the tree if the checksum is 8.
@@ -159,20 +159,20 @@ impl IndexLoader {
     }
 }
 
-/// Opens a segment of a manifest. `before` is the segment before it.
-pub(crate) fn open_segment(
+/// Opens a value file of a manifest. `before` is the value file before it.
+pub(crate) fn open_value_file(
     disk: &dyn Disk,
     reference: FileRef,
     file: Arc<DataFile>,
     before: Option<&Sealed>,
 ) -> Result<Sealed, Fault> {
     let damaged = |cause| Fault::new(OPENING, Kind::Values.file(reference.id).to_string(), cause);
-    let segment = Sealed::open(disk, file)?;
-    if FileRef::of(&segment) != reference {
+    let value_file = Sealed::open(disk, file)?;
+    if FileRef::of(&value_file) != reference {
         return Err(damaged("it is another segment than the manifest names"));
     }
-    match before.is_some_and(|before| before.last() >= segment.first()) {
+    match before.is_some_and(|before| before.last() >= value_file.first()) {
         true => Err(damaged("its revisions overlap those of the segment before it")),
-        false => Ok(segment),
+        false => Ok(value_file),
     }
 }

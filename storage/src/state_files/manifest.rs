@@ -1,21 +1,21 @@
 //! The manifest: the file that lists the files of a state.
 //!
 //! ```text
-//! manifest   magic "HFMANIFS" | format u32 | segments u32 | id u64 | cluster u64
+//! manifest   magic "HFMANIFS" | format u32 | files u32 | id u64 | cluster u64
 //!            | mark: index u64, term u64, revision i64, compacted i64
 //!            | root: page u64, crc32 u32 | pages: id u64, length u64, crc32 u32
-//!            | per segment: id u64, length u64, footer crc32 u32
+//!            | per value file: id u64, length u64, footer crc32 u32
 //!            | only in format 2: change files u32, per file: id u64, length u64, crc32 u32
 //!            | zeros | crc32 u32        the length is a multiple of 4096
 //! ```
 //!
 //! The manifest's crc covers everything before it. The crc of the pages and of changes covers their
-//! whole file, and that of a segment covers its footer. So the manifest's crc identifies the whole
-//! state. A manifest without change files has format 1.
+//! whole file, and that of a value file covers its footer. So the manifest's crc identifies the
+//! whole state. A manifest without change files has format 1.
 //!
 //! Left out: the superblock, which says whose manifest counts.
 //!
-//! Worked example: a state has one value segment and a page file. Its manifest is one block long,
+//! Worked example: a state has one value file and a page file. Its manifest is one block long,
 //! and lists both with their lengths and checksums.
 
 use holdfast_core::id::{ClusterId, Index, Position, Revision, Term};
@@ -27,7 +27,7 @@ use crate::numbers::{Reader, put_i64, put_u32, put_u64};
 use crate::tree::PageRef;
 use crate::values::sealed::Sealed;
 
-/// The largest manifest that is accepted. It has room for three million segments.
+/// The largest manifest that is accepted. It has room for three million value files.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
 const MAGIC: &[u8; 8] = b"HFMANIFS";
@@ -41,7 +41,7 @@ pub(crate) struct Manifest {
     pub(crate) cluster: ClusterId,
     pub(crate) mark: Mark,
     pub(crate) index: IndexFiles,
-    pub(crate) segments: Vec<FileRef>,
+    pub(crate) value_files: Vec<FileRef>,
 }
 
 /// The files of a key tree: all pages of an earlier version, and the changes since, oldest first.
@@ -77,9 +77,9 @@ pub(crate) struct FileRef {
 }
 
 impl FileRef {
-    /// The reference to a sealed segment.
-    pub(crate) fn of(segment: &Sealed) -> FileRef {
-        FileRef { id: segment.footer.segment, len: segment.file.len, crc: segment.crc }
+    /// The reference to a sealed file.
+    pub(crate) fn of(value_file: &Sealed) -> FileRef {
+        FileRef { id: value_file.footer.file_id, len: value_file.file.len, crc: value_file.crc }
     }
 
     /// The file that it refers to.
@@ -105,13 +105,13 @@ impl Manifest {
         out.extend_from_slice(MAGIC);
         let changes = &self.index.changes;
         put_u32(&mut out, if changes.is_empty() { FORMAT_PAGES } else { FORMAT_CHANGES });
-        put_u32(&mut out, self.segments.len() as u32);
+        put_u32(&mut out, self.value_files.len() as u32);
         put_u64(&mut out, self.id);
         put_u64(&mut out, self.cluster.0);
         put_mark(&mut out, &self.mark);
         put_page(&mut out, self.index.root);
         self.index.pages.put(&mut out);
-        self.segments.iter().for_each(|segment| segment.put(&mut out));
+        self.value_files.iter().for_each(|value_file| value_file.put(&mut out));
         if !changes.is_empty() {
             put_u32(&mut out, changes.len() as u32);
             changes.iter().for_each(|file| file.put(&mut out));
@@ -143,20 +143,26 @@ impl Manifest {
     }
 
     fn fields(reader: &mut Reader<'_>, format: u32) -> Option<Manifest> {
-        let segments = reader.u32()?;
+        let value_files = reader.u32()?;
         let (id, cluster) = (reader.u64()?, ClusterId(reader.u64()?));
         let mark = take_mark(reader)?;
         let root = take_page(reader)?;
         let pages = FileRef::take(reader)?;
-        let segments = (0..segments).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
+        let value_files = (0..value_files).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
         let changes = if format == FORMAT_CHANGES { reader.u32()? } else { 0 };
         let changes = (0..changes).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
-        Some(Manifest { id, cluster, mark, index: IndexFiles { root, pages, changes }, segments })
+        Some(Manifest {
+            id,
+            cluster,
+            mark,
+            index: IndexFiles { root, pages, changes },
+            value_files,
+        })
     }
 
     /// All files of the state except the manifest itself, in the order in which they are sent.
     pub(crate) fn files(&self) -> impl Iterator<Item = DataFile> + '_ {
-        self.segments.iter().map(|file| file.file(Kind::Values)).chain(self.index.files())
+        self.value_files.iter().map(|file| file.file(Kind::Values)).chain(self.index.files())
     }
 }
 

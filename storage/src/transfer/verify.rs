@@ -3,7 +3,7 @@
 //! The work is done in steps on the disk's thread, so the driver never waits for it. The engine
 //! later uses the tree that was loaded here.
 //!
-//! Worked example: the first step reads the manifest. The next ones each open a value segment, or
+//! Worked example: the first step reads the manifest. The next ones each open a value file, or
 //! read some of its blocks. The last ones load the key tree.
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,7 +16,7 @@ use holdfast_core::store::Fault;
 use super::Context;
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{Disk, DiskOp, Job};
-use crate::state_files::load::{IndexLoader, load_manifest, open_segment};
+use crate::state_files::load::{IndexLoader, load_manifest, open_value_file};
 use crate::state_files::manifest::{FileRef, Manifest, ManifestRef};
 use crate::tree::Tree;
 use crate::values::block::Block;
@@ -28,7 +28,7 @@ pub(crate) struct Staged {
     pub(crate) manifest: Manifest,
     pub(crate) manifest_ref: ManifestRef,
     pub(crate) tree: Tree,
-    pub(crate) segments: Vec<Arc<Sealed>>,
+    pub(crate) value_files: Vec<Arc<Sealed>>,
     /// The files that this disk had before the transfer.
     pub(crate) held: Vec<Arc<DataFile>>,
 }
@@ -42,20 +42,21 @@ struct Verifier {
     meta: SnapshotMeta,
     files: Vec<DataFile>,
     held: Vec<Arc<DataFile>>,
-    /// The offered segments that belong to the durable state. They need not be read.
+    /// The offered value files that belong to the durable state. They need not be read.
     known: Vec<Arc<Sealed>>,
     /// The number of bytes to read at a time. A larger block is read as a whole.
     piece_bytes: usize,
     /// `None` before the first step.
     manifest: Option<(Manifest, ManifestRef)>,
-    segments: Vec<Arc<Sealed>>,
-    /// The next block of the last segment, and the totals before it, while that segment is read.
+    value_files: Vec<Arc<Sealed>>,
+    /// The next block of the last value file, and the totals before it, while that value file is
+    /// read.
     reading: Option<(usize, Totals)>,
     index: Option<IndexLoader>,
     outcome: Option<Result<Box<Staged>, Fault>>,
 }
 
-/// Totals over the blocks of a segment, as its footer states them.
+/// Totals over the blocks of a value file, as its footer states them.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Totals {
     records: u64,
@@ -84,10 +85,10 @@ impl Verification {
             meta: meta.clone(),
             files: files.to_vec(),
             held: held.to_vec(),
-            known: held.iter().filter_map(|file| context.segment(file)).collect(),
+            known: held.iter().filter_map(|file| context.value_file(file)).collect(),
             piece_bytes: context.piece_bytes,
             manifest: None,
-            segments: Vec::new(),
+            value_files: Vec::new(),
             reading: None,
             index: None,
             outcome: None,
@@ -125,7 +126,7 @@ impl Verifier {
             self.reading = self.read_blocks(block, totals)?;
             return Ok(None);
         }
-        if let Some(reference) = manifest.segments.get(self.segments.len()) {
+        if let Some(reference) = manifest.value_files.get(self.value_files.len()) {
             return self.open(*reference).map(|()| None);
         }
         let index = match &mut self.index {
@@ -138,7 +139,7 @@ impl Verifier {
             manifest: manifest.clone(),
             manifest_ref: *manifest_ref,
             tree,
-            segments: std::mem::take(&mut self.segments),
+            value_files: std::mem::take(&mut self.value_files),
             held: std::mem::take(&mut self.held),
         })))
     }
@@ -158,12 +159,12 @@ impl Verifier {
         Ok((manifest, reference))
     }
 
-    /// Opens the next segment.
+    /// Opens the next value file.
     fn open(&mut self, reference: FileRef) -> Result<(), Fault> {
-        let before = self.segments.last().map(|segment| &**segment);
+        let before = self.value_files.last().map(|value_file| &**value_file);
         let known = self.known.iter().find(|known| FileRef::of(known) == reference);
         if let Some(known) = known.filter(|known| follows(known, before)) {
-            self.segments.push(known.clone());
+            self.value_files.push(known.clone());
             return Ok(());
         }
         // Share the [`DataFile`] with the file's other readers, so that the file stays for all of
@@ -171,32 +172,32 @@ impl Verifier {
         let file = reference.file(Kind::Values);
         let held = self.held.iter().find(|held| ***held == file).cloned();
         let file = held.unwrap_or_else(|| Arc::new(file));
-        self.segments.push(Arc::new(open_segment(&*self.disk, reference, file, before)?));
+        self.value_files.push(Arc::new(open_value_file(&*self.disk, reference, file, before)?));
         self.reading = Some((0, Totals::default()));
         Ok(())
     }
 
-    /// Verifies some blocks of the last segment, from `first` on. Returns how to continue, unless
-    /// the segment ends with them.
+    /// Verifies some blocks of the last value file, from `first` on. Returns how to continue,
+    /// unless the value file ends with them.
     fn read_blocks(
         &self,
         first: usize,
         mut totals: Totals,
     ) -> Result<Option<(usize, Totals)>, Fault> {
-        let segment = self.segments.last().expect("a segment is read after it was opened");
-        let (footer, start) = (&segment.footer, segment.footer.blocks[first].offset);
+        let value_file = self.value_files.last().expect("a file is read after it was opened");
+        let (footer, start) = (&value_file.footer, value_file.footer.blocks[first].offset);
         let rest = &footer.blocks[first..];
         let end = |nth: usize| (rest[nth].offset - start) as usize + rest[nth].len as usize;
         let count = (1..rest.len()).take_while(|nth| end(*nth) <= self.piece_bytes).count() + 1;
         let mut bytes = vec![0; end(count - 1)];
-        let read = self.disk.read(&segment.file.name, start, &mut bytes);
-        read.map_err(|error| segment.damaged_block(first, &error))?;
+        let read = self.disk.read(&value_file.file.name, start, &mut bytes);
+        read.map_err(|error| value_file.damaged_block(first, &error))?;
         let mut bytes = Bytes::from(bytes);
         for (number, place) in (first..).zip(&rest[..count]) {
-            let block = segment.verify(number, bytes.split_to(place.len as usize))?;
+            let block = value_file.verify(number, bytes.split_to(place.len as usize))?;
             totals
                 .add(&block, place.first)
-                .map_err(|cause| segment.damaged_block(number, &cause))?;
+                .map_err(|cause| value_file.damaged_block(number, &cause))?;
         }
         if count < rest.len() {
             return Ok(Some((first + count, totals)));
@@ -232,8 +233,8 @@ impl Totals {
     }
 }
 
-fn follows(segment: &Sealed, before: Option<&Sealed>) -> bool {
-    before.is_none_or(|before| before.last() < segment.first())
+fn follows(value_file: &Sealed, before: Option<&Sealed>) -> bool {
+    before.is_none_or(|before| before.last() < value_file.first())
 }
 
 fn refused(cause: &str) -> Fault {

@@ -1,4 +1,4 @@
-//! The active segment: the records that are in memory and in the log, but in no value file yet.
+//! The active run: the records that are in memory and in the log, but in no value file yet.
 //!
 //! Records are in chunks of write-once slots behind `Arc`s. A single writer fills the slots. A
 //! reader has a [`Run`]: the chunks, and a range of ordinals whose slots were filled before the

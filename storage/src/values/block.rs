@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! record   crc32 u32 | main | sub | flags u8 | [prev main | prev sub] | kv length | kv bytes
-//! block    crc32 u32 | length u32 | segment u64 | number u32 | count u32
+//! block    crc32 u32 | length u32 | file id u64 | number u32 | count u32
 //!          | first main i64 | first sub u32 | expanded u32 | records …
 //! ```
 //!
 //! The numbers of a record are varints. Bit 0 of `flags` means "tombstone", bit 1 means "`prev` is
 //! known". A record's crc covers the rest of the record. A block's crc covers the rest of the
-//! block, which includes its length, segment and number. So a partly written block, or a block from
+//! block, which includes its length, file id and number. So a partly written block, or a block from
 //! another place or file, is detected. If `expanded` is not 0, the records are compressed, and have
 //! that many bytes. A [`Block`] in memory always has them expanded.
 //!
@@ -48,9 +48,9 @@ const HAS_PREV: u8 = 2;
 /// The expected address of a block, which its header must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockAddress {
-    /// The segment's id.
-    pub(crate) segment: u64,
-    /// The number of the block in the segment.
+    /// The file's id.
+    pub(crate) file_id: u64,
+    /// The number of the block in the file.
     pub(crate) number: u32,
     /// The revision of its first record.
     pub(crate) first: RevSub,
@@ -98,12 +98,12 @@ impl BlockBuilder {
     }
 
     /// The finished block; the builder is empty again.
-    pub(crate) fn finish(&mut self, segment: u64, number: u32) -> Block {
+    pub(crate) fn finish(&mut self, file_id: u64, number: u32) -> Block {
         let mut block = std::mem::take(&mut self.bytes);
         let mut header = Vec::with_capacity(BLOCK_HEADER);
         put_u32(&mut header, 0);
         put_u32(&mut header, u32::try_from(block.len()).expect("a record is far below 4 GiB"));
-        put_u64(&mut header, segment);
+        put_u64(&mut header, file_id);
         put_u32(&mut header, number);
         put_u32(&mut header, self.starts.len() as u32);
         put_i64(&mut header, self.first.main.0);
@@ -143,11 +143,11 @@ impl Block {
         }
         let mut read = || {
             let len = header.u32()? as usize;
-            let segment = header.u64()?;
+            let file_id = header.u64()?;
             let number = header.u32()?;
             let _count = header.u32()?;
             let first = RevSub::new(header.i64()?, header.u32()?);
-            Some((len, BlockAddress { segment, number, first }, header.u32()? as usize))
+            Some((len, BlockAddress { file_id, number, first }, header.u32()? as usize))
         };
         match read() {
             Some((len, found, expanded)) if len == bytes.len() && found == address => {
@@ -392,7 +392,7 @@ mod tests {
     }
 
     fn address(first: RevSub) -> BlockAddress {
-        BlockAddress { segment: 9, number: 2, first }
+        BlockAddress { file_id: 9, number: 2, first }
     }
 
     #[test]
@@ -440,7 +440,7 @@ mod tests {
             assert!(Block::verify(bad.into(), at).is_err(), "bit {bit}");
         }
         for wrong in [
-            BlockAddress { segment: 8, ..at },
+            BlockAddress { file_id: 8, ..at },
             BlockAddress { number: 3, ..at },
             BlockAddress { first: RevSub::new(4, 2), ..at },
         ] {

@@ -41,11 +41,11 @@ pub(crate) use shard::{ITEM_OVERHEAD, Item};
 const SHARD_BYTES: usize = 16 << 20;
 const SHARDS_MAX: usize = 256;
 
-/// Identifies a block of a value segment.
+/// Identifies a block of a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockId {
-    /// The id of the segment.
-    pub(crate) segment: u64,
+    /// The id of the file.
+    pub(crate) file_id: u64,
     /// The number of the block in it.
     pub(crate) number: u32,
 }
@@ -56,7 +56,7 @@ pub(crate) struct History(u32);
 
 impl History {
     fn block(self, id: BlockId) -> Key {
-        Key(id.segment, id.number, self.0 << 1)
+        Key(id.file_id, id.number, self.0 << 1)
     }
 
     fn record(self, at: RevSub) -> Key {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     fn id(number: i64) -> BlockId {
-        BlockId { segment: 1, number: number as u32 }
+        BlockId { file_id: 1, number: number as u32 }
     }
 
     fn has(cache: &ValueCache, history: History, main: i64) -> bool {

@@ -15,7 +15,7 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 /// The most blocks that are stored without an attempt.
 const SKIPPED_MAX: u32 = 64;
 
-/// Compresses the blocks of one segment.
+/// Compresses the blocks of one file.
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
     /// The blocks that are still to be skipped, and how many there were after the last failure.

@@ -1,4 +1,4 @@
-//! The footer of a value segment: the index of its blocks, and totals of its records.
+//! The footer of a value file: the index of its blocks, and totals of its records.
 //!
 //! The footer is everything behind the blocks. Its last part, of a fixed size, is the trailer.
 //!
@@ -6,13 +6,13 @@
 //! blocks …
 //! index     per block: offset u64 | length u32 | first main i64 | first sub u32
 //! zeros     so that the file's length is a multiple of 4096
-//! trailer   magic "HFVALUES" | format u32 | blocks u32 | segment u64 | index offset u64
+//! trailer   magic "HFVALUES" | format u32 | blocks u32 | file id u64 | index offset u64
 //!           | records u64 | tombstones u64 | kv bytes u64 | last main i64 | last sub u32
 //!           | crc32 u32
 //! ```
 //!
 //! The crc covers everything from the index on, except the crc itself. It includes the unique id of
-//! the segment. So manifests use it to identify the segment. The format is 2 if a block is
+//! the file. So manifests use it to identify the file. The format is 2 if a block is
 //! compressed, and 1 otherwise.
 //!
 //! Laws, checked when a footer is read:
@@ -48,7 +48,7 @@ pub(crate) struct BlockRef {
 /// The fields of a footer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footer {
-    pub(crate) segment: u64,
+    pub(crate) file_id: u64,
     pub(crate) blocks: Vec<BlockRef>,
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
@@ -109,7 +109,7 @@ impl Footer {
         out.extend_from_slice(MAGIC);
         put_u32(&mut out, if self.is_compressed { FORMAT_COMPRESSED } else { FORMAT_PLAIN });
         put_u32(&mut out, self.blocks.len() as u32);
-        put_u64(&mut out, self.segment);
+        put_u64(&mut out, self.file_id);
         put_u64(&mut out, index_offset);
         put_u64(&mut out, self.records);
         put_u64(&mut out, self.tombstones);
@@ -147,11 +147,11 @@ impl Footer {
         tail.take(8)?;
         let is_compressed = tail.u32()? == FORMAT_COMPRESSED;
         tail.u32()?;
-        let segment = tail.u64()?;
+        let file_id = tail.u64()?;
         tail.u64()?;
         let (records, tombstones, kv_bytes) = (tail.u64()?, tail.u64()?, tail.u64()?);
         let last = RevSub::new(tail.i64()?, tail.u32()?);
-        Some(Footer { segment, blocks, records, tombstones, kv_bytes, last, is_compressed })
+        Some(Footer { file_id, blocks, records, tombstones, kv_bytes, last, is_compressed })
     }
 
     fn check(&self, index_offset: u64) -> Result<(), &'static str> {

@@ -1,4 +1,4 @@
-//! Reads a sealed value segment: a complete file that never changes.
+//! Reads a sealed value file: a complete file that never changes.
 //!
 //! Opening reads and verifies the footer. Each block is verified every time it is read from the
 //! disk, because the system may have dropped a verified page from its cache and read it again.
@@ -42,7 +42,7 @@ impl Source {
     }
 }
 
-/// A sealed segment.
+/// A sealed file.
 #[derive(Debug)]
 pub(crate) struct Sealed {
     pub(crate) file: Arc<DataFile>,
@@ -62,7 +62,7 @@ impl Sealed {
         let mut bytes = vec![0; (file.len - trailer.index_offset) as usize];
         disk.read(&file.name, trailer.index_offset, &mut bytes).map_err(|error| damaged(&error))?;
         let (footer, crc) = Footer::decode(&bytes, trailer).map_err(|cause| damaged(&cause))?;
-        match file.id() == Some(footer.segment) {
+        match file.id() == Some(footer.file_id) {
             true => Ok(Sealed { file, footer, crc }),
             false => Err(damaged(&"the segment is another one than its name says")),
         }
@@ -88,7 +88,7 @@ impl Sealed {
         Some(self.block_id(self.footer.block_of(at)?))
     }
 
-    /// Reads a block of this segment for the record at `wanted`, and offers it to the cache.
+    /// Reads a block of this file for the record at `wanted`, and offers it to the cache.
     pub(crate) fn load(
         &self,
         source: &Source,
@@ -105,7 +105,7 @@ impl Sealed {
         Ok(block)
     }
 
-    /// Tells the disk that a block of this segment will be read soon. Returns its length.
+    /// Tells the disk that a block of this file will be read soon. Returns its length.
     pub(crate) fn expect(&self, source: &Source, block: BlockId) -> usize {
         let BlockRef { offset, len, .. } = self.footer.blocks[block.number as usize];
         source.disk.expect_read(&self.file.name, offset, len as usize);
@@ -114,7 +114,7 @@ impl Sealed {
 
     /// The id of the block with this number.
     pub(crate) fn block_id(&self, number: usize) -> BlockId {
-        BlockId { segment: self.footer.segment, number: number as u32 }
+        BlockId { file_id: self.footer.file_id, number: number as u32 }
     }
 
     /// Visits the records from `from` on. Returns whether `visit` broke. Reads larger and larger
@@ -184,7 +184,7 @@ impl Sealed {
     /// Verifies `bytes` as block `number`.
     pub(crate) fn verify(&self, number: usize, bytes: Bytes) -> Result<Block, Fault> {
         let first = self.footer.blocks[number].first;
-        let address = BlockAddress { segment: self.footer.segment, number: number as u32, first };
+        let address = BlockAddress { file_id: self.footer.file_id, number: number as u32, first };
         Block::verify(bytes, address).map_err(|cause| self.damaged_block(number, &cause))
     }
 

@@ -1,8 +1,8 @@
-//! Encodes records as the bytes of a value segment, piece by piece.
+//! Encodes records as the bytes of a value file, piece by piece.
 //!
-//! A piece begins with [`SegmentWriter::resume`] and ends with [`SegmentWriter::pause`]. Its length
-//! is a multiple of the disk's block. The writer keeps the remaining bytes for the next piece. The
-//! caller decides when a piece is long enough.
+//! A piece begins with [`ValueFileWriter::resume`] and ends with [`ValueFileWriter::pause`]. Its
+//! length is a multiple of the disk's block. The writer keeps the remaining bytes for the next
+//! piece. The caller decides when a piece is long enough.
 //!
 //! Worked example: records of 10, 10 and 60 KiB give three blocks with one record each, because the
 //! first two together would exceed 16 KiB. The index and the trailer follow.
@@ -19,9 +19,9 @@ use super::sealed::Sealed;
 use crate::data_files::{DataFile, Formats};
 use crate::disk::{BLOCK, Buffer, FileName};
 
-/// A segment that is being written.
+/// A file that is being written.
 #[derive(Debug)]
-pub(crate) struct SegmentWriter {
+pub(crate) struct ValueFileWriter {
     builder: BlockBuilder,
     /// `None` if no block may be compressed.
     compressor: Option<Compressor>,
@@ -32,13 +32,13 @@ pub(crate) struct SegmentWriter {
     crc: Option<u32>,
 }
 
-impl SegmentWriter {
-    /// Begins segment `id`. Its blocks are closed before they would exceed `block_bytes`.
-    pub(crate) fn new(id: u64, block_bytes: usize, formats: Formats) -> SegmentWriter {
-        SegmentWriter {
+impl ValueFileWriter {
+    /// Begins file `id`. Its blocks are closed before they would exceed `block_bytes`.
+    pub(crate) fn new(id: u64, block_bytes: usize, formats: Formats) -> ValueFileWriter {
+        ValueFileWriter {
             builder: BlockBuilder::new(block_bytes),
             compressor: (formats == Formats::Newest).then(Compressor::default),
-            footer: Footer { segment: id, ..Footer::default() },
+            footer: Footer { file_id: id, ..Footer::default() },
             rest: Vec::new(),
             written: 0,
             crc: None,
@@ -68,7 +68,7 @@ impl SegmentWriter {
         complete
     }
 
-    /// Ends the segment. It must have a record. Returns the last block.
+    /// Ends the file. It must have a record. Returns the last block.
     pub(crate) fn close(&mut self, out: &mut Buffer) -> (BlockId, Block) {
         let last = self.end_block(out);
         let (bytes, crc) = self.footer.encode();
@@ -88,7 +88,7 @@ impl SegmentWriter {
         self.crc.is_some()
     }
 
-    /// The segment that was written.
+    /// The file that was written.
     pub(crate) fn finish(self, name: FileName) -> Sealed {
         let crc = self.crc.expect("finish follows the last piece");
         let file = Arc::new(DataFile { name, len: self.written });
@@ -98,8 +98,8 @@ impl SegmentWriter {
     fn end_block(&mut self, out: &mut Buffer) -> (BlockId, Block) {
         let first = self.builder.first().expect("a block is ended when it holds a record");
         let number = self.footer.blocks.len() as u32;
-        let segment = self.footer.segment;
-        let block = self.builder.finish(segment, number);
+        let file_id = self.footer.file_id;
+        let block = self.builder.finish(file_id, number);
         let (start, records) = (out.len(), &block.bytes()[BLOCK_HEADER..]);
         match self.compressor.as_mut().and_then(|compressor| compressor.compress(records)) {
             Some(compressed) => {
@@ -111,6 +111,6 @@ impl SegmentWriter {
         }
         let (offset, len) = (self.written + start as u64, (out.len() - start) as u32);
         self.footer.blocks.push(BlockRef { offset, len, first });
-        (BlockId { segment, number }, block)
+        (BlockId { file_id, number }, block)
     }
 }

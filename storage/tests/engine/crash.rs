@@ -63,18 +63,18 @@ fn everything_is_read_back_from_a_checkpoint_alone() {
 }
 
 #[test]
-fn a_checkpoint_without_new_records_writes_no_segment() {
+fn a_checkpoint_without_new_records_writes_no_value_file() {
     let rng = &mut Rng::new(5);
     let mut rig = Rig::new(1, rng);
     rig.absorb(rng);
     rig.checkpoint();
-    let segments = |rig: &Rig| rig.disk.names().iter().filter(|n| n.ends_with("values")).count();
-    let before = segments(&rig);
+    let value_files = |rig: &Rig| rig.disk.names().iter().filter(|n| n.ends_with("values")).count();
+    let before = value_files(&rig);
     for _ in 0..3 {
         rig.checkpoint();
         rig.assert_no_leftovers();
     }
-    assert_eq!(segments(&rig), before);
+    assert_eq!(value_files(&rig), before);
 }
 
 #[test]

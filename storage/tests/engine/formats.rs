@@ -15,7 +15,7 @@ use holdfast_storage::engine::{Engine, EngineOptions, Formats};
 use super::rig::Rig;
 use super::twin::scan;
 
-/// The data folder of a member of the first release: superblock 2, manifest 1, value segments 1.
+/// A data folder in the oldest formats of the state: superblock 2, manifest 1, value file 1.
 /// `gone` was put and deleted, then `key-N` was put for N from 1 on, with `value N ` 3N times.
 fn first_release() -> Image {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/manifest1");

@@ -43,5 +43,5 @@ fn a_real_directory_keeps_the_state() {
     let disk = Arc::new(FileDisk::open(&dir).expect("the directory is free again"));
     twin.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
-    assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four segments: {files:?}");
+    assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four value files: {files:?}");
 }

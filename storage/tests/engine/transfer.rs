@@ -244,7 +244,7 @@ fn the_sender_keeps_the_files_it_sends_and_not_longer() {
 }
 
 #[test]
-fn a_broken_transfer_goes_on_where_it_was_and_shared_segments_are_not_sent() {
+fn a_broken_transfer_goes_on_where_it_was_and_shared_value_files_are_not_sent() {
     let rng = &mut Rng::new(51);
     let mut pair = Pair::new(rng);
     pair.ship(5);
@@ -288,10 +288,10 @@ fn pages_that_both_members_have_are_not_sent_again() {
     pair.rigs[1].crash(rng);
 }
 
-/// A segment that both members have is not sent. If the receiver does not need it for its own state
-/// any more, the file must stay nevertheless, because the snapshot needs it.
+/// A value file that both members have is not sent. If the receiver does not need it for its own
+/// state any more, the file must stay nevertheless, because the snapshot needs it.
 #[test]
-fn a_segment_that_is_not_sent_stays_while_the_receiver_reclaims() {
+fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
     for seed in 0..20 {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);

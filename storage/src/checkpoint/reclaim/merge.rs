@@ -1,12 +1,12 @@
-//! Chooses value segments that a checkpoint writes again as one, with all their records.
+//! Chooses the value files that a checkpoint merges into one, with all their records.
 //!
-//! A member with few writes makes a small segment at each checkpoint. Eight neighbours become one
+//! A member with few writes makes a small file at each checkpoint. Eight neighbours become one
 //! when they are small and of similar size. So the number of files follows the size of the data.
 //!
-//! Law: a merged segment is at least four times as large as each of its parts. So a record is
+//! Law: a merged file is at least four times as large as each of its parts. So a record is
 //! merged only a few times.
 //!
-//! Worked example, in MiB: of the segments 64, 8, 1, 1, 1, 1, 1, 1, 1, none are merged. After the
+//! Worked example, in MiB: of the files 64, 8, 1, 1, 1, 1, 1, 1, 1, none are merged. After the
 //! next one of 1 MiB, the last eight become one.
 
 use std::ops::Range;
@@ -15,24 +15,24 @@ use std::sync::Arc;
 use crate::data_files::Formats;
 use crate::values::sealed::Sealed;
 
-/// The number of segments that become one.
+/// The number of files that become one.
 const TOGETHER: usize = 8;
 
-/// The segments to write again, if there are any. Their records have at most `bytes_max` bytes,
-/// unless it is a single segment that other members cannot read.
+/// The files to write again, if there are any. Their records have at most `bytes_max` bytes,
+/// unless it is a single file that other members cannot read.
 pub(crate) fn choose(
-    segments: &[Arc<Sealed>],
+    value_files: &[Arc<Sealed>],
     bytes_max: u64,
     formats: Formats,
 ) -> Option<Range<usize>> {
-    let sizes: Vec<u64> = segments.iter().map(|segment| segment.footer.kv_bytes).collect();
+    let sizes: Vec<u64> = value_files.iter().map(|value_file| value_file.footer.kv_bytes).collect();
     let is_unreadable =
-        |at: &usize| formats == Formats::First && segments[*at].footer.is_compressed;
-    let Some(first) = (0..segments.len()).find(is_unreadable) else {
+        |at: &usize| formats == Formats::First && value_files[*at].footer.is_compressed;
+    let Some(first) = (0..value_files.len()).find(is_unreadable) else {
         return small_group(&sizes, bytes_max / (2 * TOGETHER as u64));
     };
     let mut bytes = sizes[first];
-    let more = (first + 1..segments.len()).take_while(|at| {
+    let more = (first + 1..value_files.len()).take_while(|at| {
         bytes += sizes[*at];
         is_unreadable(at) && bytes <= bytes_max
     });
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_segments_stay_few_and_are_seldom_written_again() {
+    fn small_value_files_stay_few_and_are_seldom_written_again() {
         let (mut sizes, mut written) = (vec![5000], 0);
         for _ in 0..10_000 {
             sizes.push(1);

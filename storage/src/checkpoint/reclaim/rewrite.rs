@@ -1,4 +1,4 @@
-//! Writes the readable records of some segments to one new segment.
+//! Writes the readable records of some files to one new file.
 //!
 //! Worked example: there are `r2.0`, `r3.0`, `r5.0` and `r6.0`. The bound is `r6.0`, and `r3.0` can
 //! be read, too. Then `r3.0` and `r6.0` are written.
@@ -13,23 +13,23 @@ use crate::disk::{Buffer, FileName};
 use crate::sizes::Sizes;
 use crate::values::Values;
 use crate::values::sealed::Sealed;
-use crate::values::writer::SegmentWriter;
+use crate::values::writer::ValueFileWriter;
 
-/// A segment that is being rewritten.
+/// A file that is being rewritten.
 pub(crate) struct Rewriting {
-    /// The position of the new segment among those that stay.
+    /// The position of the new file among those that stay.
     pub(crate) position: usize,
     old: Values,
     readable: Readable,
     next: RevSub,
     sizes: Sizes,
-    writer: SegmentWriter,
+    writer: ValueFileWriter,
 }
 
 impl Rewriting {
-    /// Begins a segment that will be at `position`. At least one record of `old` must be readable.
+    /// Begins a file that will be at `position`. At least one record of `old` must be readable.
     pub(crate) fn new(
-        writer: SegmentWriter,
+        writer: ValueFileWriter,
         position: usize,
         old: Values,
         readable: Readable,
@@ -72,7 +72,7 @@ impl Rewriting {
         Ok(writer.pause(out))
     }
 
-    /// The segment that was written.
+    /// The file that was written.
     pub(crate) fn finish(self, name: FileName) -> Sealed {
         self.writer.finish(name)
     }
