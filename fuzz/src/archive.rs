@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_archive::name::{Name, Owner};
-use holdfast_archive::piece::{Dated, Segment, fuzz_segment};
+use holdfast_archive::piece::{Dated, Piece, fuzz_piece};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{ClusterId, Position};
@@ -13,7 +13,7 @@ use crate::patch::patched;
 pub fn archive(data: &[u8]) {
     let mut files = vec![piece()];
     patched(&mut files, data);
-    files.into_iter().for_each(fuzz_segment);
+    files.into_iter().for_each(fuzz_piece);
     if let Ok(text) = str::from_utf8(data) {
         let names = [
             Name::parse(text).map(|name| name.to_string()),
@@ -31,5 +31,5 @@ fn piece() -> Vec<u8> {
         Dated { entry, time: Time(index) }
     });
     let (cluster, before) = (ClusterId(1), Position::new(4, 2));
-    Segment { cluster, before, entries: entries.collect() }.encode().to_vec()
+    Piece { cluster, before, entries: entries.collect() }.encode().to_vec()
 }

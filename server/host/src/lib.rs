@@ -14,6 +14,7 @@ pub mod go_notation;
 pub mod http;
 pub mod logging;
 pub mod metrics;
+mod old_paths;
 pub mod restore;
 #[cfg(test)]
 mod scratch;

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_archive::history::{Object, Plan};
-use holdfast_archive::piece::Segment;
+use holdfast_archive::piece::Piece;
 use holdfast_bolt::ReadAt;
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
@@ -75,7 +75,7 @@ pub fn take_base(
 /// The log of an archive after a snapshot.
 pub struct Logs<'a> {
     /// Reads a piece of the log.
-    pub segment: &'a dyn Fn(&Object) -> Result<Segment, String>,
+    pub segment: &'a dyn Fn(&Object) -> Result<Piece, String>,
     /// The pieces, and the snapshot.
     pub plan: &'a Plan,
     /// The place in the log at which to stop.
@@ -107,7 +107,7 @@ impl Logs<'_> {
         store: &mut impl Store,
         progress: &mut Progress<'_>,
     ) -> Result<LogReplay, String> {
-        let Logs { segment, plan, until } = self;
+        let Logs { segment: read, plan, until } = self;
         let base = plan.base.name.end().at;
         if (state.consistent_index, state.term) != (base.index.0, base.term.0) {
             return Err(format!("{}: its index and term do not match its name", plan.base.name));
@@ -117,8 +117,8 @@ impl Logs<'_> {
         let mut past = LogReplay::new(base, *until);
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
-            let segment = segment(log)?;
-            let is_reached = past.apply(&segment, &mut site);
+            let piece = read(log)?;
+            let is_reached = past.apply(&piece, &mut site);
             if is_reached.map_err(|why| format!("{}: {why}", log.name))? {
                 break;
             }

@@ -22,7 +22,7 @@ use holdfast_archive::archiver::{Done, Order, Pace};
 use holdfast_archive::catalog::{Catalog, Listing};
 use holdfast_archive::history::{History, Object, Plan, Retention, Target};
 use holdfast_archive::name::{BASES, Content, Name, Owner, Timeline};
-use holdfast_archive::piece::Segment;
+use holdfast_archive::piece::Piece;
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Member;
@@ -711,8 +711,8 @@ fn catalog(objects: &Objects) -> Catalog {
     Catalog::new(Listing { objects, owners: Vec::new() })
 }
 
-fn segment(objects: &Objects, log: &Object) -> Result<Segment, String> {
-    let segment = Segment::decode(&objects[&log.name.to_string()].1)?;
+fn segment(objects: &Objects, log: &Object) -> Result<Piece, String> {
+    let segment = Piece::decode(&objects[&log.name.to_string()].1)?;
     segment.is(&log.name).then_some(segment).ok_or("it has another name".to_owned())
 }
 

@@ -49,7 +49,7 @@ use cleaning::Cleaning;
 use completion::Completion;
 use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
-use pieces::Piece;
+use pieces::OpenPiece;
 use timelines::Timelines;
 
 /// The archive's state, as the member that writes it knows it.
@@ -63,7 +63,7 @@ struct Charge {
     /// Bytes of the log after that snapshot.
     log_bytes: u64,
     /// The last object of the log, while it can still grow.
-    piece: Option<Piece>,
+    piece: Option<OpenPiece>,
     /// The archive's objects, if some of them lie beyond entries that it lacks.
     ahead: Option<History>,
 }
@@ -523,7 +523,7 @@ impl Archiver {
         let since = self.backlog.since(self.archived()).unwrap_or(now);
         self.backlog.forget(upto);
         let piece = self.charge.as_ref().and_then(|charge| charge.piece.as_ref());
-        if piece.map_or(self.archived(), Piece::last) >= self.backlog.before().index {
+        if piece.map_or(self.archived(), OpenPiece::last) >= self.backlog.before().index {
             return;
         }
         if self.leads && self.has_base() {

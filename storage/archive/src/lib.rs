@@ -3,7 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`name`] | the names of the objects |
-//! | [`segment`] | the format of a piece of the log |
+//! | [`piece`] | the format of a piece of the log |
 //! | [`history`] | which objects of a timeline restore a moment, and which are no longer needed |
 //! | [`catalog`] | all timelines, and which one has a moment |
 //! | [`archiver`] | when a member writes which object |

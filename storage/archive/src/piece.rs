@@ -38,9 +38,9 @@ impl Dated {
     }
 }
 
-/// Consecutive entries.
+/// A piece of the log: consecutive entries that the archive stores as one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Segment {
+pub struct Piece {
     /// The cluster that wrote the log.
     pub cluster: ClusterId,
     /// The entry before the first one.
@@ -49,21 +49,21 @@ pub struct Segment {
     pub entries: Vec<Dated>,
 }
 
-impl Segment {
+impl Piece {
     /// Whether the first and the last entry are those in `name`.
     pub fn is(&self, name: &Name) -> bool {
         let last = self.entries.last().map(|last| last.entry.at);
         matches!(name.content, Content::Log { first, end } if first == self.before.index.next() && last == Some(end.at))
     }
 
-    /// Encodes the segment as an object.
+    /// Encodes the piece as an object.
     pub fn encode(&self) -> Bytes {
         let data: usize =
             self.entries.iter().map(|dated| dated.entry.data.len() + ENTRY_HEAD).sum();
         let mut to = BytesMut::with_capacity(HEAD + data + SUM);
         to.put_slice(MAGIC);
         to.put_u32_le(FORMAT);
-        to.put_u32_le(u32::try_from(self.entries.len()).expect("a segment has few entries"));
+        to.put_u32_le(u32::try_from(self.entries.len()).expect("a piece has few entries"));
         to.put_u64_le(self.cluster.0);
         to.put_u64_le(self.before.index.0);
         to.put_u64_le(self.before.term.0);
@@ -83,7 +83,7 @@ impl Segment {
     ///
     /// # Errors
     /// It is torn, damaged, or of another version. The text says which.
-    pub fn decode(bytes: &Bytes) -> Result<Segment, String> {
+    pub fn decode(bytes: &Bytes) -> Result<Piece, String> {
         let damaged = |why: &str| Err(format!("it is damaged: {why}"));
         if bytes.len() < HEAD + SUM || !bytes.starts_with(MAGIC) {
             return damaged("it does not begin as a piece of a log");
@@ -131,7 +131,7 @@ impl Segment {
         if at != end {
             return damaged("something follows its last entry");
         }
-        Ok(Segment { cluster, before, entries })
+        Ok(Piece { cluster, before, entries })
     }
 }
 
@@ -139,14 +139,14 @@ impl Segment {
 ///
 /// # Panics
 /// If an accepted piece, encoded again, has other bytes.
-pub fn fuzz_segment(mut object: Vec<u8>) {
+pub fn fuzz_piece(mut object: Vec<u8>) {
     if let Some(end) = object.len().checked_sub(SUM) {
         let sum = Sha256::digest(&object[..end]);
         object[end..].copy_from_slice(&sum);
     }
     let object = Bytes::from(object);
-    if let Ok(segment) = Segment::decode(&object) {
-        assert_eq!(segment.encode(), object);
+    if let Ok(piece) = Piece::decode(&object) {
+        assert_eq!(piece.encode(), object);
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    fn segments() -> impl Strategy<Value = Segment> {
+    fn pieces() -> impl Strategy<Value = Piece> {
         let entry = (1_u64..9, 0_u64..99, 0_usize..3, vec(any::<u8>(), 0..40));
         (0_u64..1 << 40, vec(entry, 1..8)).prop_map(|(before, entries)| {
             let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
@@ -172,7 +172,7 @@ mod tests {
                     time: Time(time),
                 }
             });
-            Segment {
+            Piece {
                 cluster: ClusterId(7),
                 before: Position::new(before, 1),
                 entries: entries.collect(),
@@ -184,19 +184,19 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_segment_is_read_back(segment in segments()) {
-            prop_assert_eq!(Segment::decode(&segment.encode()), Ok(segment));
+        fn a_piece_is_read_back(piece in pieces()) {
+            prop_assert_eq!(Piece::decode(&piece.encode()), Ok(piece));
         }
 
         #[test]
-        fn what_was_changed_or_cut_off_is_refused(segment in segments(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
-            let mut bytes = segment.encode().to_vec();
+        fn what_was_changed_or_cut_off_is_refused(piece in pieces(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
+            let mut bytes = piece.encode().to_vec();
             let place = place.index(bytes.len());
             match cut {
                 true => bytes.truncate(place),
                 false => bytes[place] ^= 1,
             }
-            prop_assert!(Segment::decode(&bytes.into()).is_err());
+            prop_assert!(Piece::decode(&bytes.into()).is_err());
         }
 
         #[test]
@@ -206,11 +206,11 @@ mod tests {
             head.extend(count.to_le_bytes());
             head.append(&mut bytes);
             head.extend(Sha256::digest(&head));
-            let _ = Segment::decode(&head.into());
+            let _ = Piece::decode(&head.into());
         }
     }
 
-    /// Every release must read format 1. The first release has written this object.
+    /// Format 1 must stay readable, so these bytes never change.
     #[test]
     fn format_1_is_read() {
         let fixture = "48464152434c4f4701000000010000000900000000000000020000000000000001000000000000000200000000000000\
@@ -221,8 +221,8 @@ mod tests {
         let at = Position::new(3, 2);
         let entry = Entry { at, kind: EntryKind::Normal, data: Bytes::from_static(b"ab") };
         let entries = vec![Dated { entry, time: Time(5) }];
-        let segment = Segment { cluster: ClusterId(9), before: Position::new(2, 1), entries };
+        let piece = Piece { cluster: ClusterId(9), before: Position::new(2, 1), entries };
         let object = Bytes::from(bytes.expect("it is hexadecimal"));
-        assert_eq!(Segment::decode(&object), Ok(segment));
+        assert_eq!(Piece::decode(&object), Ok(piece));
     }
 }

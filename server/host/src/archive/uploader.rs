@@ -152,8 +152,8 @@ impl Work {
             Order::Survey(scope) => {
                 Done::Surveyed(self.told(Topic::Listings, self.folder.survey(scope).await))
             }
-            Order::Write { name, segment, replaces } => {
-                let written = self.write(&name, segment.encode()).await;
+            Order::Write { name, segment: piece, replaces } => {
+                let written = self.write(&name, piece.encode()).await;
                 return self.replace(written, replaces.as_slice()).await;
             }
             Order::Complete { name, replaces } => {

@@ -15,7 +15,7 @@ use holdfast_archive::catalog::Catalog;
 use holdfast_archive::history::dates::Located;
 use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
 use holdfast_archive::name::{Content, Timeline};
-use holdfast_archive::piece::Segment;
+use holdfast_archive::piece::Piece;
 use holdfast_archive::time::Time;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
@@ -111,7 +111,7 @@ impl Archived {
     pub(crate) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
         let history = self.catalog.history(plan.base.name.timeline).expect("it has made the plan");
         let located =
-            history.locate(time, holdfast_member::archive::wall_clock(), &|log| self.segment(log));
+            history.locate(time, holdfast_member::archive::wall_clock(), &|log| self.piece(log));
         located.map_err(|why| format!("the archive cannot restore that: {why}"))
     }
 
@@ -234,8 +234,8 @@ impl Archived {
     ///
     /// # Errors
     /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
-    pub fn segment(&self, log: &Object) -> Result<Segment, String> {
-        let read = self.read_segment(log);
+    pub fn piece(&self, log: &Object) -> Result<Piece, String> {
+        let read = self.read_piece(log);
         if read.is_ok() {
             return read;
         }
@@ -250,22 +250,22 @@ impl Archived {
         };
         let longer = found.iter().find(replaces).map(|found| found.object);
         self.found.borrow_mut().extend(found);
-        longer.map_or(read, |longer| self.read_segment(&longer))
+        longer.map_or(read, |longer| self.read_piece(&longer))
     }
 
-    fn read_segment(&self, log: &Object) -> Result<Segment, String> {
+    fn read_piece(&self, log: &Object) -> Result<Piece, String> {
         let failed = |why: String| format!("{}: {why}", log.name);
         let mut bytes =
             Vec::with_capacity(usize::try_from(log.bytes).unwrap_or(0).min(PIECE_BYTES));
         self.content(log)?.read_to_end(&mut bytes).map_err(|error| failed(error.to_string()))?;
-        let segment = Segment::decode(&Bytes::from(bytes)).map_err(failed)?;
-        if segment.cluster != self.cluster {
-            return Err(failed(format!("it is of another cluster, {:x}", segment.cluster.0)));
+        let piece = Piece::decode(&Bytes::from(bytes)).map_err(failed)?;
+        if piece.cluster != self.cluster {
+            return Err(failed(format!("it is of another cluster, {:x}", piece.cluster.0)));
         }
-        if !segment.is(&log.name) {
+        if !piece.is(&log.name) {
             return Err(failed("its entries do not match its name".to_owned()));
         }
-        Ok(segment)
+        Ok(piece)
     }
 
     fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, String> {
@@ -325,8 +325,8 @@ impl RestoredState {
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<LogReplay, String> {
-        let segment = |log: &Object| archived.segment(log);
-        let logs = Logs { segment: &segment, plan, until };
+        let piece = |log: &Object| archived.piece(log);
+        let logs = Logs { segment: &piece, plan, until };
         logs.replay((limits, AT), &self.state, &mut self.store, progress)
     }
 }

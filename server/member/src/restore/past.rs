@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_archive::piece::{Dated, Segment};
+use holdfast_archive::piece::{Dated, Piece};
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::{LeaseNote, Op};
 use holdfast_core::entry::{EntryKind, codec};
@@ -72,11 +72,11 @@ impl LogReplay {
     /// The piece does not follow what was applied, or cannot be read, or the disk fails.
     pub fn apply(
         &mut self,
-        segment: &Segment,
+        piece: &Piece,
         site: &mut Site<'_, impl Store>,
     ) -> Result<bool, String> {
-        let mut before = segment.before;
-        for dated in &segment.entries {
+        let mut before = piece.before;
+        for dated in &piece.entries {
             let at = dated.entry.at;
             if at.index > self.last.index {
                 if before != self.last {

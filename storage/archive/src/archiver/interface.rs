@@ -10,7 +10,7 @@ use holdfast_core::time::Instant;
 
 use crate::catalog::Listing;
 use crate::name::{Moment, Name, Owner, Timeline};
-use crate::piece::Segment;
+use crate::piece::Piece;
 use crate::time::Time;
 
 /// The archiver's pauses and sizes.
@@ -89,7 +89,7 @@ pub enum Order {
         /// Its name.
         name: Name,
         /// Its content.
-        segment: Segment,
+        segment: Piece,
         /// The object to remove.
         replaces: Option<Name>,
     },

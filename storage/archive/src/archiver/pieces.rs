@@ -17,15 +17,15 @@ use holdfast_core::time::Instant;
 
 use super::{Archiver, Order, Question, UnderWay};
 use crate::name::{Content, Moment, Name};
-use crate::piece::{Dated, ENTRY_HEAD, Segment};
+use crate::piece::{Dated, ENTRY_HEAD, Piece};
 
 /// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
 const READS_MAX: u32 = 6;
 
-/// The last object of the log.
+/// The last piece of the log, which can still grow.
 #[derive(Debug)]
-pub(super) struct Piece {
-    segment: Segment,
+pub(super) struct OpenPiece {
+    content: Piece,
     /// The moment after its last entry.
     end: Moment,
     /// The size of its entries.
@@ -37,7 +37,7 @@ pub(super) struct Piece {
     versions: u32,
 }
 
-impl Piece {
+impl OpenPiece {
     pub(super) fn last(&self) -> Index {
         self.end.at.index
     }
@@ -48,11 +48,11 @@ impl Archiver {
     pub(super) fn write(&mut self, durable: Index) -> Option<Order> {
         let piece = self.charge.as_ref()?.piece.as_ref();
         if let Some(piece) = piece.filter(|piece| piece.last() > self.archived()) {
-            let first = piece.segment.before.index.next();
+            let first = piece.content.before.index.next();
             let name = self.name(Content::Log { first, end: piece.end });
-            let (segment, replaces) = (piece.segment.clone(), piece.stored.map(|(name, _)| name));
+            let (content, replaces) = (piece.content.clone(), piece.stored.map(|(name, _)| name));
             self.under_way = Some(UnderWay::Write(name));
-            return Some(Order::Write { name, segment, replaces });
+            return Some(Order::Write { name, segment: content, replaces });
         }
         let (from, upto) = (self.archived().next(), durable.min(self.backlog.last().index));
         if from <= upto {
@@ -91,10 +91,10 @@ impl Archiver {
         let mut entries = self.dated(entries);
         let last = entries.last().expect("the note is among them");
         let end = Moment { at: last.entry.at, revision, time: last.time };
-        let segment = Segment { cluster: self.cluster, before, entries: Vec::new() };
-        let new = Piece { segment, end, bytes: 0, is_full: false, stored: None, versions: 0 };
+        let content = Piece { cluster: self.cluster, before, entries: Vec::new() };
+        let new = OpenPiece { content, end, bytes: 0, is_full: false, stored: None, versions: 0 };
         let piece = self.charge.as_mut().expect("it was checked").piece.get_or_insert(new);
-        piece.segment.entries.append(&mut entries);
+        piece.content.entries.append(&mut entries);
         (piece.end, piece.bytes) = (end, piece.bytes + bytes);
         piece.is_full = end.at.index < upto || piece.bytes >= self.pace.piece_bytes;
     }

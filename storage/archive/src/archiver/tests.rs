@@ -9,7 +9,7 @@ use super::timelines::LISTINGS_MIN;
 use super::*;
 use crate::catalog::{Catalog, Listing};
 use crate::history::{Object, Target};
-use crate::piece::Segment;
+use crate::piece::Piece;
 
 mod queue;
 mod without_log;
@@ -30,7 +30,7 @@ const PACE: Pace = Pace {
 /// The object store, and the log that all members apply.
 #[derive(Default)]
 struct Place {
-    objects: BTreeMap<String, (Object, Option<Segment>)>,
+    objects: BTreeMap<String, (Object, Option<Piece>)>,
     owners: Vec<Owner>,
     log: Vec<Entry>,
     seconds: u64,
@@ -68,9 +68,9 @@ impl Place {
         self.log.push(Entry { at, kind: EntryKind::Normal, data });
     }
 
-    fn put(&mut self, name: Name, bytes: u64, segment: Option<Segment>) {
+    fn put(&mut self, name: Name, bytes: u64, piece: Option<Piece>) {
         let object = Object { name, bytes, written: self.time() };
-        self.objects.insert(name.to_string(), (object, segment));
+        self.objects.insert(name.to_string(), (object, piece));
     }
 
     fn listed(&self, after: Option<(Timeline, Index)>) -> Listing {
@@ -98,10 +98,10 @@ impl Place {
                 self.remove(&names);
                 Done::Removed(Ok(()))
             }
-            Order::Write { name, segment, replaces } => {
-                let bytes = segment.encode().len() as u64;
+            Order::Write { name, segment: piece, replaces } => {
+                let bytes = piece.encode().len() as u64;
                 if !fails || leaves {
-                    self.put(name, bytes, Some(segment));
+                    self.put(name, bytes, Some(piece));
                 }
                 if fails {
                     return Done::Written(Err(()));
@@ -142,9 +142,9 @@ impl Place {
         let plan = Catalog::new(self.listed(None)).plan(Target::Newest, None).ok()?;
         let mut at = plan.base.name.end().at;
         for log in &plan.logs {
-            let (_, segment) = &self.objects[&log.name.to_string()];
-            let segment = segment.as_ref().expect("it is a piece of the log");
-            for Dated { entry, .. } in &segment.entries {
+            let (_, piece) = &self.objects[&log.name.to_string()];
+            let piece = piece.as_ref().expect("it is a piece of the log");
+            for Dated { entry, .. } in &piece.entries {
                 if entry.at.index == at.index.next() {
                     assert_eq!(*entry, self.log[at.index.0 as usize], "the log as it was");
                     at = entry.at;

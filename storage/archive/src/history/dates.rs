@@ -22,14 +22,14 @@ use holdfast_core::time::SKEW_MS_MAX;
 
 use super::{History, Object, Plan, Retention, Stretch, told};
 use crate::name::Moment;
-use crate::piece::{Dated, Segment};
+use crate::piece::{Dated, Piece};
 use crate::time::Time;
 
 /// A clock that differs from another one by more than this is broken, not just inexact.
 pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
 /// Reads a piece of the log.
-pub type ReadPiece<'a> = dyn Fn(&Object) -> Result<Segment, String> + 'a;
+pub type ReadPiece<'a> = dyn Fn(&Object) -> Result<Piece, String> + 'a;
 
 /// The place in the log that a time stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -292,7 +292,7 @@ fn entries(
     let mut readings: Vec<Reading> = Vec::new();
     for (place, log) in logs.iter().enumerate() {
         let is_extra = place >= needed && readings.last().is_some_and(|last| last.time > time);
-        let segment = match read(log) {
+        let piece = match read(log) {
             // The state before a damaged piece can still be restored.
             Err(_) if is_extra => break,
             read => read?,
@@ -300,7 +300,7 @@ fn entries(
         // A member may have replaced the piece by a longer one.
         let end = log.name.end().at;
         let indexes = from.index.next()..=end.index;
-        let new = segment.entries.iter().filter(|one| indexes.contains(&one.entry.at.index));
+        let new = piece.entries.iter().filter(|one| indexes.contains(&one.entry.at.index));
         readings.extend(new.map(Reading::of_entry));
         from = end;
         if is_extra {

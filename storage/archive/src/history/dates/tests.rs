@@ -18,7 +18,7 @@ fn at(seconds: u64) -> Time {
 #[derive(Default)]
 struct Example {
     objects: Vec<Object>,
-    segments: Vec<Segment>,
+    pieces: Vec<Piece>,
     last: u64,
 }
 
@@ -63,7 +63,7 @@ impl Example {
         });
         let entries: Vec<Dated> = entries.collect();
         let end = self.moment(entries.last().expect("there is one").time);
-        self.segments.push(Segment { cluster: ClusterId(1), before, entries });
+        self.pieces.push(Piece { cluster: ClusterId(1), before, entries });
         self.add(Content::Log { first: Index(before.index.0 + 1), end })
     }
 
@@ -73,8 +73,8 @@ impl Example {
 
     fn locate(&self, seconds: u64) -> Result<Located, String> {
         let read = |log: &Object| {
-            let segment = self.segments.iter().find(|segment| segment.is(&log.name));
-            segment.cloned().ok_or_else(|| "it is damaged".to_owned())
+            let piece = self.pieces.iter().find(|piece| piece.is(&log.name));
+            piece.cloned().ok_or_else(|| "it is damaged".to_owned())
         };
         let located = self.history().locate(at(seconds), at(1000), &read)?;
         let end = located.plan.logs.last().unwrap_or(&located.plan.base).name.end().at;
@@ -192,7 +192,7 @@ fn entries_without_a_time_are_restored_by_the_time_of_their_piece() {
 #[test]
 fn a_damaged_piece_after_the_time_does_no_harm() {
     let mut archive = Example::default().base(0).piece(&[10, 20]).piece(&[30]);
-    archive.segments.pop();
+    archive.pieces.pop();
     assert_eq!(archive.entry(15), 1);
     archive.refuses(25, "damaged");
     assert!(archive.history().plan(Target::Time(at(25))).is_ok());
