@@ -97,7 +97,7 @@ pub mod proxy {
 pub mod restore {
     pub use holdfast_host::datadir::etcd_dir;
     pub use holdfast_host::restore::*;
-    pub use holdfast_member::restore::*;
+    pub use holdfast_member::restore::{applier as site, replay as past, *};
 }
 
 pub mod spans {

@@ -47,7 +47,7 @@ pub mod log;
 #[doc(hidden)]
 pub mod stopped;
 
-use holdfast_member::restore::past::Until;
+use holdfast_member::restore::replay::Until;
 use holdfast_member::restore::{copy, database, dump};
 
 use crate::datadir::etcd_dir::EtcdDir;

@@ -1,17 +1,17 @@
 //! Builds a member's state from a snapshot, and from the log of an archive.
 //!
 //! A snapshot is a database file of etcd 3.4 to 3.7 or of Holdfast ([`database`]), or a file in the
-//! format dump 1. An archive can restore the state at any moment ([`past`]).
+//! format dump 1. An archive can restore the state at any moment ([`replay`]).
 //!
 //! Leaves out the files and folders of a real machine. The module `restore` of `holdfast-host` opens
 //! the source and makes the data directory.
 
+pub mod applier;
 pub mod copy;
 pub mod database;
 #[doc(hidden)]
 pub mod dump;
-pub mod past;
-pub mod site;
+pub mod replay;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use holdfast_storage::engine::{self, EngineIdentity, EngineOptions, ValueCache};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
 use crate::identity;
-use past::{LogReplay, Until};
-use site::Site;
+use applier::Site;
+use replay::{LogReplay, Until};
 
 /// Called with the number of finished bytes, and with the number of all bytes.
 pub type Progress<'p> = dyn FnMut(u64, u64) + 'p;

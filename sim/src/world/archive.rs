@@ -40,7 +40,7 @@ use holdfast_core::time::Instant;
 use holdfast_member::archive::{Archive, ArchiveConfig, ArchiveStore};
 use holdfast_member::backup::making::Making;
 use holdfast_member::restore;
-use holdfast_member::restore::past::Until;
+use holdfast_member::restore::replay::Until;
 use holdfast_member::restore::{Logs, check, copy, take_base};
 use holdfast_storage::snapshot::Snapshot;
 

@@ -19,7 +19,7 @@ use holdfast_etcdfile::State;
 use holdfast_host::go_notation;
 use holdfast_host::restore::archived::{Archived, RestoredState};
 use holdfast_member::backup::state;
-use holdfast_member::restore::past::Until;
+use holdfast_member::restore::replay::Until;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -21,7 +21,7 @@ use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_etcdfile::State;
-use holdfast_member::restore::past::{LogReplay, Until};
+use holdfast_member::restore::replay::{LogReplay, Until};
 use holdfast_member::restore::{Logs, Progress, begin, check, take_base};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::{EngineIdentity, Import};

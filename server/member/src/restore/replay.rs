@@ -22,7 +22,7 @@ use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::machine;
 use holdfast_core::store::Store;
 
-use super::site::Site;
+use super::applier::Site;
 
 /// The place in the log at which to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
