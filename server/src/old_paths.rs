@@ -96,8 +96,13 @@ pub mod proxy {
 
 pub mod restore {
     pub use holdfast_host::datadir::etcd_dir;
-    pub use holdfast_host::restore::*;
-    pub use holdfast_member::restore::{applier as site, replay as past, *};
+    pub use holdfast_host::restore::{Source as From, *};
+    pub use holdfast_member::restore::replay::Logs;
+    pub use holdfast_member::restore::{replay as past, *};
+
+    pub mod site {
+        pub use holdfast_member::restore::applier::Applier as Site;
+    }
 }
 
 pub mod spans {

@@ -69,6 +69,12 @@ pub struct Machine<'a> {
     pub host: &'a dyn Fn() -> Result<IpAddr, String>,
 }
 
+/// A machine without files and without an address.
+const NO_MACHINE: Machine<'static> = Machine {
+    read: &|_| Err(io::ErrorKind::NotFound.into()),
+    host: &|| Err("nobody looks".into()),
+};
+
 /// The request of a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
@@ -219,8 +225,7 @@ impl Config {
     /// # Errors
     /// See [`Config::parse_on`].
     pub fn parse(args: &[String], env: &[(String, String)]) -> Result<Command, ConfigError> {
-        let read = |_: &Path| Err(io::ErrorKind::NotFound.into());
-        Config::parse_on(args, env, &Machine { read: &read, host: &|| Err("nobody looks".into()) })
+        Config::parse_on(args, env, &NO_MACHINE)
     }
 
     /// Reads the arguments (without the program's name) and the environment, or the file that they

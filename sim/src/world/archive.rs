@@ -40,8 +40,8 @@ use holdfast_core::time::Instant;
 use holdfast_member::archive::{Archive, ArchiveConfig, ArchiveStore};
 use holdfast_member::backup::making::Making;
 use holdfast_member::restore;
-use holdfast_member::restore::replay::Until;
-use holdfast_member::restore::{Logs, check, copy, take_base};
+use holdfast_member::restore::replay::{Logs, Until};
+use holdfast_member::restore::{check, copy, take_base};
 use holdfast_storage::snapshot::Snapshot;
 
 use super::member::Life;
@@ -572,7 +572,7 @@ impl World {
             let past = past.map_or_else(|| self.past(&objects, target, &Model::default()), Ok);
             let (_, past) = past.expect("this archive was looked at before");
             let mut store = slot.begin_restored(&world.swarm, at);
-            let target = restore::Target { at, members: &members, removed: &[], bump: None };
+            let target = restore::NewState { at, members: &members, removed: &[], bump: None };
             copy::import(&past, &target, &mut store, &mut |_, _| ()).expect("the disk works");
             machine::lease_rows(&store, &mut |row| {
                 granted.insert(row.id.0, row.granted);
@@ -651,7 +651,7 @@ impl World {
         let members: Vec<Member> = model.members().values().cloned().collect();
         let removed: Vec<u64> = model.removed().iter().map(|id| id.0).collect();
         let at = Position::new(1, 1);
-        let place = restore::Target { at, members: &members, removed: &removed, bump: None };
+        let place = restore::NewState { at, members: &members, removed: &removed, bump: None };
         let mut store = MemoryStore::default();
         let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
         let segment = |log: &Object| segment(objects, log);

@@ -26,7 +26,7 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Store, View};
 use holdfast_core::{machine, node};
-use holdfast_member::restore::{Target, copy};
+use holdfast_member::restore::{NewState, copy};
 
 use super::member::OWN;
 use super::rot::quiet;
@@ -308,7 +308,7 @@ impl World {
     }
 
     fn restore(&self, from: &dyn View, into: &mut dyn Store) {
-        let target = Target { at: RESTORED_AT, members: &self.genesis, removed: &[], bump: None };
+        let target = NewState { at: RESTORED_AT, members: &self.genesis, removed: &[], bump: None };
         copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
     }
 

@@ -62,6 +62,24 @@ pub struct Plan {
     pub logs: Vec<Object>,
 }
 
+impl Plan {
+    /// Says what the names of the objects show about the last revision that they restore. The text
+    /// is the end of a sentence that asks for `--to-revision`.
+    #[doc(hidden)]
+    pub fn revision_advice(&self) -> String {
+        let objects = || std::iter::once(&self.base).chain(&self.logs);
+        let end = self.logs.last().unwrap_or(&self.base).name.end();
+        let named = objects().fold(end.revision, |most, one| most.max(one.name.end().revision)).0;
+        match repeats_revision(&end, objects()) {
+            false => format!("the last one up to then is at most {named}"),
+            true => format!(
+                "the names in the archive reach {named}, and a restore of a single member prints \
+                 the exact one"
+            ),
+        }
+    }
+}
+
 /// How much an archive keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
@@ -219,11 +237,10 @@ impl History {
         Moment { revision: passed.fold(end.revision, |most, one| most.max(one.revision)), ..end }
     }
 
-    /// Whether the log up to `end` may have later revisions than the names say. A writer that does
-    /// not know the revision repeats an earlier one (law 3). The name of a snapshot is exact.
+    /// Whether the log up to `end` may have later revisions than the names say. The name of a
+    /// snapshot is exact.
     fn may_hide_revisions(&self, end: &Moment) -> bool {
-        let mut ends = self.objects().map(|object| object.name.end());
-        ends.any(|other| other.at < end.at && other.revision >= end.revision)
+        repeats_revision(end, self.objects())
             && self.bases.iter().all(|base| base.name.end().at != end.at)
     }
 
@@ -337,6 +354,13 @@ impl History {
         let logs = self.logs.iter().filter(move |log| log.name.end().at > first);
         self.bases[base..].iter().chain(logs)
     }
+}
+
+/// Whether an object that ends before `end` already names its revision, or a later one. A writer
+/// that does not know the revision repeats an earlier one (law 3).
+fn repeats_revision<'a>(end: &Moment, objects: impl Iterator<Item = &'a Object>) -> bool {
+    let mut ends = objects.map(|object| object.name.end());
+    ends.any(|other| other.at < end.at && other.revision >= end.revision)
 }
 
 fn first_of(object: &Object) -> Index {
@@ -459,6 +483,24 @@ mod tests {
         };
         assert_eq!(plan(late), Ok((100, vec![120, 150])));
         assert_eq!(plan(log(121, 150, 1)), Err(()), "the name of this piece is exact");
+    }
+
+    #[test]
+    fn the_advice_gives_no_upper_bound_if_the_last_piece_repeats_a_revision() {
+        let advice =
+            |logs: &[Object]| Plan { base: base(100, 1), logs: logs.to_vec() }.revision_advice();
+        let named = |first, last, revision| {
+            let end = Moment { revision: Revision(revision), ..moment(last, 1) };
+            object(Content::Log { first: Index(first), end })
+        };
+        let bound = |revision| format!("the last one up to then is at most {revision}");
+        assert_eq!(advice(&[]), bound(1_000));
+        assert_eq!(advice(&[log(101, 120, 1)]), bound(1_200));
+        assert_eq!(advice(&[named(101, 120, 1_000), log(121, 150, 1)]), bound(1_500));
+        let doubt = "the names in the archive reach 1200, and a restore of a single member prints the exact one";
+        for revision in [1_200, 1_100] {
+            assert_eq!(advice(&[log(101, 120, 1), named(121, 150, revision)]), doubt);
+        }
     }
 
     #[test]

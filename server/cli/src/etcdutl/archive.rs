@@ -70,7 +70,7 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
     if timelines.peek().is_none() {
         return Err("there is no snapshot in the archive yet".to_owned().into());
     }
-    let work = Work::new(flags.work_dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let work = WorkDir::new(flags.work_dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let mut bar = Bar::new();
     let (mut text, mut gaps) = (String::new(), 0);
     for (timeline, history) in timelines {
@@ -95,17 +95,17 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
 }
 
 /// A directory for copies of the data.
-struct Work(PathBuf);
+struct WorkDir(PathBuf);
 
-impl Work {
-    fn new(parent: PathBuf) -> Result<Work, String> {
+impl WorkDir {
+    fn new(parent: PathBuf) -> Result<WorkDir, String> {
         let folder = parent.join(format!("holdfast-verify-{}", std::process::id()));
         fs::create_dir(&folder).map_err(|error| {
             format!("cannot make {}: {error}; choose another --work-dir", folder.display())
         })?;
         let interrupted = folder.clone();
         std::thread::spawn(move || remove_when_interrupted(&interrupted));
-        Ok(Work(folder))
+        Ok(WorkDir(folder))
     }
 
     /// Restores the snapshots of a timeline from the index `first` on, and the log after them.
@@ -123,11 +123,11 @@ impl Work {
         for (place, base) in bases.iter().enumerate() {
             *text += &format!("{}: whole\n", base.name);
             let next = bases.get(place + 1);
-            let last = restored.go_on(archived, history.between(base, next), next, bar)?;
+            let last = restored.apply_log(archived, history.between(base, next), next, bar)?;
             let Some(next) = next else {
                 // This fails if entries are missing after the last one that was applied.
                 history.plan(Target::Newest)?;
-                let revision = restored.past.store.mark().revision.0;
+                let revision = restored.state.store.mark().revision.0;
                 *text += &format!("the log behind it: whole, up to revision {revision}\n");
                 break;
             };
@@ -155,12 +155,12 @@ impl Work {
         bar: &mut Bar,
     ) -> Result<Restored, String> {
         let folder = self.0.join(base.name.end().to_string());
-        let past = archived.restore(base, &folder, &mut |done, total| bar.show(done, total))?;
-        Ok(Restored { past, folder })
+        let state = archived.restore(base, &folder, &mut |done, total| bar.show(done, total))?;
+        Ok(Restored { state, folder })
     }
 }
 
-impl Drop for Work {
+impl Drop for WorkDir {
     fn drop(&mut self) {
         // If this fails, the files stay in a directory for temporary files.
         let _ = fs::remove_dir_all(&self.0);
@@ -192,13 +192,13 @@ fn remove_when_interrupted(folder: &Path) {
 
 /// A restored state, and the directory with its files.
 struct Restored {
-    past: RestoredState,
+    state: RestoredState,
     folder: PathBuf,
 }
 
 impl Restored {
     /// Applies the log up to the next snapshot, or to the end.
-    fn go_on(
+    fn apply_log(
         &mut self,
         archived: &Archived,
         plan: Plan,
@@ -207,17 +207,17 @@ impl Restored {
     ) -> Result<Position, String> {
         let until = next.map_or(Until::End, |next| Until::Entry(next.name.end().at.index));
         let mut show = |done, total| bar.show(done, total);
-        self.past.go_on(archived, &plan, until, (&Limits::default(), &mut show))
+        self.state.apply_log(archived, &plan, until, (&Limits::default(), &mut show))
     }
 
     fn compare(&self, other: &Restored) -> Result<(), String> {
         let hash = |one: &Restored| {
-            hash_kv(&one.past.store, 0)
+            hash_kv(&one.state.store, 0)
                 .map_err(|error| format!("its data cannot be read: {error:?}"))
         };
         let tables = |one: &Restored| {
             let State { leases, users, roles, auth_enabled, auth_revision, .. } =
-                state::of(&one.past.store);
+                state::of(&one.state.store);
             (leases, users, roles, auth_enabled, auth_revision)
         };
         match (hash(self)? == hash(other)?, tables(self) == tables(other)) {
@@ -230,7 +230,7 @@ impl Restored {
 
 impl Drop for Restored {
     fn drop(&mut self) {
-        // If this fails, `Work` removes the files at the end.
+        // If this fails, `WorkDir` removes the files at the end.
         let _ = fs::remove_dir_all(&self.folder);
     }
 }

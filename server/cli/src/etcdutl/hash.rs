@@ -11,16 +11,18 @@
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::Path;
 
 use holdfast_etcdfile::{Database, Error, RecordKey};
+use holdfast_host::restore::open_snapshot;
 
 use super::Failure;
 use super::print::{Field, Form, print};
-use super::status::{key_digest, open};
+use super::status::key_digest;
 
 /// The output of the command.
 pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Failure> {
-    let file = open(filename)?;
+    let file = open_snapshot(Path::new(filename))?;
     let damaged = |error: Error| Failure::from(format!("{}: {error}", filename.display()));
     let database = Database::open(&file).map_err(damaged)?;
     let state = database.state().map_err(damaged)?;

@@ -7,9 +7,10 @@ use holdfast_archive::history::Target;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::id::Revision;
-use holdfast_host::config::{Command, Config};
+use holdfast_host::config::Config;
+use holdfast_host::config::ids::InitialFlags;
 use holdfast_host::go_notation;
-use holdfast_host::restore::{From, Order, restore};
+use holdfast_host::restore::{Order, Restored, Source, restore};
 use holdfast_member::identity::Hex;
 
 use super::Failure;
@@ -17,38 +18,69 @@ use super::command::Restore;
 
 /// Makes the data directory and returns the final message.
 pub fn run(flags: &Restore) -> Result<String, Failure> {
-    let target = target(flags)?;
-    let (from, place) = match &flags.from {
-        Some(url) => {
-            let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
-            (From::Archive { url, keys, target, timeline }, url.clone())
-        }
-        None => {
-            let path = flags.filename.first().map(Path::new).filter(|_| flags.filename.len() == 1);
-            let path = path.ok_or_else(|| Failure::of_line(ONE_ARGUMENT))?;
-            (From::Path(path), path.display().to_string())
-        }
-    };
-    let bump_revision = match (flags.bump_revision, flags.mark_compacted) {
-        (0, false) => None,
-        (0, true) => {
-            return Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0"));
-        }
-        (_, false) => {
-            return Err(Failure::of_line("--mark-compacted required if --bump-revision > 0"));
-        }
-        (bump, true) => Some(bump),
-    };
-    let config = config(flags)?;
+    let (from, bump_revision, config) = (source(flags)?, bump_revision(flags)?, config(flags)?);
     let order =
         Order { from, config: &config, skip_hash_check: flags.skip_hash_check, bump_revision };
     let mut bar = Bar::new();
     let restored = restore(&order, &mut |done, total| bar.show(done, total));
     bar.end();
-    let restored = restored?;
+    Ok(report(&order, &restored?))
+}
+
+fn source(flags: &Restore) -> Result<Source<'_>, Failure> {
+    match (&flags.from, &flags.filename[..]) {
+        (Some(url), _) => {
+            let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
+            Ok(Source::Archive { url, keys, target: target(flags)?, timeline })
+        }
+        (None, [path]) => Ok(Source::Path(Path::new(path))),
+        (None, _) => Err(Failure::of_line("snapshot restore requires exactly one argument")),
+    }
+}
+
+/// The moment in an archive that the flags name.
+fn target(flags: &Restore) -> Result<Target, Failure> {
+    match (flags.to_revision, &flags.to_time) {
+        (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
+        (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
+            let sentence =
+                format!("--to-time {text:?} is no time: write it as 2026-12-24T08:00:00Z");
+            Failure::of_line(sentence)
+        }),
+        (None, None) => Ok(Target::Newest),
+    }
+}
+
+fn bump_revision(flags: &Restore) -> Result<Option<u64>, Failure> {
+    match (flags.bump_revision, flags.mark_compacted) {
+        (0, false) => Ok(None),
+        (0, true) => Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0")),
+        (_, false) => Err(Failure::of_line("--mark-compacted required if --bump-revision > 0")),
+        (bump, true) => Ok(Some(bump)),
+    }
+}
+
+/// The configuration of the new member.
+fn config(flags: &Restore) -> Result<Config, Failure> {
+    let initial = InitialFlags {
+        name: &flags.name,
+        peer_urls: &flags.initial_advertise_peer_urls,
+        cluster: &flags.initial_cluster,
+        token: &flags.initial_cluster_token,
+    };
+    let config = initial.config()?;
+    let data_dir = flags.data_dir.clone().unwrap_or(config.data_dir);
+    Ok(Config { data_dir, wal_dir: flags.wal_dir.clone(), ..config })
+}
+
+fn report(order: &Order<'_>, restored: &Restored) -> String {
+    let source = match order.from {
+        Source::Path(path) => path.display().to_string(),
+        Source::Archive { url, .. } => url.to_owned(),
+    };
     let mut text = format!(
-        "restored {place} into {}: revision {}, {} records\n",
-        config.data_dir.display(),
+        "restored {source} into {}: revision {}, {} records\n",
+        order.config.data_dir.display(),
         restored.revision.0,
         restored.records
     );
@@ -71,47 +103,11 @@ pub fn run(flags: &Restore) -> Result<String, Failure> {
         let urls = member.peer_urls.join(",");
         text += &format!("added member {} ({}) at {urls}\n", Hex::from(member.id), member.name);
     }
-    Ok(text)
+    text
 }
 
 const UNDATED: &str = "warning: the next change comes from an earlier release, and was dated when it \
                        was archived: it may be older than the wanted time\n";
-
-const ONE_ARGUMENT: &str = "snapshot restore requires exactly one argument";
-
-/// The moment in an archive that the flags name.
-fn target(flags: &Restore) -> Result<Target, Failure> {
-    match (flags.to_revision, &flags.to_time) {
-        (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
-        (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
-            let sentence =
-                format!("--to-time {text:?} is no time: write it as 2026-12-24T08:00:00Z");
-            Failure::of_line(sentence)
-        }),
-        (None, None) => Ok(Target::Newest),
-    }
-}
-
-/// Reads the flags with the server's own parser, so that the restored members get the ids that the
-/// server derives.
-fn config(flags: &Restore) -> Result<Config, Failure> {
-    let args = [
-        format!("--name={}", flags.name),
-        format!("--initial-cluster={}", flags.initial_cluster),
-        format!("--initial-cluster-token={}", flags.initial_cluster_token),
-        format!("--initial-advertise-peer-urls={}", flags.initial_advertise_peer_urls),
-    ];
-    let config = match Config::parse(&args, &[]) {
-        Ok(Command::Run(config)) => *config,
-        Ok(_) => unreachable!("no flag asks for a page"),
-        Err(error) => return Err(error.message.into()),
-    };
-    if let Some(flaw) = config.initial_flaw {
-        return Err(flaw.into());
-    }
-    let data_dir = flags.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", flags.name).into());
-    Ok(Config { data_dir, wal_dir: flags.wal_dir.clone(), ..config })
-}
 
 /// A progress bar, shown only on a terminal.
 pub(super) struct Bar {

@@ -11,7 +11,7 @@ use std::path::Path;
 use holdfast_bolt::{Bucket, Entry};
 use holdfast_etcdfile::{Database, check_sum};
 use holdfast_host::go_notation;
-use holdfast_host::restore::stopped::Stopped;
+use holdfast_host::restore::open_snapshot;
 use sha2::{Digest, Sha256};
 
 use super::Failure;
@@ -19,7 +19,7 @@ use super::print::{Field, Form, print};
 
 /// The output of the command.
 pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
-    let file = open(filename)?;
+    let file = open_snapshot(Path::new(filename))?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));
     check_sum(&file, |_| {}).map_err(|error| damaged(error.to_string()))?;
     let database = Database::open(&file).map_err(|error| damaged(error.to_string()))?;
@@ -45,24 +45,6 @@ pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
         field("VERSION", "Version", "version", found.version.clone(), found.version.into()),
     ];
     print(&fields, form)
-}
-
-/// Opens a snapshot, or makes a temporary one from the directory of a stopped Holdfast.
-pub fn open(filename: &OsString) -> Result<File, Failure> {
-    let path = Path::new(filename);
-    if let Some(stopped) = Stopped::open(path, false)? {
-        return Ok(stopped.snapshot_file()?);
-    }
-    if path.is_dir() {
-        let place = path.display();
-        let sentence =
-            format!("{place} has no data of Holdfast: name a snapshot, or etcd's member/snap/db");
-        return Err(sentence.into());
-    }
-    let refused = |error: std::io::Error| {
-        Failure::from(format!("open {}: {}", filename.display(), go_notation::io_error(&error)))
-    };
-    File::open(filename).map_err(refused)
 }
 
 struct Found {

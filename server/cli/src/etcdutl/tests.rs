@@ -45,6 +45,19 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
             128,
             "--mark-compacted disallowed if --bump-revision is 0",
         ),
+        ("snapshot restore a --name=", 1, "failed to verify flags: --name must not be empty"),
+        (
+            "snapshot restore a --initial-advertise-peer-urls x",
+            1,
+            "invalid value \"x\" for flag -initial-advertise-peer-urls: URL scheme must be http, \
+             https, unix, or unixs: x",
+        ),
+        (
+            "snapshot restore a --name m1",
+            1,
+            "couldn't find local name \"m1\" in the initial cluster configuration: \
+             --initial-cluster must contain --name exactly",
+        ),
         ("hashkv /nowhere", 1, "open /nowhere: no such file or directory"),
         ("defrag --data-dir /nowhere", 1, "/nowhere holds no data of a member: check --data-dir"),
     ];

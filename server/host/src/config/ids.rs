@@ -4,7 +4,39 @@ use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_member::identity::{cluster_id, member_id};
 
-use super::{Config, InitialMember};
+use super::scan::Values;
+use super::{Config, InitialMember, NO_MACHINE, build};
+
+/// The flags that determine the ids of a member and of its new cluster.
+#[doc(hidden)]
+pub struct InitialFlags<'a> {
+    /// `--name`
+    pub name: &'a str,
+    /// `--initial-advertise-peer-urls`
+    pub peer_urls: &'a str,
+    /// `--initial-cluster`
+    pub cluster: &'a str,
+    /// `--initial-cluster-token`
+    pub token: &'a str,
+}
+
+impl InitialFlags<'_> {
+    /// The configuration that a server has with these flags alone. So a member that is restored
+    /// with it gets the ids that the server derives.
+    pub fn config(&self) -> Result<Config, String> {
+        let values = Values::of([
+            ("name", self.name),
+            ("initial-advertise-peer-urls", self.peer_urls),
+            ("initial-cluster", self.cluster),
+            ("initial-cluster-token", self.token),
+        ]);
+        let config = values.and_then(|values| build(values, &NO_MACHINE));
+        match config.map_err(|error| error.message)? {
+            Config { initial_flaw: Some(flaw), .. } => Err(flaw),
+            config => Ok(config),
+        }
+    }
+}
 
 /// The id of a member in `--initial-cluster`.
 fn initial_id(member: &InitialMember, token: &str) -> MemberId {

@@ -61,8 +61,7 @@ pub fn scan(
                 value.ok_or_else(|| usage(format!("flag needs an argument: -{name}")))?
             }
         };
-        check(flag, value).map_err(|error| usage(malformed(flag, value, &error)))?;
-        values.set(flag, value);
+        values.set_argument(flag, value)?;
     }
     // A bare `--` ends the flags.
     at += usize::from(args.get(at).is_some_and(|arg| arg == "--"));
@@ -190,6 +189,24 @@ fn stray_argument(stray: &str, before: &[String]) -> ConfigError {
 }
 
 impl Values {
+    /// Takes pairs of a flag's name and its value, with the checks of a command line.
+    pub(super) fn of<'a>(
+        pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Values, ConfigError> {
+        let mut values = Values::default();
+        for (name, value) in pairs {
+            values.set_argument(flags::find(name).expect("the flag is in the table"), value)?;
+        }
+        Ok(values)
+    }
+
+    /// Checks and sets a value from the command line.
+    fn set_argument(&mut self, flag: &'static Flag, value: &str) -> Result<(), ConfigError> {
+        check(flag, value).map_err(|error| usage(malformed(flag, value, &error)))?;
+        self.set(flag, value);
+        Ok(())
+    }
+
     /// Sets a value that [`check`] has accepted.
     pub(super) fn set(&mut self, flag: &'static Flag, value: &str) {
         // An empty list of URLs changes nothing, as in etcd. Neither does an empty text for one of

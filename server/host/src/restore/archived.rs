@@ -21,12 +21,13 @@ use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_etcdfile::State;
-use holdfast_member::restore::replay::{LogReplay, Until};
-use holdfast_member::restore::{Logs, Progress, begin, check, take_base};
+use holdfast_member::restore::replay::{Logs, ReplayError, Until};
+use holdfast_member::restore::{NewState, Progress, begin, check, take_base};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::{EngineIdentity, Import};
 use tokio::runtime::Runtime;
 
+use super::RESTORED_AT;
 use crate::archive::keys::SecretKeys;
 use crate::archive::location::{ArchiveLocation, Folder, Found};
 use crate::datadir::DataDir;
@@ -88,14 +89,14 @@ impl Archived {
 
     /// Says why a moment cannot be restored, and which moments the archive has.
     pub(super) fn refusal(&self, why: &str) -> String {
-        let told = |timeline: Timeline, stretch: &Stretch| {
+        let describe = |timeline: Timeline, stretch: &Stretch| {
             let Stretch { first, last } = stretch;
             let (from, to) = (first.revision.0, last.revision.0);
             let times = format!("from {} to {}", first.time, last.time);
             format!("revisions {from} to {to}, {times}, in timeline {}", timeline.0)
         };
         let parts = self.catalog.timelines().flat_map(|(timeline, history)| {
-            history.stretches().into_iter().map(move |stretch| told(timeline, &stretch))
+            history.stretches().into_iter().map(move |stretch| describe(timeline, &stretch))
         });
         let parts: Vec<String> = parts.collect();
         match parts.is_empty() {
@@ -108,7 +109,7 @@ impl Archived {
     ///
     /// # Errors
     /// A piece cannot be read, or the archive does not know the state at that time.
-    pub(crate) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
+    pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
         let history = self.catalog.history(plan.base.name.timeline).expect("it has made the plan");
         let located =
             history.locate(time, holdfast_member::archive::wall_clock(), &|log| self.piece(log));
@@ -183,13 +184,13 @@ impl Archived {
         let directory = DataDir::prepare(folder)?;
         let disk = Arc::new(directory.open(FileOptions { no_fsync: true })?);
         let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
-        let hard_state = HardState { term: AT.term, vote: None, commit: AT.index };
-        let mut store = begin(disk, identity, AT, hard_state)?;
+        let hard_state =
+            HardState { term: RESTORED_AT.term, vote: None, commit: RESTORED_AT.index };
+        let mut store = begin(disk, identity, RESTORED_AT, hard_state)?;
         let file = self.base(base, folder, progress)?;
         check(&file, Path::new(&base.name.to_string()))?;
-        let target =
-            holdfast_member::restore::Target { at: AT, members: &[], removed: &[], bump: None };
-        let (_, state) = take_base(&file, &target, &mut store, progress)?;
+        let new_state = NewState { at: RESTORED_AT, members: &[], removed: &[], bump: None };
+        let (_, state) = take_base(&file, &new_state, &mut store, progress)?;
         Ok(RestoredState { store, state })
     }
 
@@ -288,9 +289,6 @@ impl Archived {
     }
 }
 
-/// All data of a restored state counts as this entry.
-const AT: Position = Position::new(1, 1);
-
 /// The number that etcd's documentation recommends to users of Kubernetes for `--bump-revision`.
 const REVISIONS_TO_SPARE: u64 = 1_000_000_000;
 
@@ -306,28 +304,28 @@ impl RestoredState {
     /// Applies the log after the snapshot. Returns the last entry that was applied.
     ///
     /// # Errors
-    /// A piece is damaged, there is a gap, or the disk fails.
-    pub fn go_on(
+    /// A piece is damaged, there is a gap, the log ends before `until`, or the disk fails.
+    pub fn apply_log(
         &mut self,
         archived: &Archived,
         plan: &Plan,
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<Position, String> {
-        self.replay(archived, plan, until, (limits, progress)).map(|past| past.last())
+        let replayed = self.replay(archived, plan, until, (limits, progress));
+        replayed.map(|(last, _)| last).map_err(|error| error.to_string())
     }
 
-    /// Like [`RestoredState::go_on`], and also tells the time of the last entry.
+    /// Like [`RestoredState::apply_log`], and also returns the time of the last entry.
     pub(super) fn replay(
         &mut self,
         archived: &Archived,
         plan: &Plan,
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
-    ) -> Result<LogReplay, String> {
-        let piece = |log: &Object| archived.piece(log);
-        let logs = Logs { segment: &piece, plan, until };
-        logs.replay((limits, AT), &self.state, &mut self.store, progress)
+    ) -> Result<(Position, Time), ReplayError> {
+        let logs = Logs { segment: &|log| archived.piece(log), plan, until };
+        logs.replay((limits, RESTORED_AT), &self.state, &mut self.store, progress)
     }
 }
 

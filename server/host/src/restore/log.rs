@@ -31,9 +31,8 @@ use holdfast_core::store::Store;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
 use holdfast_etcdfile::{MemberChange, State};
 use holdfast_member::auth::vault;
-use holdfast_member::restore::applier::Site;
+use holdfast_member::restore::applier::Applier;
 use holdfast_member::restore::database::permissions_of;
-use holdfast_member::restore::text;
 use holdfast_net::wire::decode_logged;
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -71,13 +70,13 @@ impl Replay<'_> {
     /// # Errors
     /// An entry is damaged, or the disk fails.
     pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), String> {
-        let mut site = Site::new(&self.config.limits, self.at, store);
-        site.raise_alarms(&etcd.state)?;
-        let doubtful = self.apply_log(etcd, &mut site)?;
+        let mut applier = Applier::new(&self.config.limits, self.at, store);
+        applier.raise_alarms(&etcd.state)?;
+        let doubtful = self.apply_log(etcd, &mut applier)?;
         if self.fate == MembersAfter::New {
-            site.clear_alarms()?;
+            applier.clear_alarms()?;
         }
-        site.end()?;
+        applier.end()?;
         if doubtful > 0 {
             self.warn_of(doubtful);
         }
@@ -98,23 +97,28 @@ impl Replay<'_> {
     }
 
     /// Returns the number of applied transactions that etcd may have refused.
-    fn apply_log(self, etcd: &EtcdDir, site: &mut Site<'_, impl Store>) -> Result<u64, String> {
+    fn apply_log(
+        self,
+        etcd: &EtcdDir,
+        applier: &mut Applier<'_, impl Store>,
+    ) -> Result<u64, String> {
         let log = &etcd.log;
         let may_be_lenient = may_be_before(7, &etcd.state);
         let mut rules = Rules { grants: Grants::of(&etcd.state), may_be_lenient, doubtful: 0 };
         let (whose, commit) = (log.metadata(), log.hard_state().commit);
         let own = whose.member;
         for entry in log.entries() {
-            let entry = entry.map_err(text)?;
+            let entry = entry.map_err(|error| error.to_string())?;
             let is_open = entry.index > commit;
-            if is_open && self.fate == MembersAfter::Same && has_other_voters(own, site.store()) {
+            if is_open && self.fate == MembersAfter::Same && has_other_voters(own, applier.store())
+            {
                 break; // law 2
             }
             let index = entry.index;
             let applied = match entry.kind {
-                CHANGE => self.change(&entry, is_open.then_some(own), site),
+                CHANGE => self.change(&entry, is_open.then_some(own), applier),
                 _ if entry.data.is_empty() => Ok(()),
-                _ => self.request(etcd, entry, &mut rules, site),
+                _ => self.request(etcd, entry, &mut rules, applier),
             };
             applied
                 .map_err(|why| format!("entry {index} of etcd's log cannot be applied: {why}"))?;
@@ -127,7 +131,7 @@ impl Replay<'_> {
         etcd: &EtcdDir,
         entry: Entry,
         rules: &mut Rules,
-        site: &mut Site<'_, impl Store>,
+        applier: &mut Applier<'_, impl Store>,
     ) -> Result<(), String> {
         let cost = self.config.auth.bcrypt_cost;
         let salt = salt_of(etcd.log.metadata().cluster, &entry);
@@ -141,20 +145,20 @@ impl Replay<'_> {
             Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
             Op::LeaseCheckpoint(notes) => {
                 let granted = notes.iter().map_while(|note| {
-                    machine::lease_granted(site.store(), note.id)
+                    machine::lease_granted(applier.store(), note.id)
                         .map(|granted| LeaseNote { granted, ..*note })
                 });
                 *notes = granted.collect();
             }
             Op::Publish { .. } if self.fate == MembersAfter::New => return Ok(()),
-            Op::Txn(txn) if rules.may_be_lenient && is_doubtful(txn, &who, site.store()) => {
-                rules.doubtful += u64::from(site.apply(Identity::SYSTEM, op)?);
+            Op::Txn(txn) if rules.may_be_lenient && is_doubtful(txn, &who, applier.store()) => {
+                rules.doubtful += u64::from(applier.apply(Identity::SYSTEM, op)?);
                 return Ok(());
             }
-            Op::Auth(op) => return rules.grants.apply(who, op.clone(), site),
+            Op::Auth(op) => return rules.grants.apply(who, op.clone(), applier),
             _ => {}
         }
-        site.apply(who, op).map(drop)
+        applier.apply(who, op).map(drop)
     }
 
     /// Applies a change of members. `open_for` is this member's id if the change is not known to be
@@ -163,7 +167,7 @@ impl Replay<'_> {
         self,
         entry: &Entry,
         open_for: Option<u64>,
-        site: &mut Site<'_, impl Store>,
+        applier: &mut Applier<'_, impl Store>,
     ) -> Result<(), String> {
         if self.fate == MembersAfter::New {
             return Ok(());
@@ -174,11 +178,11 @@ impl Replay<'_> {
                 let (peer_urls, is_learner) = (member.peer_urls, member.is_learner);
                 let learners_max = self.config.limits.learners_max;
                 let add = membership::MemberChange::Add { id, peer_urls, is_learner, learners_max };
-                let is_added = site.apply(Identity::SYSTEM, Op::Member(add))?;
+                let is_added = applier.apply(Identity::SYSTEM, Op::Member(add))?;
                 if is_added && !member.name.is_empty() {
                     let (name, client_urls) = (member.name, member.client_urls);
                     let publish = Op::Publish { member: id, name, client_urls };
-                    site.apply(Identity::SYSTEM, publish)?;
+                    applier.apply(Identity::SYSTEM, publish)?;
                 }
                 return Ok(());
             }
@@ -190,7 +194,7 @@ impl Replay<'_> {
                 membership::MemberChange::Update { id: MemberId(id), peer_urls }
             }
         };
-        site.apply(Identity::SYSTEM, Op::Member(change)).map(drop)
+        applier.apply(Identity::SYSTEM, Op::Member(change)).map(drop)
     }
 }
 
@@ -274,7 +278,7 @@ impl Grants {
         &mut self,
         who: Identity,
         mut op: AuthOp,
-        site: &mut Site<'_, impl Store>,
+        applier: &mut Applier<'_, impl Store>,
     ) -> Result<(), String> {
         let listed = |role: &str| self.0.get(role.as_bytes()).cloned().unwrap_or_default();
         let changed = match &mut op {
@@ -291,7 +295,7 @@ impl Grants {
             AuthOp::RoleDelete { name } => Some((name.clone(), Vec::new())),
             _ => None,
         };
-        if site.apply(who, Op::Auth(op))? {
+        if applier.apply(who, Op::Auth(op))? {
             self.0.extend(changed.map(|(role, list)| (role.into_bytes(), list)));
         }
         Ok(())

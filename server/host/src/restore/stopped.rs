@@ -28,7 +28,6 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::store::{Fault, Store, View};
 use holdfast_member::backup::making::Making;
 use holdfast_member::identity;
-use holdfast_member::restore::CACHE_BYTES;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 use holdfast_storage::snapshot::Snapshot;
@@ -41,9 +40,11 @@ use overlay::Overlay;
 
 mod overlay;
 
+/// The cache can be small, because the commands read the values in order.
+const CACHE_BYTES: usize = 8 << 20;
+
 /// The data of a stopped member.
-#[doc(hidden)]
-pub struct Stopped {
+pub(super) struct Stopped {
     /// The state after the last entry of the log.
     pub state: Snapshot,
     /// The time of the last entry with commands, if it has one and is still in the log.
@@ -166,17 +167,17 @@ fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
 }
 
 fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), String> {
-    let told = |fault: Fault| fault.to_string();
+    let text = |fault: Fault| fault.to_string();
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
-    let identity = Engine::identity(&*disk).map_err(told)?;
+    let identity = Engine::identity(&*disk).map_err(text)?;
     let cache = Arc::new(ValueCache::new(CACHE_BYTES));
     let options = EngineOptions { cache, ..EngineOptions::default() };
-    let mut engine = Engine::open(disk.clone(), identity, options).map_err(told)?;
+    let mut engine = Engine::open(disk.clone(), identity, options).map_err(text)?;
     let (cluster, member) = (identity.cluster, identity.member);
     let whose =
         WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() };
     let recovered = check_id(folder).and_then(|()| {
-        Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(told)
+        Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
     });
     let revision = engine.mark().revision.0;
     let (time, log) = match recovered {
@@ -197,7 +198,7 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     }
     let mut machine = Machine::load(&Limits::default(), &engine);
     for entry in log.entries {
-        apply(&entry, &mut machine, &mut engine).map_err(told)?;
+        apply(&entry, &mut machine, &mut engine).map_err(text)?;
     }
     let last = engine.mark().applied;
     eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);

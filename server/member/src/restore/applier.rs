@@ -11,21 +11,21 @@ use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::store::Store;
 use holdfast_etcdfile::State;
 
-use super::{fault_of, told};
+use super::{fault_of, text};
 
-/// A state that requests are applied to.
-pub struct Site<'a, S> {
+/// Applies requests to a store with the state machine of a member.
+pub struct Applier<'a, S> {
     at: Position,
     machine: Machine,
     store: &'a mut S,
     applied: Applied,
 }
 
-impl<'a, S: Store> Site<'a, S> {
+impl<'a, S: Store> Applier<'a, S> {
     /// `at` is the entry that the requests count as.
-    pub fn new(limits: &Limits, at: Position, store: &'a mut S) -> Site<'a, S> {
+    pub fn new(limits: &Limits, at: Position, store: &'a mut S) -> Applier<'a, S> {
         let machine = Machine::load(limits, store);
-        Site { at, machine, store, applied: Applied::default() }
+        Applier { at, machine, store, applied: Applied::default() }
     }
 
     /// The state so far.
@@ -40,7 +40,7 @@ impl<'a, S: Store> Site<'a, S> {
         let id = RequestId { member: MemberId(0), incarnation: Incarnation(0), sequence: 0 };
         let command = Command { id, identity, op };
         let done = self.machine.apply(self.at, &command, self.store, &mut self.applied);
-        done.map_err(told)?;
+        done.map_err(text)?;
         fault_of(self.store)?;
         Ok(self.applied.result.is_ok())
     }

@@ -12,7 +12,7 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
 use holdfast_core::store::{Store, View};
 
-use super::{Progress, REPORT_EACH, Target, dump, fault_of, told};
+use super::{NewState, Progress, REPORT_EACH, dump, fault_of, text};
 
 /// Copies everything except alarms and members. Returns the number of records of keys.
 ///
@@ -20,13 +20,13 @@ use super::{Progress, REPORT_EACH, Target, dump, fault_of, told};
 /// The disk fails.
 pub fn import(
     from: &dyn View,
-    target: &Target<'_>,
+    new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
 ) -> Result<u64, String> {
     let mark = from.mark();
-    let (newest, compacted) = target.revisions(mark.revision.0, mark.compacted.0)?;
-    let mut import = Import::new(store, target.at, target.members, compacted);
+    let (newest, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;
+    let mut import = Import::new(store, new_state.at, new_state.members, compacted);
     let mut kept = Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions();
     let (mut count, mut failed) = (0, None);
     let done = kept.each(from, &mut Budget::unbounded(), &mut |record| {
@@ -39,7 +39,7 @@ pub fn import(
         }
         if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
-    done.map_err(told)?;
+    done.map_err(text)?;
     failed.map_or(Ok(()), Err)?;
     import.end_of_records(store, newest);
     dump::take_tables(&mut import, store, from);

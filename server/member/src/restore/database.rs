@@ -15,7 +15,7 @@ use holdfast_core::machine::import::Import;
 use holdfast_core::store::Store;
 use holdfast_etcdfile::{Database, State, database_bytes};
 
-use super::{Progress, REPORT_EACH, Target, fault_of, text};
+use super::{NewState, Progress, REPORT_EACH, fault_of, text};
 
 /// Imports everything in the database except alarms and members. Returns the number of records of
 /// keys.
@@ -23,14 +23,14 @@ use super::{Progress, REPORT_EACH, Target, fault_of, text};
 pub fn import<S: ReadAt>(
     database: &Database<S>,
     state: &State,
-    target: &Target<'_>,
+    new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
 ) -> Result<u64, String> {
     let newest = database.newest_revision(state).map_err(text)?;
     let compacted = state.scheduled_compaction.max(state.finished_compaction).unwrap_or(-1);
-    let (newest, compacted) = target.revisions(newest, compacted)?;
-    let mut import = Import::new(store, target.at, target.members, compacted);
+    let (newest, compacted) = new_state.revisions(newest, compacted)?;
+    let mut import = Import::new(store, new_state.at, new_state.members, compacted);
     let mut records = database.records(0).map_err(text)?;
     let (mut count, mut bytes) = (0, 0);
     let total = database_bytes(database.reader().file_bytes());
@@ -48,7 +48,7 @@ pub fn import<S: ReadAt>(
         }
     }
     import.end_of_records(store, newest);
-    for id in target.removed {
+    for id in new_state.removed {
         import.removed(store, MemberId(*id));
     }
     take_state(&mut import, store, state)?;

@@ -1,5 +1,5 @@
-//! Imports snapshots in Holdfast's own format, which the first release gave to
-//! `etcdctl snapshot save`.
+//! Imports snapshots in the format dump 1. No member writes that format any more, but backups may
+//! still have it.
 //!
 //! ```text
 //! dump    := "HOLDFAST" version:u32(1) term:u64 index:u64 revision:i64 compacted:i64
@@ -27,7 +27,7 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Batch, Change, Mark, Store, Table, View};
 use holdfast_etcdfile::database_bytes;
 
-use super::{Progress, REPORT_EACH, Target, fault_of};
+use super::{NewState, Progress, REPORT_EACH, fault_of};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
 const VERSION: u32 = 1;
@@ -36,17 +36,15 @@ const VERSION: u32 = 1;
 const LENGTH_MAX: u32 = i32::MAX as u32;
 
 /// Whether a file is such a snapshot, by its first bytes.
-#[doc(hidden)]
-pub fn is_dump(file: &File) -> bool {
+pub(super) fn is_dump(file: &File) -> bool {
     let mut magic = [0; MAGIC.len()];
     std::os::unix::fs::FileExt::read_exact_at(file, &mut magic, 0).is_ok() && magic == *MAGIC
 }
 
 /// Imports a snapshot into `store`. Returns the number of its records.
-#[doc(hidden)]
-pub fn import(
+pub(super) fn import(
     file: &File,
-    target: &Target<'_>,
+    new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
 ) -> Result<u64, String> {
@@ -61,8 +59,8 @@ pub fn import(
     input.array::<16>()?;
     let newest = i64::from_le_bytes(input.array()?);
     let compacted = i64::from_le_bytes(input.array()?);
-    let (newest, compacted) = target.revisions(newest, compacted)?;
-    let mut import = Import::new(store, target.at, target.members, compacted);
+    let (newest, compacted) = new_state.revisions(newest, compacted)?;
+    let mut import = Import::new(store, new_state.at, new_state.members, compacted);
     let (mut count, mut tables) = (0, Batch::new(Mark::EMPTY));
     loop {
         let place = input.at;
@@ -108,7 +106,7 @@ pub fn import(
 }
 
 /// Copies leases, users and roles into `store`.
-pub(crate) fn take_tables(import: &mut Import, store: &mut dyn Store, old: &dyn View) {
+pub(super) fn take_tables(import: &mut Import, store: &mut dyn Store, old: &dyn View) {
     machine::lease_rows(old, &mut |lease| import.lease(store, lease.id, lease.ttl, lease.left));
     for (table, is_user) in [(Table::Users, true), (Table::Roles, false)] {
         old.table_scan(table, b"", &mut |name, _| {

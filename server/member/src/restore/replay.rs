@@ -13,16 +13,114 @@
 //! revision 700. The other six are not applied.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use holdfast_archive::history::{Object, Plan};
 use holdfast_archive::piece::{Dated, Piece};
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::{LeaseNote, Op};
 use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::{Index, LeaseId, Position, Revision};
+use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::store::Store;
+use holdfast_etcdfile::State;
 
-use super::applier::Site;
+use super::Progress;
+use super::applier::Applier;
+
+/// The log of an archive after a snapshot.
+pub struct Logs<'a> {
+    /// Reads a piece of the log.
+    pub segment: &'a dyn Fn(&Object) -> Result<Piece, String>,
+    /// The pieces, and the snapshot.
+    pub plan: &'a Plan,
+    /// The place in the log at which to stop.
+    pub until: Until,
+}
+
+impl Logs<'_> {
+    /// Applies the log to the state restored from the snapshot. Returns the last entry that was
+    /// applied.
+    ///
+    /// # Errors
+    /// A piece is damaged, there is a gap, or the disk fails.
+    pub fn apply(
+        &self,
+        (limits, at): (&Limits, Position),
+        state: &State,
+        store: &mut impl Store,
+        progress: &mut Progress<'_>,
+    ) -> Result<Position, String> {
+        let replayed = self.replay((limits, at), state, store, progress);
+        replayed.map(|(last, _)| last).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Logs::apply`], and also returns the time of the last entry.
+    #[doc(hidden)]
+    pub fn replay(
+        &self,
+        (limits, at): (&Limits, Position),
+        state: &State,
+        store: &mut impl Store,
+        progress: &mut Progress<'_>,
+    ) -> Result<(Position, Time), ReplayError> {
+        let Logs { segment: read_piece, plan, until } = *self;
+        let base = plan.base.name.end();
+        if (state.consistent_index, state.term) != (base.at.index.0, base.at.term.0) {
+            let why = format!("{}: its index and term do not match its name", plan.base.name);
+            return Err(why.into());
+        }
+        let mut applier = Applier::new(limits, at, store);
+        applier.raise_alarms(state)?;
+        let mut replay = LogReplay::new(base.at, until);
+        let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
+        for log in &plan.logs {
+            let is_reached = replay.apply(&read_piece(log)?, &mut applier);
+            if is_reached.map_err(|why| format!("{}: {why}", log.name))? {
+                break;
+            }
+            done += log.bytes;
+            progress(done, total);
+        }
+        let reached = applier.store().mark().revision;
+        if let Until::Revision(wanted) = until
+            && reached < wanted
+        {
+            return Err(ReplayError::EndsEarly { reached, wanted });
+        }
+        applier.clear_alarms()?;
+        applier.end()?;
+        Ok((replay.last, replay.time.unwrap_or(base.time)))
+    }
+}
+
+/// Why a replay has failed.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum ReplayError {
+    /// The log ends before the wanted revision. The names of the pieces do not always show that.
+    EndsEarly { reached: Revision, wanted: Revision },
+    /// A piece is damaged, there is a gap, or the disk has failed.
+    Other(String),
+}
+
+impl From<String> for ReplayError {
+    fn from(why: String) -> ReplayError {
+        ReplayError::Other(why)
+    }
+}
+
+impl fmt::Display for ReplayError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReplayError::EndsEarly { reached, wanted } => {
+                write!(f, "the log ends with revision {}, before {}", reached.0, wanted.0)
+            }
+            ReplayError::Other(why) => f.write_str(why),
+        }
+    }
+}
 
 /// The place in the log at which to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +158,6 @@ impl LogReplay {
         self.last
     }
 
-    /// The time of that entry. `None` if no entry was applied.
-    #[doc(hidden)]
-    pub fn time(&self) -> Option<Time> {
-        self.time
-    }
-
     /// Applies a piece of the log. Returns whether the wanted moment is reached.
     ///
     /// # Errors
@@ -73,7 +165,7 @@ impl LogReplay {
     pub fn apply(
         &mut self,
         piece: &Piece,
-        site: &mut Site<'_, impl Store>,
+        applier: &mut Applier<'_, impl Store>,
     ) -> Result<bool, String> {
         let mut before = piece.before;
         for dated in &piece.entries {
@@ -85,13 +177,13 @@ impl LogReplay {
                         "it follows entry {has}, but the restored log ends with entry {last}"
                     ));
                 }
-                if self.is_reached(dated, site.store()) {
+                if self.is_reached(dated, applier.store()) {
                     return Ok(true);
                 }
                 self.last = at;
                 // Earlier releases have archived an entry with the time at which they applied it.
                 self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
-                let applied = self.apply_entry(dated, site);
+                let applied = self.apply_entry(dated, applier);
                 if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
                     return Ok(true);
                 }
@@ -115,7 +207,7 @@ impl LogReplay {
     fn apply_entry(
         &mut self,
         dated: &Dated,
-        site: &mut Site<'_, impl Store>,
+        applier: &mut Applier<'_, impl Store>,
     ) -> Result<bool, String> {
         let entry = &dated.entry;
         // Entries of the other kinds change members.
@@ -124,16 +216,16 @@ impl LogReplay {
         }
         for command in codec::decode_entry(&entry.data).map_err(|error| error.to_string())? {
             if let Until::Revision(revision) = self.until
-                && site.store().mark().revision >= revision
+                && applier.store().mark().revision >= revision
             {
                 return Ok(true);
             }
-            let Some(op) = self.translated(command.op, site.store()) else { continue };
+            let Some(op) = self.translated(command.op, applier.store()) else { continue };
             let lease = match op {
                 Op::LeaseGrant { id, .. } => Some(id),
                 _ => None,
             };
-            let is_done = site.apply(command.identity, op)?;
+            let is_done = applier.apply(command.identity, op)?;
             if let Some(lease) = lease.filter(|_| is_done) {
                 self.granted.insert(lease, entry.at.index);
             }
