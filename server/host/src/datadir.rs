@@ -24,13 +24,25 @@ use holdfast_member::telemetry::notation::took;
 use holdfast_storage::disk::{FileDisk, FileOptions, make_folder, write_file};
 use tracing::{info, warn};
 
-use layout::{FENCE, Layout, State};
+use layout::{FENCE, Layout, SUPERBLOCK, State};
 
-#[doc(hidden)]
-pub mod layout;
+pub(crate) mod layout;
 pub(crate) mod log;
 pub(crate) mod origin;
 mod steps;
+
+/// Checks that a directory holds a member of Holdfast. Changes nothing.
+#[doc(hidden)]
+pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
+    let (layout, place) = (Layout::of(data_dir), data_dir.display());
+    if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
+        return Ok(());
+    }
+    Err(match layout.has_data_of_etcd()? {
+        true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
+        false => format!("{place} holds no data of a member: check --data-dir"),
+    })
+}
 
 /// A data directory that this process can use.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,7 +144,7 @@ impl DataDir {
     /// Notes that a takeover is complete, if there was one. Logs what deleting `member` means while
     /// it has etcd's files.
     pub(crate) fn conclude_takeover(&self) {
-        if self.state() == Ok(State::Beside) && self.layout.side.join(layout::SUPERBLOCK).exists() {
+        if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
             let done = self.layout.side.join(origin::DONE);
             if let Some(Err(error)) = (!done.exists()).then(|| write_file(&done, b"")) {
                 warn!(%error, "it could not be noted that the takeover is complete");
@@ -216,7 +228,7 @@ impl DataDir {
         let mark = self.layout.member.join(layout::RESTORED);
         if self.is_served {
             steps::Step::Remove(mark).run()
-        } else if layout::exists(&self.layout.member.join(layout::SUPERBLOCK))? {
+        } else if layout::exists(&self.layout.member.join(SUPERBLOCK))? {
             Ok(())
         } else {
             steps::Step::Write(mark, String::new()).run()

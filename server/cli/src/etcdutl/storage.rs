@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use holdfast_host::datadir::layout::{Layout, SUPERBLOCK};
+use holdfast_host::datadir::check_has_member;
 
 use super::Failure;
 use super::command::Migrate;
 
 /// Explains that no defragmentation is needed.
 pub fn defrag(data_dir: &Path) -> Result<String, Failure> {
-    check(data_dir)?;
+    check_has_member(data_dir)?;
     let place = data_dir.display();
     Ok(format!("{place} needs no defragmentation: a running member gives back space by itself\n"))
 }
@@ -31,21 +31,7 @@ pub fn migrate(order: &Migrate) -> Result<String, Failure> {
             return Err(sentence.into());
         }
     }
-    check(&order.data_dir)?;
+    check_has_member(&order.data_dir)?;
     let place = order.data_dir.display();
     Ok(format!("{place} needs no migration: its format does not depend on etcd's version\n"))
-}
-
-/// Checks that the directory holds a member of Holdfast.
-fn check(data_dir: &Path) -> Result<(), Failure> {
-    let place = data_dir.display();
-    let layout = Layout::of(data_dir);
-    if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
-        return Ok(());
-    }
-    let sentence = match layout.has_data_of_etcd()? {
-        true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
-        false => format!("{place} holds no data of a member: check --data-dir"),
-    };
-    Err(sentence.into())
 }

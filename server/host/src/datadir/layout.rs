@@ -35,8 +35,7 @@ use std::{fs, io};
 use super::{DISOWNED, log, origin};
 
 /// The file whose existence shows that a folder has a state.
-#[doc(hidden)]
-pub const SUPERBLOCK: &str = "data/superblock";
+pub(crate) const SUPERBLOCK: &str = "data/superblock";
 
 /// The place of etcd's database in `member`. Holdfast makes a folder of this name. etcd and earlier
 /// releases of Holdfast then refuse the directory, and a script that copies the database fails.
@@ -65,8 +64,7 @@ pub(super) const FENCE: &str = "a newer release of Holdfast has used it; start t
 
 /// The folders of a data directory.
 #[derive(Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct Layout {
+pub(crate) struct Layout {
     pub data_dir: PathBuf,
     pub member: PathBuf,
     /// The side folder.
