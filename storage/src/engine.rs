@@ -60,7 +60,7 @@ pub(crate) mod warm;
 
 pub use confirm::files_behind;
 pub use import::Import;
-use state::State;
+use state::{State, forward_lookups};
 
 /// Settings of the engine.
 #[derive(Clone, Debug)]
@@ -285,25 +285,7 @@ impl Engine {
 }
 
 impl View for Engine {
-    fn mark(&self) -> Mark {
-        self.state.mark()
-    }
-
-    fn row(&self, key: &[u8]) -> Option<Row> {
-        self.state.row(key)
-    }
-
-    fn scan(&self, keys: &KeyRange, visit: &mut dyn FnMut(&[u8], &Row) -> ControlFlow<()>) {
-        self.state.scan(keys, visit);
-    }
-
-    fn count(&self, keys: &KeyRange) -> u64 {
-        self.state.count(keys)
-    }
-
-    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
-        self.state.tombstones(from, steps, visit)
-    }
+    forward_lookups!();
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         self.noted(self.state.record(at))
@@ -315,14 +297,6 @@ impl View for Engine {
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         self.noted(self.state.records(from, visit))
-    }
-
-    fn table(&self, table: Table, key: &[u8]) -> Option<Bytes> {
-        self.state.table(table, key)
-    }
-
-    fn table_scan(&self, table: Table, from: &[u8], visit: &mut VisitTable<'_>) {
-        self.state.table_scan(table, from, visit);
     }
 }
 

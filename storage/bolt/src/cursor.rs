@@ -65,16 +65,10 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
     /// The source cannot be read or is damaged. The cursor then has no certain position: seek
     /// again.
     pub fn seek(&mut self, key: &[u8]) -> Result<(), Error> {
-        self.path.truncate(1);
-        loop {
-            let Step { page, next } = self.path.last_mut().expect("the root stays");
-            if page.is_leaf {
-                *next = page.partition(|found| found < key);
-                return Ok(());
-            }
-            *next = page.partition(|found| found <= key).saturating_sub(1);
-            self.descend(&mut unnoticed)?;
-        }
+        self.descend_from_root(|page| match page.is_leaf {
+            true => page.partition(|found| found < key),
+            false => page.partition(|found| found <= key).saturating_sub(1),
+        })
     }
 
     /// Goes to the last entry.
@@ -82,10 +76,15 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn seek_last(&mut self) -> Result<(), Error> {
+        self.descend_from_root(|page| page.count.saturating_sub(1))
+    }
+
+    /// Goes from the root to a leaf. `choose` returns the element to take in each page.
+    fn descend_from_root(&mut self, choose: impl Fn(&Page) -> usize) -> Result<(), Error> {
         self.path.truncate(1);
         loop {
             let Step { page, next } = self.path.last_mut().expect("the root stays");
-            *next = page.count.saturating_sub(1);
+            *next = choose(page);
             if page.is_leaf {
                 return Ok(());
             }

@@ -27,7 +27,7 @@ use holdfast_core::store::{
 use super::open::{
     CREATING, check_sizes, first_superblock, name_rng, perform, remove_leftovers, source, write_now,
 };
-use super::state::State;
+use super::state::{State, forward_lookups};
 use super::{Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Writing, write_values};
 use crate::data_files::{FOLDER, Files};
@@ -132,25 +132,7 @@ impl Store for Import {
 }
 
 impl View for Import {
-    fn mark(&self) -> Mark {
-        self.state.mark()
-    }
-
-    fn row(&self, key: &[u8]) -> Option<Row> {
-        self.state.row(key)
-    }
-
-    fn scan(&self, keys: &KeyRange, visit: &mut dyn FnMut(&[u8], &Row) -> ControlFlow<()>) {
-        self.state.scan(keys, visit);
-    }
-
-    fn count(&self, keys: &KeyRange) -> u64 {
-        self.state.count(keys)
-    }
-
-    fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
-        self.state.tombstones(from, steps, visit)
-    }
+    forward_lookups!();
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         self.state.record(at)
@@ -162,13 +144,5 @@ impl View for Import {
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         self.state.records(from, visit)
-    }
-
-    fn table(&self, table: Table, key: &[u8]) -> Option<Bytes> {
-        self.state.table(table, key)
-    }
-
-    fn table_scan(&self, table: Table, from: &[u8], visit: &mut VisitTable<'_>) {
-        self.state.table_scan(table, from, visit);
     }
 }

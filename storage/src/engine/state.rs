@@ -201,3 +201,37 @@ impl View for State {
         self.tree.scan(&from, Some(&below), &mut |key, value| visit(&key[1..], value));
     }
 }
+
+/// The methods of [`View`] that cannot fail, for a type that has a [`State`] in its field `state`.
+macro_rules! forward_lookups {
+    () => {
+        fn mark(&self) -> Mark {
+            self.state.mark()
+        }
+
+        fn row(&self, key: &[u8]) -> Option<Row> {
+            self.state.row(key)
+        }
+
+        fn scan(&self, keys: &KeyRange, visit: &mut dyn FnMut(&[u8], &Row) -> ControlFlow<()>) {
+            self.state.scan(keys, visit);
+        }
+
+        fn count(&self, keys: &KeyRange) -> u64 {
+            self.state.count(keys)
+        }
+
+        fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
+            self.state.tombstones(from, steps, visit)
+        }
+
+        fn table(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+            self.state.table(table, key)
+        }
+
+        fn table_scan(&self, table: Table, from: &[u8], visit: &mut VisitTable<'_>) {
+            self.state.table_scan(table, from, visit);
+        }
+    };
+}
+pub(super) use forward_lookups;

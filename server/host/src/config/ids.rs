@@ -72,19 +72,11 @@ mod tests {
     use holdfast_member::identity::Hex;
 
     use super::*;
-    use crate::config::Command;
-
-    fn config(args: &[&str]) -> Config {
-        let args: Vec<String> = args.iter().map(|arg| arg.to_string()).collect();
-        match Config::parse(&args, &[]).expect("is valid") {
-            Command::Run(config) => *config,
-            other => panic!("{other:?}"),
-        }
-    }
+    use crate::config::tests::run;
 
     #[test]
     fn the_default_member_is_the_one_of_the_tutorials() {
-        let (member, cluster) = of(&config(&[]));
+        let (member, cluster) = of(&run(&[]));
         assert_eq!(Hex::from(member).to_string(), "8e9e05c52164694d");
         assert_eq!(Hex::from(cluster).to_string(), "cdf818194e3a8c32");
     }
@@ -97,7 +89,7 @@ mod tests {
         for (name, url) in
             [("a", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2"), ("c", "http://127.0.0.1:3")]
         {
-            let config = config(&["--name", name, "--initial-advertise-peer-urls", url, list]);
+            let config = run(&["--name", name, "--initial-advertise-peer-urls", url, list]);
             let (member, cluster) = of(&config);
             let members = initial_members(&config);
             assert!(members.is_sorted_by_key(|member| member.id));

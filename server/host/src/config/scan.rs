@@ -393,16 +393,7 @@ const CONFLICT: &str = "conflicting environment variable is shadowed by correspo
 mod tests {
     use std::time::Duration;
 
-    use crate::config::{Command, Config};
-
-    fn run_with(args: &[&str], env: &[(&str, &str)]) -> Config {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        let env = env.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        match Config::parse(&args, &env.collect::<Vec<_>>()) {
-            Ok(Command::Run(config)) => *config,
-            other => panic!("{args:?}: {other:?}"),
-        }
-    }
+    use crate::config::tests::run_with;
 
     /// etcd 3.7 does not read the old variables. So they must neither prevent a start nor replace
     /// the values of the new ones.

@@ -9,21 +9,21 @@ use crate::logging::{Level, Output};
 type Args = &'static [&'static str];
 type Env = &'static [(&'static str, &'static str)];
 
-fn parse_with(args: &[&str], env: &[(&str, &str)]) -> Result<Command, ConfigError> {
+pub(super) fn parse_with(args: &[&str], env: &[(&str, &str)]) -> Result<Command, ConfigError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     let env: Vec<(String, String)> =
         env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     Config::parse(&args, &env)
 }
 
-fn run_with(args: &[&str], env: &[(&str, &str)]) -> Config {
+pub(super) fn run_with(args: &[&str], env: &[(&str, &str)]) -> Config {
     match parse_with(args, env) {
         Ok(Command::Run(config)) => *config,
         other => panic!("{args:?} {env:?}: {other:?}"),
     }
 }
 
-fn run(args: &[&str]) -> Config {
+pub(super) fn run(args: &[&str]) -> Config {
     run_with(args, &[])
 }
 

@@ -38,6 +38,16 @@ fn leave(world: &World, bytes: u64) {
     world.disk.set_capacity(total - free + bytes);
 }
 
+/// A log of three entries on a full disk. The third entry has used up the reserve.
+fn full_without_reserve() -> World {
+    let mut world = ready();
+    leave(&world, 0);
+    world.append(entries(3), hard_state(1, 0, 0));
+    world.settle();
+    leave(&world, 0);
+    world
+}
+
 #[test]
 fn the_reserve_goes_first_and_what_was_refused_is_written_again() {
     let mut world = ready();
@@ -55,11 +65,7 @@ fn the_reserve_goes_first_and_what_was_refused_is_written_again() {
 
 #[test]
 fn nothing_is_acknowledged_before_what_was_refused() {
-    let mut world = ready();
-    leave(&world, 0);
-    world.append(entries(3), hard_state(1, 0, 0));
-    world.settle();
-    leave(&world, 0);
+    let mut world = full_without_reserve();
     world.append(entries(4), hard_state(1, 0, 0));
     world.append(entries(5), hard_state(1, 0, 0));
     world.perform(0);
@@ -76,11 +82,7 @@ fn nothing_is_acknowledged_before_what_was_refused() {
 
 #[test]
 fn there_is_room_again_when_segment_and_reserve_are_back() {
-    let mut world = ready();
-    leave(&world, 0);
-    world.append(entries(3), hard_state(1, 0, 0));
-    world.settle();
-    leave(&world, 0);
+    let mut world = full_without_reserve();
     world.append(entries(4), hard_state(1, 0, 0));
     world.wal.retry(&mut world.waiting);
     world.settle();

@@ -52,15 +52,10 @@ pub(in crate::config) fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Command, Config};
+    use crate::config::sections;
 
     fn parse(args: &[&str]) -> Result<(Option<ArchiveFlags>, Vec<String>), String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        match Config::parse(&args, &[]) {
-            Ok(Command::Run(config)) => Ok((config.archive, config.warnings)),
-            Ok(other) => panic!("{other:?}"),
-            Err(error) => Err(error.message),
-        }
+        sections::parse(args).map(|config| (config.archive, config.warnings))
     }
 
     #[test]

@@ -126,16 +126,7 @@ fn service(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Command, Config};
-
-    fn parse(args: &[&str]) -> Result<Config, String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        match Config::parse(&args, &[]) {
-            Ok(Command::Run(config)) => Ok(*config),
-            Ok(other) => panic!("{other:?}"),
-            Err(error) => Err(error.message),
-        }
-    }
+    use crate::config::sections::parse;
 
     #[test]
     fn a_member_that_is_told_where_to_ask_needs_no_list() {

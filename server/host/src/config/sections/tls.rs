@@ -165,17 +165,8 @@ impl TlsSettings for Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::sections::parse;
     use crate::config::tests::systems::KUBEADM;
-    use crate::config::{Command, Config};
-
-    fn parse(args: &[&str]) -> Result<Config, String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        match Config::parse(&args, &[]) {
-            Ok(Command::Run(config)) => Ok(*config),
-            Ok(other) => panic!("{other:?}"),
-            Err(error) => Err(error.message),
-        }
-    }
 
     #[test]
     fn kubeadm_s_files_are_where_they_belong() {

@@ -59,15 +59,10 @@ pub(in crate::config) fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Command, Config};
+    use crate::config::sections;
 
     fn parse(args: &[&str]) -> Result<(Option<TracingFlags>, Vec<String>), String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        match Config::parse(&args, &[]) {
-            Ok(Command::Run(config)) => Ok((config.tracing, config.warnings)),
-            Ok(other) => panic!("{other:?}"),
-            Err(error) => Err(error.message),
-        }
+        sections::parse(args).map(|config| (config.tracing, config.warnings))
     }
 
     #[test]
