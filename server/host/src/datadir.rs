@@ -2,8 +2,8 @@
 //!
 //! Holdfast's files live in `<data-dir>/member`, and in some cases in `<data-dir>/holdfast`
 //! ([`layout`]). The rest of `<data-dir>` is left alone, so that other programs may keep files
-//! there, too: RKE2 has its `config` in it. `boot` checks the content of the files and the member
-//! that they belong to. [`crate::start::takeover`] deals with data of etcd.
+//! there, too: RKE2 has its `config` in it. The driver's recovery checks the content of the files
+//! and the member that they belong to. [`crate::start::takeover`] deals with data of etcd.
 //!
 //! Laws:
 //!  1. Every refusal names the directory and says what to do.
@@ -123,7 +123,7 @@ impl DataDir {
     /// The data are marked as unusable, it is not clear which data count, or the system refuses.
     pub fn open(&self, options: FileOptions) -> Result<FileDisk, String> {
         let start = Instant::now();
-        let mut told = None;
+        let mut logged_at = None;
         loop {
             let error = match self.try_open(options) {
                 Ok(disk) => return Ok(disk),
@@ -132,8 +132,8 @@ impl DataDir {
                     return Err(format!("--data-dir {}: {why}", self.place()));
                 }
             };
-            if told.is_none_or(|told: Instant| told.elapsed() >= TELL_AGAIN) {
-                told = Some(Instant::now());
+            if logged_at.is_none_or(|logged_at: Instant| logged_at.elapsed() >= TELL_AGAIN) {
+                logged_at = Some(Instant::now());
                 let waited = took(start.elapsed());
                 warn!(data_dir = self.place(), %error, %waited, "waiting for the data directory");
             }

@@ -1,8 +1,9 @@
 //! Writes log lines with etcd's keys. Each `tracing` event becomes a JSON object, or a line of text
 //! for people.
 //!
-//! `{"level":"info","ts":"2026-11-24T15:04:05.123456Z","caller":"server/worker.rs:42","msg":"…"}`
-//! and then the event's fields. Errors go under `error`; durations as text, see [`took`].
+//! `{"level":"info","ts":"2026-11-24T15:04:05.123456Z","caller":"member/driver_loop.rs:42","msg":"…"}`
+//! and then the event's fields. Errors go under `error`; durations as text, see
+//! [`holdfast_member::telemetry::notation::took`].
 //!
 //! Spans are not shown.
 //!
@@ -13,11 +14,12 @@
 //!     is full, lines are dropped, and a later line reports their number.
 //!  3. A sink that fails loses lines; it stops neither the process nor the other sinks.
 //!  4. Of other crates only warnings and errors are shown.
-//!  5. Keys, tokens and the passwords of URLs are hidden in every value (`secrets.rs`).
+//!  5. Keys, tokens and the passwords of URLs are hidden in every value
+//!     ([`holdfast_tls::secrets`]).
 //!
-//! Worked example: `tracing::info!(took = %took(elapsed), "restored")` in `server/member/src/driver/recovery.rs`
-//! becomes
-//! `{"level":"info","ts":"…","caller":"server/boot.rs:7","msg":"restored","took":"1.5s"}`.
+//! Worked example: `tracing::info!(took = %took(elapsed), "restored")` in
+//! `server/member/src/driver/recovery.rs` becomes
+//! `{"level":"info","ts":"…","caller":"driver/recovery.rs:7","msg":"restored","took":"1.5s"}`.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;

@@ -169,7 +169,7 @@ pub struct Metrics {
     /// When the last turn ended.
     now: Cell<Instant>,
     edges: Cell<EdgeCounts>,
-    heat: RefCell<Vec<PrefixUsage>>,
+    prefix_usage: RefCell<Vec<PrefixUsage>>,
     parts: RefCell<Vec<Part>>,
     /// Number of pages that were requested.
     scrapes: Counter,
@@ -218,7 +218,7 @@ impl Metrics {
             ages: Ages::default(),
             now: Cell::default(),
             edges: Cell::default(),
-            heat: RefCell::default(),
+            prefix_usage: RefCell::default(),
             parts: RefCell::default(),
             scrapes: Counter::default(),
             cluster_version: RefCell::default(),
@@ -355,9 +355,9 @@ impl Metrics {
     }
 
     /// Sets the counters of all edges, and the samples of their requests.
-    pub fn set_edges(&self, counts: EdgeCounts, heat: Vec<PrefixUsage>) {
+    pub fn set_edges(&self, counts: EdgeCounts, prefix_usage: Vec<PrefixUsage>) {
         self.edges.set(counts);
-        *self.heat.borrow_mut() = heat;
+        *self.prefix_usage.borrow_mut() = prefix_usage;
     }
 
     /// Sets the largest prefixes of the store.
@@ -412,7 +412,7 @@ impl Metrics {
     pub fn render_usage(&self, out: &mut String) {
         let mut page = Page::new(out);
         prefixes::render(&mut page, &self.parts.borrow());
-        prefix_usage::render(&mut page, &self.heat.borrow());
+        prefix_usage::render(&mut page, &self.prefix_usage.borrow());
     }
 
     /// The rest of the page, which takes longer and can be written on any thread.

@@ -1,10 +1,10 @@
-//! Connects a member to its archive: an [`Archiver`] decides what to write, and an [`ArchiveStore`] stores
-//! the objects.
+//! Connects a member to its archive: an [`Archiver`] decides what to write, and an [`ArchiveStore`]
+//! stores the objects.
 //!
-//! In a process, the depot is a thread that writes to a directory or to S3. In the
-//! simulator, the depot is simulated. Both run the same decisions, on the driver's thread. The
-//! decisions need no I/O. The driver keeps the entries in the log until the archive has them, and a
-//! thread of the disk reads them from there.
+//! In a process, the store is a thread that writes to a directory or to S3. The simulator has a
+//! store of its own. The archiver needs no I/O, and runs on the driver's thread in both. The driver
+//! keeps the entries in the log until the archive has them, and a thread of the disk reads them
+//! from there.
 //!
 //! Worked example: a turn applies three entries. Two seconds later the archiver orders an object
 //! with them, and the thread writes it. If that fails, the archiver tries again later, and clients
@@ -53,7 +53,7 @@ pub struct ArchiveConfig {
 /// A member's connection to its archive.
 pub struct Archive {
     archiver: Archiver,
-    depot: Box<dyn ArchiveStore>,
+    store: Box<dyn ArchiveStore>,
     done: Vec<Done>,
     /// The timeline that the last message has named.
     timeline: Timeline,
@@ -65,8 +65,8 @@ impl Archive {
     /// Creates the connection for a member with the state `before`.
     pub fn new(config: ArchiveConfig, cluster: ClusterId, before: &Mark) -> Archive {
         let archiver = Archiver::new(cluster, before, config.retention, config.pace);
-        let (depot, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
-        Archive { archiver, depot, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
+        let (store, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
+        Archive { archiver, store, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
     }
 
     /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
@@ -77,8 +77,9 @@ impl Archive {
         let first = driver.wal().first_index().unwrap_or(durable.next());
         self.archiver.log_begins(now, first, &|| driver.wal().terms());
         if let Some(read) = driver.take_read() {
-            let told = |fault| warn!(%fault, "entries for the archive cannot be read from the log");
-            self.archiver.read(now, read.map_err(told));
+            let report =
+                |fault| warn!(%fault, "entries for the archive cannot be read from the log");
+            self.archiver.read(now, read.map_err(report));
         }
         if driver.take_confirmed() {
             self.archiver.confirmed();
@@ -117,7 +118,7 @@ impl Archive {
         if entries.is_empty() {
             return;
         }
-        let time = self.depot.time();
+        let time = self.store.time();
         for (entry, revision) in entries.drain(..) {
             self.archiver.applied(entry, revision, (now, time));
         }
@@ -145,7 +146,7 @@ impl Archive {
         state: &dyn Fn() -> Snapshot,
     ) {
         self.archiver.leads(status.role == Role::Leader, status.last.index);
-        self.depot.take_done(&mut self.done);
+        self.store.take_done(&mut self.done);
         self.done.drain(..).for_each(|done| self.archiver.done(now, done));
         if now < self.archiver.deadline() {
             return;
@@ -155,7 +156,7 @@ impl Archive {
         self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
         let seen = Seen {
             now,
-            time: self.depot.time(),
+            time: self.store.time(),
             is_current: mark.applied.term == status.term,
             durable,
             applied: mark.applied,
@@ -163,7 +164,7 @@ impl Archive {
             births: machine::started(&state()).into_values().map(|one| one.birth).collect(),
         };
         while let Some(order) = self.archiver.next(&seen) {
-            self.depot.start(order, state);
+            self.store.start(order, state);
         }
         if let Some(timeline) = self.archiver.timeline().filter(|one| *one != self.timeline) {
             self.timeline = timeline;

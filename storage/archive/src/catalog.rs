@@ -90,7 +90,8 @@ impl Catalog {
         &self.owners
     }
 
-    /// The births of the members that own a timeline. Archives of the first release name no owners.
+    /// The births of the members that own a timeline. An archive from before timelines has no
+    /// owners.
     pub fn owners_of(&self, timeline: Timeline) -> impl Iterator<Item = u64> {
         let of_it = self.owners.iter().filter(move |owner| owner.timeline == timeline);
         of_it.map(|owner| owner.birth)

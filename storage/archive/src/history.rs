@@ -293,7 +293,7 @@ impl History {
             let Some(first) = self.bases.first() else {
                 return Err("there is no snapshot in it yet".to_owned());
             };
-            return Err(format!("its history begins later, with {}", told(&first.name.end())));
+            return Err(format!("its history begins later, with {}", describe(&first.name.end())));
         };
         if reaches(&base.name.end(), target) {
             return Ok(Plan { base: *base, logs: Vec::new() });
@@ -305,7 +305,7 @@ impl History {
             None if reaches(&end, target) => {}
             None if target == Target::Newest => {
                 if let Some(later) = self.first_after_gap(&end) {
-                    let (last, later) = (told(&end), told(&later.name.end()));
+                    let (last, later) = (describe(&end), describe(&later.name.end()));
                     return Err(format!(
                         "the log has a gap between {last} and {later}; the last state before it is {}",
                         self.flag_for(&end)
@@ -316,8 +316,10 @@ impl History {
             None => {
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
-                let Some(later) = later else { return Err(format!("it ends with {}", told(&end))) };
-                let (end, later) = (told(&end), told(&later.name.end()));
+                let Some(later) = later else {
+                    return Err(format!("it ends with {}", describe(&end)));
+                };
+                let (end, later) = (describe(&end), describe(&later.name.end()));
                 return Err(format!("it has a gap between {end} and {later}"));
             }
         }
@@ -389,7 +391,7 @@ fn reaches(moment: &Moment, target: Target) -> bool {
 }
 
 /// The moment as messages show it.
-fn told(moment: &Moment) -> String {
+fn describe(moment: &Moment) -> String {
     format!("revision {} at {}", moment.revision.0, moment.time)
 }
 

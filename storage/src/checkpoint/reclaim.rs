@@ -60,7 +60,7 @@ pub(crate) struct ReclaimSearch {
     /// The usage of each sealed file.
     usages: Vec<Usage>,
     /// The records that rule 3 makes readable.
-    past: Vec<RevSub>,
+    predecessors: Vec<RevSub>,
     /// The value files that are rewritten, and their readable records before the bound.
     group: Range<usize>,
     kept: Vec<RevSub>,
@@ -162,7 +162,7 @@ impl ReclaimSearch {
             sizes,
             stage: Stage::Records(bound),
             usages,
-            past: Vec::new(),
+            predecessors: Vec::new(),
             group: 0..0,
             kept: Vec::new(),
             active: Vec::new(),
@@ -227,7 +227,7 @@ impl ReclaimSearch {
     /// Reads some records, beginning at `from`. Returns where to continue, if there are more.
     fn read(&mut self, from: RevSub) -> Result<Option<RevSub>, Fault> {
         let (mut items, mut bytes, mut next) = (0, 0, None);
-        let ReclaimSearch { values, usages, past, bound, behind, .. } = self;
+        let ReclaimSearch { values, usages, predecessors, bound, behind, .. } = self;
         let Sizes { step_items, step_bytes, .. } = self.sizes;
         values.scan(from, &mut |record| {
             if items == step_items || bytes >= step_bytes {
@@ -238,8 +238,8 @@ impl ReclaimSearch {
             if let Some(usage) = usages.get_mut(values.value_file_at(record.at)) {
                 usage.add(record.kv.len() as u64);
             }
-            let past_of = record.prev.filter(|prev| prev < bound && record.at >= *behind);
-            past.extend(past_of);
+            let predecessor = record.prev.filter(|prev| prev < bound && record.at >= *behind);
+            predecessors.extend(predecessor);
             ControlFlow::Continue(())
         })?;
         Ok(next)
@@ -286,8 +286,8 @@ impl ReclaimSearch {
     /// Adds the records of rule 3 to the usage of their value files. Their sizes are unknown
     /// without reading them, so the average of their value file is used.
     fn weigh_past(&mut self) {
-        let ReclaimSearch { values, usages, past, .. } = self;
-        for at in past {
+        let ReclaimSearch { values, usages, predecessors, .. } = self;
+        for at in predecessors {
             let value_file = values.value_file_at(*at);
             if let Some(held) = values.sealed.get(value_file) {
                 usages[value_file].add(held.footer.kv_bytes / held.footer.records.max(1));
@@ -296,7 +296,7 @@ impl ReclaimSearch {
     }
 
     fn keep_past(&mut self) {
-        for at in std::mem::take(&mut self.past) {
+        for at in std::mem::take(&mut self.predecessors) {
             self.keep(at, 0);
         }
     }

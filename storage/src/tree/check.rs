@@ -23,8 +23,10 @@ pub(super) fn tree(tree: &Tree) -> Result<(), String> {
     }
     let live = walk.page(tree.top.root, root.level(), &Bounds::default())?;
     if (walk.keys, live) != (tree.top.keys, tree.top.live) {
-        let (keys, told) = (walk.keys, (tree.top.keys, tree.top.live));
-        return Err(format!("invariant 3: found {keys} keys, {live} live; the tree says {told:?}"));
+        let (keys, stored) = (walk.keys, (tree.top.keys, tree.top.live));
+        return Err(format!(
+            "invariant 3: found {keys} keys, {live} live; the tree says {stored:?}"
+        ));
     }
     if walk.reached != tree.frames.current() {
         let (reached, current) = (walk.reached, tree.frames.current());
@@ -126,9 +128,9 @@ impl Walk<'_> {
         }
         let live = self.page(child.frame, page.level() - 1, &within)?;
         if live != child.live {
-            let (at, child, told) = (frame.0, child.frame.0, child.live);
+            let (at, child, stored) = (frame.0, child.frame.0, child.live);
             return Err(format!(
-                "invariant 3: frame {at}: child {child} counts {live} live, its entry says {told}"
+                "invariant 3: frame {at}: child {child} counts {live} live, its entry says {stored}"
             ));
         }
         Ok(live)

@@ -231,10 +231,10 @@ impl Loader {
 
 /// Checks that the page's header has the live count that was found.
 fn whole(image: &Image, what: What) -> Result<What, String> {
-    let told = get_u64(image, field::LIVE);
+    let stored = get_u64(image, field::LIVE);
     match what {
-        What::Subtree { live, .. } if live != told => {
-            Err(format!("{live} live, header says {told}"))
+        What::Subtree { live, .. } if live != stored => {
+            Err(format!("{live} live, header says {stored}"))
         }
         what => Ok(what),
     }

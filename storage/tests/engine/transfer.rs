@@ -268,13 +268,16 @@ fn a_broken_transfer_goes_on_where_it_was_and_shared_value_files_are_not_sent() 
     pair.install();
 }
 
+/// A seed for which `options` lets change files grow to 1,000 times the size of the index. So later
+/// checkpoints write no new page file.
+const KEEPS_PAGE_FILE: u64 = 14;
+
 /// The second snapshot has the page file of the first one, which the receiver has installed.
 #[test]
 fn pages_that_both_members_have_are_not_sent_again() {
     let rng = &mut Rng::new(58);
     let mut pair = Pair::new(rng);
-    // The options of this seed allow many change files.
-    pair.rigs[0].reopen(14);
+    pair.rigs[0].reopen(KEEPS_PAGE_FILE);
     let pages = pair.rigs[0].disk.find(".pages");
     for _ in 0..3 {
         pair.rigs[0].absorb(rng);
@@ -402,7 +405,7 @@ fn a_discarded_snapshot_leaves_nothing() {
 
 #[test]
 fn damaged_pieces_are_found_before_anything_is_staged() {
-    let (mut caught, mut told) = (0, 0);
+    let (mut caught, mut reported) = (0, 0);
     for seed in 0..40 {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
@@ -416,13 +419,13 @@ fn damaged_pieces_are_found_before_anything_is_staged() {
             caught += 1;
             assert_eq!((&pair.staged, pair.shipped), (&None, Some(false)), "seed {seed}");
             assert!(pair.refused <= 1, "it is said once");
-            told += pair.refused;
+            reported += pair.refused;
             pair.rigs[1].settle();
             pair.rigs[1].assert_no_leftovers();
         }
         assert_eq!(pair.rigs[1].engine.fault(), None);
     }
-    assert!(caught > 20 && told > 10, "{caught} transfers were damaged, {told} said so");
+    assert!(caught > 20 && reported > 10, "{caught} transfers were damaged, {reported} said so");
 }
 
 /// The bytes with one bit changed. The bytes determine which one.
@@ -477,9 +480,9 @@ fn nonsense_from_a_peer_is_refused_and_harms_nothing() {
         let old = |event: &EngineEvent| matches!(event, EngineEvent::Staged { meta, .. } if meta.at.index <= applied);
         assert!(events.iter().all(old), "{events:?} in round {round}");
         rig.ops.extend(ops);
-        let told = rig.complete_one();
+        let events = rig.complete_one();
         let refused = |event: &EngineEvent| matches!(event, EngineEvent::SnapshotRefused { .. });
-        assert!(told.iter().all(refused), "{told:?} in round {round}");
+        assert!(events.iter().all(refused), "{events:?} in round {round}");
     }
     rig.settle();
     rig.assert_equal();
@@ -513,13 +516,13 @@ fn an_offer_of_what_is_there_is_refused_and_told() {
     let files: Vec<(String, u64)> = [".manifest", ".values", ".pages"]
         .map(|kind| (format!("00000000000000aa{kind}"), 4096))
         .to_vec();
-    for (at, told) in [(applied, true), (before, true), (other_term, false)] {
+    for (at, is_reported) in [(applied, true), (before, true), (other_term, false)] {
         let (mut ops, mut out) = (Vec::new(), Vec::new());
         let (from, term, meta) = (RECEIVER, Term(9), meta(at));
         let files = files.clone();
         let offer = Transfer::Offer { number: 1, meta: meta.clone(), term, files };
         let events = rig.engine.transfer(from, offer, &mut ops, &mut out);
-        let staged = told.then_some(EngineEvent::Staged { from, term, meta });
+        let staged = is_reported.then_some(EngineEvent::Staged { from, term, meta });
         assert_eq!(events, staged.into_iter().collect::<Vec<_>>(), "{at}");
         assert_eq!(out.last(), Some(&(RECEIVER, Transfer::Stop { number: 1 })));
         assert!(ops.is_empty(), "nothing is written for it");

@@ -1,6 +1,6 @@
 //! Finds the command that a command line means, and parses its flags.
 //!
-//! `command/table.rs` has the table of commands, and `command/help.rs` their help pages. Laws: 1. a
+//! `table.rs` has the table of commands, and `help.rs` their help pages. Laws: 1. a
 //! word names a command exactly, or by a prefix that no other command of that level has; 2. flags
 //! may stand before, between and after the words; 3. the global flags belong to every command, a
 //! group's shared flags to its members.

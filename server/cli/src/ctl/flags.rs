@@ -1,9 +1,9 @@
 //! Parses flags like Go's pflag: they can stand anywhere among the arguments, have types, and the
 //! last value wins.
 //!
-//! `command/table.rs` has the flags of each command, and `env.rs` reads the environment. clap is
-//! not used here, because it supports neither `--switch=false`, nor several parses with one set of
-//! flags in the same run (a line of `txn` is a command line of its own), nor these error texts,
+//! `command_line/table.rs` has the flags of each command, and `env.rs` reads the environment. clap
+//! is not used here, because it supports neither `--switch=false`, nor several parses with one set
+//! of flags in the same run (a line of `txn` is a command line of its own), nor these error texts,
 //! which scripts compare.
 //!
 //! Laws: 1. every known flag has a value, which is its default if none is given; 2. no argument

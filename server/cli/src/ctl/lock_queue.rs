@@ -127,14 +127,14 @@ impl Place {
         let start_revision = revision + 1;
         watches.add(pb::WatchCreateRequest { key, start_revision, ..Default::default() });
         loop {
-            let told = watches.next().await;
-            let mut events = told.answer.events.iter();
+            let message = watches.next().await;
+            let mut events = message.answer.events.iter();
             // After a compaction, the caller reads the line again.
-            let is_hidden = told.answer.compact_revision != 0;
+            let is_hidden = message.answer.compact_revision != 0;
             if is_hidden || events.any(|event| event.r#type == i32::from(EventType::Delete)) {
                 return Ok(());
             }
-            if let Some(reason) = told.end {
+            if let Some(reason) = message.end {
                 return Err(Exit::new(Exit::ERROR, reason));
             }
         }

@@ -56,56 +56,56 @@ impl Format {
 /// An answer that a command shows.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// Of `get`, and the key that a lock or an election holds.
+    /// The answer to `get`, or the key that a lock or an election holds.
     Get(pb::RangeResponse),
-    /// Of `put`.
+    /// The answer to `put`.
     Put(pb::PutResponse),
-    /// Of `del`.
+    /// The answer to `del`.
     Del(pb::DeleteRangeResponse),
-    /// Of `txn`.
+    /// The answer to `txn`.
     Txn(pb::TxnResponse),
     /// One message of a watch.
     Watch(pb::WatchResponse),
-    /// Of `lease grant`.
+    /// The answer to `lease grant`.
     Grant(pb::LeaseGrantResponse),
-    /// Of `lease revoke`, with the lease.
+    /// The id of the lease, and the answer to `lease revoke`.
     Revoke(i64, pb::LeaseRevokeResponse),
     /// One renewal of a lease.
     KeepAlive(pb::LeaseKeepAliveResponse),
-    /// Of `lease timetolive`, and whether its keys were asked for.
+    /// The answer to `lease timetolive`, and whether its keys were asked for.
     TimeToLive(pb::LeaseTimeToLiveResponse, bool),
-    /// Of `lease list`.
+    /// The answer to `lease list`.
     Leases(pb::LeaseLeasesResponse),
-    /// Of `member add`.
+    /// The answer to `member add`, and the member as the command line gave it.
     MemberAdd(pb::MemberAddResponse, NewMember),
-    /// Of `member remove`, `update` and `promote`, whose messages are alike.
+    /// The change that `member remove`, `update` or `promote` has made, and the members after it.
     MemberChange(Change, pb::MemberListResponse),
-    /// Of `member list`.
+    /// The answer to `member list`.
     Members(pb::MemberListResponse),
-    /// Of `endpoint health`.
+    /// The answer to `endpoint health`.
     Health(Vec<Health>),
-    /// Of `endpoint status`.
+    /// The answer to `endpoint status`.
     Status(Vec<Status>),
-    /// Of `endpoint hashkv`.
+    /// The answer to `endpoint hashkv`.
     Hashes(Vec<Hash>),
-    /// Of `move-leader`, with the ids of the old and the new leader.
+    /// The ids of the old and the new leader, and the answer to `move-leader`.
     MoveLeader(u64, u64, pb::MoveLeaderResponse),
-    /// Of `downgrade`, with the requested action.
+    /// Which of `downgrade validate`, `enable` and `cancel` was run, and its answer.
     Downgrade(DowngradeAction, pb::DowngradeResponse),
-    /// Of `alarm list` and `alarm disarm`.
+    /// The answer to `alarm list` and `alarm disarm`.
     Alarms(pb::AlarmResponse),
-    /// Of a change of users or roles: the line to print, and the header, which is the whole
-    /// message.
+    /// The line to print after a change of users or roles, and the header of the answer. Such an
+    /// answer has no other field.
     Done(Vec<u8>, Option<pb::ResponseHeader>),
-    /// Of `role get`, with the role's name.
+    /// The name of the role, and the answer to `role get`.
     Role(String, pb::AuthRoleGetResponse),
-    /// Of `role list`.
+    /// The answer to `role list`.
     Roles(pb::AuthRoleListResponse),
-    /// Of `user get`, with the user's name.
+    /// The name of the user, and the answer to `user get`.
     User(String, pb::AuthUserGetResponse),
-    /// Of `user list`.
+    /// The answer to `user list`.
     Users(pb::AuthUserListResponse),
-    /// Of `auth status`.
+    /// The answer to `auth status`.
     AuthStatus(pb::AuthStatusResponse),
 }
 

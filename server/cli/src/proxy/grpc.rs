@@ -77,7 +77,7 @@ impl Spread<Socket> for ThisThread {
 struct Started {
     proxy: Rc<Proxy>,
     listener: Listener,
-    door: Rc<ClientPort>,
+    port: Rc<ClientPort>,
     reception: Rc<ConnectionAcceptor<TokioRuntime>>,
 }
 
@@ -91,7 +91,7 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
         signal = signals.next() => return Ok(Ended::Signal(signal)),
         started = start(flags) => started?,
     };
-    let Started { proxy, mut listener, door, reception } = started;
+    let Started { proxy, mut listener, port, reception } = started;
     let places = Arc::new(Semaphore::new(connections_max()));
     let signal = loop {
         let next = async {
@@ -105,8 +105,8 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
         };
         match accepted {
             Ok(client) => {
-                let (reception, door) = (reception.clone(), door.clone());
-                spawn_local(async move { reception.receive(&door, client, place).await });
+                let (reception, port) = (reception.clone(), port.clone());
+                spawn_local(async move { reception.receive(&port, client, place).await });
             }
             // Only this connection has failed; the next one may succeed.
             Err(_) => sleep(Duration::from_millis(50)).await,
@@ -165,7 +165,7 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     }
     let mut grpc = GrpcOptions::new(Rc::new(RuntimeTimer(runtime)));
     *grpc = options.connections.clone();
-    let door = ClientPort {
+    let port = ClientPort {
         address: options.address.clone(),
         plain: credentials.is_none(),
         secure: credentials.is_some(),
@@ -183,5 +183,5 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     if let Err(error) = tell_service_manager() {
         warn!(%error, "the service manager could not be told that this proxy is ready");
     }
-    Ok(Started { proxy, listener, door: Rc::new(door), reception: Rc::new(reception) })
+    Ok(Started { proxy, listener, port: Rc::new(port), reception: Rc::new(reception) })
 }

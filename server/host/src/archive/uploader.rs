@@ -1,4 +1,5 @@
-//! The depot of a real member: a thread that writes the archive's objects to a directory or bucket.
+//! The archive store of a real member: a thread that writes the archive's objects to a directory or
+//! bucket.
 //!
 //! Laws:
 //!  1. The driver's thread never waits for this thread.
@@ -44,7 +45,7 @@ const PRIORITY: i32 = 5;
 
 type Finished = Arc<Mutex<Vec<Done>>>;
 
-/// The depot of a real member.
+/// The archive store of a real member.
 pub struct ArchiveThread {
     /// Orders for the thread. An order for a snapshot comes with the snapshot's content.
     orders: UnboundedSender<(Order, Option<Snapshot>)>,
@@ -147,10 +148,12 @@ impl Work {
         let done = match order {
             Order::List(after) => {
                 let listed = self.folder.list(after).await;
-                Done::Listed(self.told(Topic::Listings, listed.map(|contents| contents.listing())))
+                Done::Listed(
+                    self.reported(Topic::Listings, listed.map(|contents| contents.listing())),
+                )
             }
             Order::Survey(scope) => {
-                Done::Surveyed(self.told(Topic::Listings, self.folder.survey(scope).await))
+                Done::Surveyed(self.reported(Topic::Listings, self.folder.survey(scope).await))
             }
             Order::Write { name, segment: piece, replaces } => {
                 let written = self.write(&name, piece.encode()).await;
@@ -161,14 +164,14 @@ impl Work {
                 return self.replace(written.map(|()| 0), &replaces).await;
             }
             Order::Remove(names) => {
-                Done::Removed(self.told(Topic::Deletes, self.folder.remove(&names).await))
+                Done::Removed(self.reported(Topic::Deletes, self.folder.remove(&names).await))
             }
             Order::Sign(owners) => {
-                Done::Signed(self.told(Topic::Writes, self.folder.sign(&owners).await))
+                Done::Signed(self.reported(Topic::Writes, self.folder.sign(&owners).await))
             }
             Order::Save(name) => {
                 let state = state.expect("a snapshot has a content");
-                Done::Saved(self.told(Topic::Snapshots, self.save(&name, state).await))
+                Done::Saved(self.reported(Topic::Snapshots, self.save(&name, state).await))
             }
         };
         vec![done]
@@ -176,10 +179,10 @@ impl Work {
 
     /// Removes the objects that a new one replaces, if that one was written.
     async fn replace(&self, written: Result<u64, String>, replaced: &[Name]) -> Vec<Done> {
-        let written = self.told(Topic::Writes, written);
+        let written = self.reported(Topic::Writes, written);
         let is_left = written.is_ok()
             && !replaced.is_empty()
-            && self.told(Topic::Deletes, self.folder.remove(replaced).await).is_err();
+            && self.reported(Topic::Deletes, self.folder.remove(replaced).await).is_err();
         [Done::Written(written)].into_iter().chain(is_left.then_some(Done::Left)).collect()
     }
 
@@ -239,7 +242,7 @@ impl Work {
     }
 
     /// Reports the first failure, and the first success after it (law 2).
-    fn told<T>(&self, topic: Topic, result: Result<T, String>) -> Result<T, ()> {
+    fn reported<T>(&self, topic: Topic, result: Result<T, String>) -> Result<T, ()> {
         let failed = self.fails[topic as usize].swap(result.is_err(), Ordering::Relaxed);
         let (failure, recovery) = match topic {
             Topic::Listings => (

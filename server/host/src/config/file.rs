@@ -117,7 +117,7 @@ struct FileSettings {
     /// Values under old names, which count only if the new name is not given.
     renamed: Vec<(&'static Flag, String, usize)>,
     dead: Vec<String>,
-    told: Vec<(usize, String)>,
+    warnings_by_line: Vec<(usize, String)>,
 }
 
 impl FileSettings {
@@ -141,13 +141,13 @@ impl FileSettings {
             },
             Key::ClientCommonNames => self.client_common_names = one_text(value),
             Key::Elsewhere(key) => {
-                self.told.push((
+                self.warnings_by_line.push((
                     *line,
                     format!("{} has no effect here, as in etcd: its key is {key}", setting.key),
                 ));
             }
             Key::Unserved(why) => {
-                self.told.push((*line, format!("{key} has no effect here: {why}")));
+                self.warnings_by_line.push((*line, format!("{key} has no effect here: {why}")));
             }
             Key::Dead => self.dead.push(format!("{key} (line {line})")),
             Key::Unknown => {
@@ -164,7 +164,7 @@ impl FileSettings {
                 let meant = keys::nearest(key).map(|key| format!(": did you mean {key}?"));
                 let meant = meant.unwrap_or_default();
                 let key = shown(key);
-                self.told
+                self.warnings_by_line
                     .push((*line, format!("the unknown key {key} is ignored, as by etcd{meant}")));
             }
         }
@@ -179,15 +179,16 @@ impl FileSettings {
                 self.dead.push(format!("experimental-{} (line {line})", flag.name));
                 continue;
             }
-            self.told.push((
+            self.warnings_by_line.push((
                 line,
                 format!("experimental-{0} is now {0}, and is read as that", flag.name),
             ));
             self.lines.insert(flag.name, line);
             self.values.push((flag, text));
         }
-        let told = self.told.iter().map(|(line, what)| format!("{path}:{line}: {what}"));
-        let mut warnings: Vec<String> = told.collect();
+        let located =
+            self.warnings_by_line.iter().map(|(line, what)| format!("{path}:{line}: {what}"));
+        let mut warnings: Vec<String> = located.collect();
         if !self.dead.is_empty() {
             let dead = self.dead.join(", ");
             warnings.push(format!("{path}: these keys have no effect, as in etcd 3.7: {dead}"));

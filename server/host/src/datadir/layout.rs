@@ -16,7 +16,7 @@
 //! | Holdfast's data | no data | `InMember` |
 //! | Holdfast's data, newly restored | data | `Replaced` |
 //! | other data of Holdfast | data | refused: either may be the restore |
-//! | Holdfast's data without a superblock | anything | `InMember`: `boot` judges the files |
+//! | Holdfast's data without a superblock | anything | `InMember`: recovery judges the files |
 //! | etcd's data | no data | `Beside`: a takeover follows |
 //! | etcd's data that was taken over, or a part of it | data | `Beside` |
 //! | etcd's data, newly restored | data | `Replaced`: a takeover follows |
@@ -71,7 +71,7 @@ pub(crate) struct Layout {
     pub side: PathBuf,
 }
 
-/// What a start finds. See the module's table.
+/// Where a start finds the member's data. The table at the top of this file has the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// The member's data is in `member`, or will be made there.

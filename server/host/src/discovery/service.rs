@@ -231,11 +231,11 @@ impl Registry<'_> {
             ..Default::default()
         });
         loop {
-            let told = watches.next().await;
-            if told.end.is_some() {
+            let message = watches.next().await;
+            if message.end.is_some() {
                 return sleep(PAUSE_MIN).await;
             }
-            if !told.answer.events.is_empty() {
+            if !message.answer.events.is_empty() {
                 return;
             }
         }

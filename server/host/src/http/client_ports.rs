@@ -36,8 +36,11 @@ const JSON_PER_MESSAGE: usize = 2;
 /// JSON may take a quarter of the memory for answers, in addition to it.
 const ROOM_SHARE: usize = 4;
 
+#[doc(hidden)]
+pub use ClientHttp as Web;
+
 /// The HTTP listeners of a member.
-pub struct Web {
+pub struct ClientHttp {
     gate: Rc<HttpGate>,
     /// The credentials are `None` for URLs with `http`.
     listeners: Vec<(MemberUrl, Listener, Option<Arc<Credentials>>)>,
@@ -45,7 +48,7 @@ pub struct Web {
     places: Arc<Semaphore>,
 }
 
-impl Web {
+impl ClientHttp {
     /// Opens the listeners. They accept no connections yet.
     ///
     /// # Errors
@@ -54,7 +57,7 @@ impl Web {
         member: &Member<TokioRuntime>,
         probe: Rc<MemberProbe>,
         flags: HttpFlags,
-    ) -> Result<Web, Fault> {
+    ) -> Result<ClientHttp, Fault> {
         let runtime = member.runtime;
         let gateway = flags.gateway.then(|| Rc::new(gateway(member)));
         let mut listeners = Vec::new();
@@ -70,7 +73,7 @@ impl Web {
         let tls = member.config.tls.clients.as_ref();
         let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
         let gate = Rc::new(HttpGate::for_clients(probe, (&flags, gateway), names_users));
-        Ok(Web { gate, listeners, runtime, places: member.places.clone() })
+        Ok(ClientHttp { gate, listeners, runtime, places: member.places.clone() })
     }
 
     /// Serves the connections to `--listen-client-urls` that are not gRPC.

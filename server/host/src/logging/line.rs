@@ -4,8 +4,8 @@
 //! value reaches a terminal.
 //!
 //! Worked example: `warn!(error = %e, "slow")` is
-//! `{"level":"warn","ts":"…","caller":"server/x.rs:1","msg":"slow","error":"…"}` and a line feed.
-//! For people it is the time, `warn`, `server/x.rs:1`, `slow` and `{"error":"…"}` with tabs between
+//! `{"level":"warn","ts":"…","caller":"host/x.rs:1","msg":"slow","error":"…"}` and a line feed.
+//! For people it is the time, `warn`, `host/x.rs:1`, `slow` and `{"error":"…"}` with tabs between
 //! them.
 
 use std::error::Error;
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn callers_are_short() {
-        assert_eq!(caller("server/member/src/driver_loop.rs", 42), "server/worker.rs:42");
+        assert_eq!(caller("server/member/src/driver_loop.rs", 42), "member/driver_loop.rs:42");
         assert_eq!(caller("server/host/src/config/url.rs", 1), "config/url.rs:1");
         assert_eq!(
             caller("/opt/registry/src/index/h2-0.4.1/src/frame.rs", 9),

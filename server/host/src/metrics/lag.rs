@@ -69,8 +69,11 @@ mod tests {
             all.push((now, revision));
             let wanted = revision - rng.below(200) as i64;
             let since = all.iter().find(|(_, newest)| *newest >= wanted).expect("it was published");
-            let (age, told) = (now.since(since.0), ages.of(now, Revision(wanted)));
-            assert!(told <= age && age < told + STEP, "r{wanted}: {told:?} for {age:?}");
+            let (age, reported) = (now.since(since.0), ages.of(now, Revision(wanted)));
+            assert!(
+                reported <= age && age < reported + STEP,
+                "r{wanted}: {reported:?} for {age:?}"
+            );
         }
         assert!(ages.0.borrow().len() <= MARKS_MAX);
         assert_eq!(ages.of(now, Revision(revision + 1)), Duration::ZERO, "it has not come");

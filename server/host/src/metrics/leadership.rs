@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_new_leader_knows_why() {
         let asked = [role(Role::PreCandidate, 1), role(Role::Candidate, 2), role(Role::Leader, 2)];
-        let told = [role(Role::Candidate, 2), role(Role::Leader, 2)];
+        let election = [role(Role::Candidate, 2), role(Role::Leader, 2)];
         let alone = [role(Role::Leader, 1)];
         let cases: [(&str, Option<u64>, bool, &[Fact]); 6] = [
             ("start", None, true, &asked),
@@ -132,7 +132,7 @@ mod tests {
             ("leader_silent", Some(2), true, &asked),
             ("leader_disconnected", Some(2), false, &asked),
             ("majority_lost", Some(1), true, &asked),
-            ("handed_over", Some(2), true, &told),
+            ("handed_over", Some(2), true, &election),
         ];
         for (reason, before, connected, facts) in cases {
             let leadership = Leadership::default();

@@ -32,7 +32,7 @@ const OPENED_MAX: usize = 16;
 const SAMPLE: u64 = 1024;
 
 /// Number of parts in the result: the largest by keys, and as many by bytes.
-const TOLD: usize = 10;
+const PARTS_MAX: usize = 10;
 
 /// A part of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,10 +66,10 @@ pub fn largest(view: &impl View) -> Vec<Part> {
     }
     let mut parts: Vec<Part> = parts.into_values().collect();
     parts.sort_by_key(|part| std::cmp::Reverse(part.keys));
-    let mut told = parts.split_off(parts.len().min(TOLD));
-    told.sort_by_key(|part| std::cmp::Reverse(part.bytes));
+    let mut others = parts.split_off(parts.len().min(PARTS_MAX));
+    others.sort_by_key(|part| std::cmp::Reverse(part.bytes));
     let least = parts.iter().map(|part| part.bytes).min().unwrap_or(0);
-    parts.extend(told.into_iter().take(TOLD).filter(|part| part.bytes > least));
+    parts.extend(others.into_iter().take(PARTS_MAX).filter(|part| part.bytes > least));
     parts
 }
 
@@ -219,7 +219,7 @@ mod tests {
         store
     }
 
-    fn told(keys: &[(Vec<u8>, u32)]) -> Vec<(String, u64, u64)> {
+    fn reported(keys: &[(Vec<u8>, u32)]) -> Vec<(String, u64, u64)> {
         let parts = largest(&store(keys)).into_iter();
         parts.map(|part| (part.prefix, part.keys, part.bytes)).collect()
     }
@@ -240,7 +240,7 @@ mod tests {
         ];
         let part = |name: &str, keys: u64, bytes: u64| (name.to_owned(), keys, bytes);
         assert_eq!(
-            told(&keys.concat()),
+            reported(&keys.concat()),
             [
                 // This folder has more than half of all keys, so it is opened as far as there are
                 // subfolders.
@@ -255,10 +255,10 @@ mod tests {
 
     #[test]
     fn keys_without_folders_are_one_part() {
-        assert_eq!(told(&many("user", 500, 1)), [(String::new(), 500, 500 * 10)]);
-        assert!(told(&[]).is_empty());
+        assert_eq!(reported(&many("user", 500, 1)), [(String::new(), 500, 500 * 10)]);
+        assert!(reported(&[]).is_empty());
         let folders: Vec<_> = (0..400).map(|at| (format!("u/{at}/x").into_bytes(), 0)).collect();
-        assert_eq!(told(&folders)[0].0, "u/", "too many to be listed");
+        assert_eq!(reported(&folders)[0].0, "u/", "too many to be listed");
     }
 
     /// Uses random keys, some of them hostile. Every key must be counted once, and every label must

@@ -23,7 +23,7 @@ use holdfast_member::telemetry::observer::TurnTimes;
 use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
 use holdfast_member::telemetry::slow_log::SlowOptions;
 
-/// See the module.
+/// The counters and histograms that each turn of the driver updates.
 #[derive(Debug)]
 pub struct Work {
     puts: Counter,

@@ -205,7 +205,7 @@ mod tests {
     /// A frequent user is found among many rare ones, with about the right number.
     #[test]
     fn who_writes_much_stays() {
-        let (mut heat, mut rng) = (PrefixUsage::new(5), Rng::new(6));
+        let (mut usage, mut rng) = (PrefixUsage::new(5), Rng::new(6));
         let (mut busy, mut read) = (0, 0);
         for _ in 0..400_000 {
             let query = match rng.below(10) {
@@ -219,14 +219,14 @@ mod tests {
                 }
                 _ => put(&format!("/u/{}/x", rng.below(100_000))),
             };
-            if heat.is_sample() {
-                heat.add(&query, b"kube");
+            if usage.is_sample() {
+                usage.add(&query, b"kube");
             }
         }
-        assert_eq!(heat.rows.len(), ROWS_MAX);
-        let of = |prefix: &[u8]| heat.rows.iter().find(|row| *row.prefix == *prefix).cloned();
+        assert_eq!(usage.rows.len(), ROWS_MAX);
+        let of = |prefix: &[u8]| usage.rows.iter().find(|row| *row.prefix == *prefix).cloned();
         let events = of(b"/registry/events/").expect("it is the busiest");
-        let near = |told: u64, all: u64| told.abs_diff(all) < all / 10;
+        let near = |estimate: u64, all: u64| estimate.abs_diff(all) < all / 10;
         assert!(near(events.writes, busy), "{} of {busy}", events.writes);
         assert_eq!(events.written_bytes, events.writes * (26 + 5));
         let leases = of(b"/r/leases/").expect("it is busy");
@@ -235,10 +235,10 @@ mod tests {
 
     #[test]
     fn names_of_users_and_keys_stay_text() {
-        let mut heat = PrefixUsage::new(1);
-        heat.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
+        let mut usage = PrefixUsage::new(1);
+        usage.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
         let mut text = String::new();
-        render(&mut Page::new(&mut text), &[heat.clone(), heat]);
+        render(&mut Page::new(&mut text), &[usage.clone(), usage]);
         let line =
             r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 32"#;
         assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");

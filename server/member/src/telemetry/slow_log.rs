@@ -106,8 +106,8 @@ pub struct SlowCalls {
 impl SlowCalls {
     /// Call it after the log was opened, because it reads the log's level.
     pub fn new(options: SlowOptions) -> SlowCalls {
-        let is_told_all = enabled!(Level::DEBUG);
-        let least = if is_told_all { Duration::ZERO } else { options.call.min(options.apply) };
+        let logs_all = enabled!(Level::DEBUG);
+        let least = if logs_all { Duration::ZERO } else { options.call.min(options.apply) };
         SlowCalls { options, least, calls: RateLimit::default(), reads: RateLimit::default() }
     }
 

@@ -143,7 +143,7 @@ impl Timelines {
         })
     }
 
-    /// Whether this cluster may own a timeline. Archives of the first release name no owners.
+    /// Whether this cluster may own a timeline. An archive from before timelines has no owners.
     fn may_own(&self, catalog: &Catalog, timeline: Timeline) -> bool {
         let mut owners = catalog.owners_of(timeline).peekable();
         let was_own = |birth| self.own == Some(timeline) && self.signed.contains(&birth);

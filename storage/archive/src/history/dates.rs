@@ -20,7 +20,7 @@ use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::Position;
 use holdfast_core::time::SKEW_MS_MAX;
 
-use super::{History, Object, Plan, Retention, Stretch, told};
+use super::{History, Object, Plan, Retention, Stretch, describe};
 use crate::name::Moment;
 use crate::piece::{Dated, Piece};
 use crate::time::Time;
@@ -171,7 +171,7 @@ impl<'h> Dates<'h> {
         let Some(base) = self.base_for(time).or(self.history.bases().first().filter(is_unknown))
         else {
             return Err(match self.history.stretches().first() {
-                Some(one) => format!("its history begins later, with {}", told(&one.first)),
+                Some(one) => format!("its history begins later, with {}", describe(&one.first)),
                 None => "there is no snapshot in it yet".to_owned(),
             });
         };
@@ -210,7 +210,7 @@ fn recorded(history: &History, at: Position) -> impl Iterator<Item = Time> {
 fn incomplete(history: &History, end: &Moment) -> String {
     let later = history.objects().map(|one| one.name.end()).filter(|one| one.at > end.at);
     match later.min_by_key(|one| one.at) {
-        Some(later) => format!("it has a gap between {} and {}", told(end), told(&later)),
+        Some(later) => format!("it has a gap between {} and {}", describe(end), describe(&later)),
         None => format!(
             "it is complete only up to {}, and later changes may be missing; its last state is {}",
             end.time,

@@ -186,14 +186,14 @@ fn the_log_of_another_member_or_cluster_is_refused() {
 fn a_checkpoint_of_another_history_is_refused() {
     let mut world = lived(true);
     let image = world.disk.image();
-    for (after, told) in [
+    for (after, expected) in [
         (Position::new(60, 7), "has term t1 at that index"),
         (Position::new(200, 2), "ends with entry 102"),
         (Position::new(3, 1), "begins behind entry"),
     ] {
         world.after = after;
         let fault = world.try_restart(image.clone()).expect_err("does not fit");
-        assert!(fault.cause.contains(told), "{fault}");
+        assert!(fault.cause.contains(expected), "{fault}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The table of all commands, with their flags.
 //!
-//! `command.rs` parses command lines with it. Names, flags and defaults are etcdctl's.
+//! `command_line.rs` parses command lines with it. Names, flags and defaults are etcdctl's.
 //!
 //! Worked example: `endpoint` has the shared flag `--cluster` and three commands; `status` has no
 //! flag of its own.

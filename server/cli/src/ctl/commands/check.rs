@@ -122,12 +122,12 @@ pub async fn datascale(mut session: Session) -> Result<(), Exit> {
     unused(&clients[0], &prefix, &format!("etcdctl del --prefix {quoted}")).await?;
     let endpoint = settings.endpoints.first().cloned().unwrap_or_default();
     let before = resident(&settings, &endpoint, "before").await?;
-    let told = format!(
+    let line = format!(
         "Start data scale check for work load [{limit} key-value pairs, {PAIR_BYTES} bytes per \
          key-value, {} concurrent clients].\n",
         clients.len()
     );
-    say(told.as_bytes())?;
+    say(line.as_bytes())?;
     let stats = measure(&clients, &prefix, Pace::all(limit), SCALE).await;
     let after = resident(&settings, &endpoint, "after").await?;
     let revision = remove(&clients[0], &prefix).await.map_err(|why| Exit::new(Exit::ERROR, why))?;

@@ -1,6 +1,6 @@
 //! The commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 //!
-//! Ids are hexadecimal. `keeper.rs` keeps a lease alive.
+//! Ids are hexadecimal. [`holdfast_client::keeper`] keeps a lease alive.
 //!
 //! Worked example: `lease keep-alive 70f3` prints a line every third of the lease's TTL. When the
 //! lease is revoked, it prints `lease 00000000000070f3 expired or revoked.`

@@ -3,12 +3,12 @@
 //! They hold a lock or lead an election until a signal, the end of the given command, or the end of
 //! the lease.
 //!
-//! `place.rs` waits in line, and `keeper.rs` keeps the lease alive. Laws: 1. the lease is renewed
-//! all the time; if it ends, the wait ends with an error; 2. at the end, the lease is revoked,
-//! which gives up the lock or the leadership; 3. the end of a command that runs under a lock is
-//! always awaited, even after signals; 4. a command does not outlive its lock: when the server says
-//! that the lease is gone, the command gets SIGTERM, and the exit code is not 0; 5. a signal before
-//! the lock is held is an error, so that a script does not go on without the lock.
+//! `lock_queue.rs` waits in line, and [`holdfast_client::keeper`] keeps the lease alive. Laws: 1.
+//! the lease is renewed all the time; if it ends, the wait ends with an error; 2. at the end, the
+//! lease is revoked, which gives up the lock or the leadership; 3. the end of a command that runs
+//! under a lock is always awaited, even after signals; 4. a command does not outlive its lock: when
+//! the server says that the lease is gone, the command gets SIGTERM, and the exit code is not 0; 5.
+//! a signal before the lock is held is an error, so that a script does not go on without the lock.
 //!
 //! Worked example: `lock door ls` waits for the lock `door`, and runs `ls` with ETCD_LOCK_KEY and
 //! ETCD_LOCK_REV in its environment. Then it unlocks, and ends with the exit code of `ls`.
@@ -177,16 +177,19 @@ impl Observer {
         let mut watches = Watches::new(&self.client);
         watches.add(create);
         loop {
-            let told = watches.next().await;
-            for event in &told.answer.events {
+            let message = watches.next().await;
+            for event in &message.answer.events {
                 if !is_led || event.r#type == i32::from(EventType::Delete) {
                     return Ok(());
                 }
-                self.show(told.answer.header, event.kv.as_ref().unwrap_or(&KeyValue::default()))?;
+                self.show(
+                    message.answer.header,
+                    event.kv.as_ref().unwrap_or(&KeyValue::default()),
+                )?;
             }
-            match told.end {
+            match message.end {
                 // After a compaction, the caller reads the line again.
-                Some(_) if told.answer.compact_revision != 0 => return Ok(()),
+                Some(_) if message.answer.compact_revision != 0 => return Ok(()),
                 Some(_) => return Err(lost()),
                 None => {}
             }

@@ -237,15 +237,16 @@ impl Mirror {
             ..Default::default()
         });
         loop {
-            let told = watches.next().await;
-            if let Some(reason) = told.end {
+            let message = watches.next().await;
+            if let Some(reason) = message.end {
                 return Ok(reason);
             }
-            self.refuse_circle(&told.answer.header)?;
-            let revision = told.answer.header.map_or(0, |header| header.revision);
-            let last = told.answer.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
+            self.refuse_circle(&message.answer.header)?;
+            let revision = message.answer.header.map_or(0, |header| header.revision);
+            let last =
+                message.answer.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
             let seen = last.map_or(revision, |kv| kv.mod_revision);
-            self.take_events(told.answer.events).await?;
+            self.take_events(message.answer.events).await?;
             self.next = self.next.max(seen + 1);
         }
     }
@@ -342,14 +343,14 @@ async fn insist<T>(
     who: &str,
     attempt: impl AsyncFn() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         let why = match timeout(PATIENCE, attempt()).await {
             Ok(Err(failure)) if client.is_passing(&failure) => error_text(&failure.status),
             Ok(result) => return result,
             Err(_) => "it does not answer".to_owned(),
         };
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_warned, true) {
             complain(&format!("waiting for the {who}: {why}\n"));
         }
         sleep(BETWEEN_ATTEMPTS).await;

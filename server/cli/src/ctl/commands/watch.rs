@@ -3,9 +3,9 @@
 //! It can run a program for each change, and can read further commands (`watch`, `progress`) from
 //! the standard input.
 //!
-//! `watches.rs` lets a watch outlive its connection. Law: when the server has refused or ended the
-//! last watch, the command ends, too, with exit code 5, unless it reads commands from the standard
-//! input.
+//! [`holdfast_client::watches`] lets a watch outlive its connection. Law: when the server has
+//! refused or ended the last watch, the command ends, too, with exit code 5, unless it reads
+//! commands from the standard input.
 //!
 //! Worked example: `watch --prefix /a --rev 5 -- sh -c 'echo $ETCD_WATCH_KEY'` prints each change
 //! under `/a` since revision 5, and runs the shell for it.
@@ -129,8 +129,8 @@ impl Follower {
     /// Shows changes until no watch is left.
     async fn follow(&mut self) -> Result<(), Exit> {
         while !self.watches.is_empty() {
-            let told = self.watches.next().await;
-            self.show(told).await?;
+            let message = self.watches.next().await;
+            self.show(message).await?;
         }
         Err(Exit::new(Exit::INTERRUPTED, "watch is canceled by the server"))
     }
@@ -147,13 +147,13 @@ impl Follower {
                     Some(Line::End(exit)) => return Err(exit),
                     None => return Err(end_of_input("EOF")),
                 },
-                told = self.watches.next() => self.show(told).await?,
+                message = self.watches.next() => self.show(message).await?,
             }
         }
     }
 
-    async fn show(&mut self, told: WatchMessage) -> Result<(), Exit> {
-        let WatchMessage { id, answer, end } = told;
+    async fn show(&mut self, message: WatchMessage) -> Result<(), Exit> {
+        let WatchMessage { id, answer, end } = message;
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if let Some(reason) = &end {
             complain(&format!("watch was canceled ({reason})\n"));

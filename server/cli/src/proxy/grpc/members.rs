@@ -137,12 +137,12 @@ impl Members {
                         ..Default::default()
                     });
                     loop {
-                        let told = watches.next().await;
-                        if told.end.is_some() {
+                        let message = watches.next().await;
+                        if message.end.is_some() {
                             sleep(PAUSE).await;
                             break;
                         }
-                        if !told.answer.events.is_empty() {
+                        if !message.answer.events.is_empty() {
                             break;
                         }
                     }

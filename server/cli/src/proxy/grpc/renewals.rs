@@ -84,7 +84,7 @@ impl Renewals {
         lease: Lease,
         renew: impl Future<Output = Answer> + 'static,
     ) -> (Instant, watch::Receiver<Option<Answer>>) {
-        let (told, answer) = watch::channel(None);
+        let (sender, answer) = watch::channel(None);
         let asked = Instant::now();
         let renewal = Renewal { asked, answer: answer.clone() };
         self.known.borrow_mut().insert(lease.clone(), renewal);
@@ -92,7 +92,7 @@ impl Renewals {
         tokio::task::spawn_local(async move {
             let answered = renew.await;
             let useful = answered.as_ref().map_or(Duration::ZERO, |answer| reusable(answer.ttl));
-            told.send_replace(Some(answered));
+            sender.send_replace(Some(answered));
             sleep(useful).await;
             let mut known = renewals.known.borrow_mut();
             // Another renewal may have replaced this one.

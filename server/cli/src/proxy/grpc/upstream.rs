@@ -261,7 +261,7 @@ struct Keeper {
 
 impl Keeper {
     async fn run(self) {
-        let (mut pause, mut is_told) = (PAUSE_MIN, false);
+        let (mut pause, mut has_warned) = (PAUSE_MIN, false);
         loop {
             let opened = match timeout(DIAL, self.open()).await {
                 Ok(opened) => opened.map_err(|error| error.to_string()),
@@ -269,7 +269,7 @@ impl Keeper {
             };
             match opened {
                 Ok(link) => {
-                    if std::mem::take(&mut is_told) {
+                    if std::mem::take(&mut has_warned) {
                         info!(endpoint = self.route.address, "connected to the member again");
                     }
                     let Some(line) = self.line.upgrade() else { return };
@@ -279,7 +279,7 @@ impl Keeper {
                     pause = PAUSE_MIN;
                     link.broken().await;
                 }
-                Err(error) if !std::mem::replace(&mut is_told, true) => {
+                Err(error) if !std::mem::replace(&mut has_warned, true) => {
                     warn!(endpoint = self.route.address, error, "cannot connect to the member");
                 }
                 Err(_) => {}

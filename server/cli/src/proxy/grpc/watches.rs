@@ -76,7 +76,7 @@ struct Watch {
     is_open: bool,
     wants_progress: bool,
     /// Whether the client was told that the watch exists.
-    is_told: bool,
+    is_confirmed: bool,
     source: Option<SourceId>,
 }
 
@@ -198,7 +198,7 @@ impl Watches {
         let floor = self.seen;
         let is_open = next == 0;
         let watch =
-            Watch { kind, next, floor, is_open, wants_progress, is_told: false, source: None };
+            Watch { kind, next, floor, is_open, wants_progress, is_confirmed: false, source: None };
         self.watches.insert((stream, id), watch);
         self.join((stream, id));
     }
@@ -430,7 +430,7 @@ impl Watches {
     /// Tells a client that its watch exists, unless it knows.
     fn introduce(&mut self, id: WatchId) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
-        if std::mem::replace(&mut watch.is_told, true) {
+        if std::mem::replace(&mut watch.is_confirmed, true) {
             return;
         }
         // A client that reconnects continues after this revision.
@@ -504,15 +504,15 @@ impl Watches {
         let asked = self.clients.get(&stream).and_then(|client| client.asked);
         let Some(asked) = asked else { return };
         let of_client = self.watches.range((stream, i64::MIN)..=(stream, i64::MAX));
-        let told = of_client.map(|(_, watch)| watch.next - 1).min().unwrap_or(asked);
-        if told < asked {
+        let reached = of_client.map(|(_, watch)| watch.next - 1).min().unwrap_or(asked);
+        if reached < asked {
             return;
         }
         if let Some(client) = self.clients.get_mut(&stream) {
             client.asked = None;
         }
         // A watch that starts in the future must not raise the revision in the answer.
-        let header = pb::ResponseHeader { revision: told.min(self.seen), ..self.header };
+        let header = pb::ResponseHeader { revision: reached.min(self.seen), ..self.header };
         let answer = pb::WatchResponse { header: Some(header), watch_id: -1, ..Default::default() };
         self.tell(stream, &answer);
     }
@@ -528,7 +528,7 @@ impl Watches {
             let fits = |id: &&WatchId| {
                 self.watches
                     .get(*id)
-                    .is_some_and(|watch| watch.is_told && Watches::fits(watch, main))
+                    .is_some_and(|watch| watch.is_confirmed && Watches::fits(watch, main))
             };
             moved.extend(other.watches.iter().filter(fits).copied());
         }
@@ -555,7 +555,7 @@ impl Watches {
                 continue;
             }
             let Some(watch) = self.watches.remove(&(stream, watch_id)) else { continue };
-            if !watch.is_told {
+            if !watch.is_confirmed {
                 self.refuse(stream, why);
                 continue;
             }

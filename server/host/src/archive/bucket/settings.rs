@@ -80,7 +80,7 @@ fn checked(key: Key, name: &str, value: &str) -> Result<String, &'static str> {
             let fits = value.starts_with('/') && value.parse::<Uri>().is_ok();
             fits.then(|| value.to_owned()).ok_or("must be the path of a URL")
         }
-        // The client would send the file's line end in a header. `http::Client` reads it instead.
+        // The client would send the file's line end in a header. `s3_transport` reads it instead.
         Key::ContainerAuthorizationTokenFile => Ok("/dev/null".to_owned()),
         Key::RoleArn | Key::RoleSessionName if value.len() > NAME_BYTES_MAX => Err("is too long"),
         _ if key.as_ref() == "aws_sse_customer_key_base64" && BASE64.decode(value).is_err() => {

@@ -159,8 +159,11 @@ discovery-config:
     ]);
     assert!(flags.discovery.is_some() && flags.warnings.is_empty(), "{:?}", flags.warnings);
     assert_eq!(config(yaml), flags);
-    let told = config(&yaml.replace("cacert:", "server-name: a\n      cacert:")).warnings;
-    assert!(told.len() == 1 && told[0].contains("server-name has no effect here"), "{told:?}");
+    let warnings = config(&yaml.replace("cacert:", "server-name: a\n      cacert:")).warnings;
+    assert!(
+        warnings.len() == 1 && warnings[0].contains("server-name has no effect here"),
+        "{warnings:?}"
+    );
     let half = refused(b"discovery-config: {token: tok}");
     assert!(half.contains("both --discovery-token and --discovery-endpoints"), "{half}");
 }
@@ -205,8 +208,8 @@ fn a_file_replaces_flags_and_variables() {
         ("from-file", Some("from-file.etcd"))
     );
     assert_eq!(config.limits.txn_ops_max, 128);
-    let told = "--max-txn-ops, --name: without effect, because --config-file replaces all flags";
-    assert_eq!(config.warnings, [told]);
+    let warning = "--max-txn-ops, --name: without effect, because --config-file replaces all flags";
+    assert_eq!(config.warnings, [warning]);
     let by_variable = parse(text, &[], &[("ETCD_CONFIG_FILE", PATH), ("ETCD_NAME", "x")]);
     assert_eq!(by_variable.expect("is valid").name, "from-file");
     let missing = parse(text, &["--config-file=/no/such"], &[]).expect_err("there is none");
@@ -304,11 +307,11 @@ tls-max-version: 'TLS1.3'
 fn etcd_s_example_is_taken() {
     let config = config(SAMPLE);
     assert!(!config.limits.strict_reconfig_check && config.auto_compaction.is_some());
-    let told = "these keys have no effect, as in etcd 3.7: discovery-fallback (line 17), proxy (line 25), \
+    let warning = "these keys have no effect, as in etcd 3.7: discovery-fallback (line 17), proxy (line 25), \
                 proxy-failure-wait (line 26), proxy-refresh-interval (line 27), proxy-dial-timeout (line 28), \
                 proxy-write-timeout (line 29), proxy-read-timeout (line 30)";
     let deprecated = "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.";
-    assert_eq!(config.warnings, [format!("{PATH}: {told}"), deprecated.to_owned()]);
+    assert_eq!(config.warnings, [format!("{PATH}: {warning}"), deprecated.to_owned()]);
 }
 
 /// Settings that are ignored, or that may not have the meaning that their author wants.

@@ -89,8 +89,8 @@ impl Places {
     /// Warns if peers are told a URL that only this machine can reach.
     pub fn warn(&self, values: &Values, warnings: &mut Vec<String>) {
         let everywhere = self.listen_peer.iter().any(|url| url.host() == "0.0.0.0");
-        let told = self.initial_advertise_peer.iter().all(|url| url.host() == "localhost");
-        if everywhere && told && values.is_default("initial-advertise-peer-urls") {
+        let is_local = self.initial_advertise_peer.iter().all(|url| url.host() == "localhost");
+        if everywhere && is_local && values.is_default("initial-advertise-peer-urls") {
             warnings.push(
                 "peers are told to use http://localhost:2380: \
                  set --initial-advertise-peer-urls to an address that they can reach"

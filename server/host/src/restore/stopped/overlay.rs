@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName};
 
-/// See the module.
+/// A copy-on-write [`Disk`] over a folder that must not change.
 pub(super) struct Overlay {
     root: PathBuf,
     known: Mutex<Known>,

@@ -210,9 +210,9 @@ impl World {
     fn check(&self, heard: &Heard, up_to: i64) {
         let Some(from) = heard.from else { return };
         let expected = self.events.iter().filter(|event| (from..=up_to).contains(*event));
-        let told = heard.events.iter().filter(|event| **event <= up_to);
-        let (expected, told): (Vec<&i64>, Vec<&i64>) = (expected.collect(), told.collect());
-        assert_eq!(told, expected, "from {from} up to {up_to}");
+        let sent = heard.events.iter().filter(|event| **event <= up_to);
+        let (expected, sent): (Vec<&i64>, Vec<&i64>) = (expected.collect(), sent.collect());
+        assert_eq!(sent, expected, "from {from} up to {up_to}");
     }
 }
 
@@ -269,16 +269,16 @@ fn a_refusal_reaches_everybody_who_waits() {
         ..Default::default()
     };
     watches.hear(source, answer);
-    let mut told = 0;
+    let mut sent = 0;
     while let Some(step) = watches.step() {
         let Step::Tell(_, message) = step else { continue };
         let message = pb::WatchResponse::decode(message.as_slice().expect("it is small"));
         let message = message.expect("it is a response");
         assert!(message.created && message.canceled && message.watch_id == -1);
         assert_eq!(message.cancel_reason, "etcdserver: permission denied");
-        told += 1;
+        sent += 1;
     }
-    assert_eq!((told, watches.counts()), (2, (0, 0)));
+    assert_eq!((sent, watches.counts()), (2, (0, 0)));
 }
 
 fn from(start_revision: i64) -> pb::WatchCreateRequest {
@@ -293,18 +293,18 @@ fn at(revision: i64) -> pb::WatchResponse {
 
 /// Takes all steps. Returns the sources that were opened, and the messages to clients.
 fn steps(watches: &mut Watches) -> (Vec<SourceId>, Vec<(u64, pb::WatchResponse)>) {
-    let (mut opened, mut told) = (Vec::new(), Vec::new());
+    let (mut opened, mut sent) = (Vec::new(), Vec::new());
     while let Some(step) = watches.step() {
         match step {
             Step::Open(id) => opened.push(id),
             Step::Tell(stream, message) => {
                 let message = message.as_slice().expect("it is small").to_vec();
-                told.push((stream.0, pb::WatchResponse::decode(&message[..]).expect("is one")));
+                sent.push((stream.0, pb::WatchResponse::decode(&message[..]).expect("is one")));
             }
             Step::Close(_) | Step::AskProgress(_) => {}
         }
     }
-    (opened, told)
+    (opened, sent)
 }
 
 #[test]
@@ -320,9 +320,10 @@ fn a_compaction_ends_only_watches_that_miss_something() {
     // The connection breaks. Meanwhile, revisions after 10 were compacted.
     watches.hear(source, pb::WatchResponse { created: true, ..at(600) });
     watches.hear(source, pb::WatchResponse { canceled: true, compact_revision: 400, ..at(600) });
-    let (opened, told) = steps(&mut watches);
-    let told: Vec<_> = told.iter().map(|(stream, told)| (*stream, told.compact_revision)).collect();
-    assert_eq!(told, [(1, 400)]);
+    let (opened, sent) = steps(&mut watches);
+    let sent: Vec<_> =
+        sent.iter().map(|(stream, answer)| (*stream, answer.compact_revision)).collect();
+    assert_eq!(sent, [(1, 400)]);
     let request = watches.request(opened[0]).expect("it goes on").1;
     assert_eq!(request.start_revision, 501);
 }
@@ -338,8 +339,11 @@ fn news_do_not_wait_for_history() {
     assert_eq!(opened.len(), 1, "it gets a source of its own");
     watches.hear(opened[0], pb::WatchResponse { created: true, ..at(1000) });
     watches.hear(opened[0], pb::WatchResponse { events: vec![event(1001)], ..at(1001) });
-    let told = steps(&mut watches).1;
-    assert!(told.iter().any(|(stream, told)| *stream == 2 && told.events.len() == 1), "{told:?}");
+    let sent = steps(&mut watches).1;
+    assert!(
+        sent.iter().any(|(stream, answer)| *stream == 2 && answer.events.len() == 1),
+        "{sent:?}"
+    );
     watches.hear(history, at(1001));
     assert_eq!(watches.counts(), (2, 1), "both have heard everything");
 }
@@ -358,9 +362,9 @@ fn a_question_about_progress_is_repeated_until_a_member_is_far_enough() {
     watches.ask_again(StreamId(1));
     assert!(matches!(watches.step(), Some(Step::AskProgress(asked)) if asked == source));
     watches.hear(source, at(20));
-    let told = steps(&mut watches).1;
-    let revision = told[0].1.header.expect("there is one").revision;
-    assert_eq!((told.len(), told[0].1.watch_id, revision), (1, -1, 20));
+    let sent = steps(&mut watches).1;
+    let revision = sent[0].1.header.expect("there is one").revision;
+    assert_eq!((sent.len(), sent[0].1.watch_id, revision), (1, -1, 20));
     watches.ask_again(StreamId(1));
     assert!(watches.step().is_none(), "it was answered");
 }
@@ -371,17 +375,17 @@ fn a_watch_that_is_cancelled_at_once_begins_and_ends() {
     watches.note(&at(7).header.expect("there is one"));
     watches.create(StreamId(1), None, from(0));
     watches.cancel(StreamId(1), 0);
-    let told = steps(&mut watches).1;
-    let told: Vec<_> = told.iter().map(|(_, told)| (told.created, told.canceled)).collect();
-    assert_eq!(told, [(true, false), (false, true)]);
+    let sent = steps(&mut watches).1;
+    let sent: Vec<_> = sent.iter().map(|(_, answer)| (answer.created, answer.canceled)).collect();
+    assert_eq!(sent, [(true, false), (false, true)]);
 }
 
 #[test]
 fn a_negative_revision_is_refused_as_by_a_member() {
     let mut watches = Watches::default();
     watches.create(StreamId(1), None, from(-1));
-    let (opened, told) = steps(&mut watches);
-    let told = &told[0].1;
-    assert!(opened.is_empty() && told.created && told.canceled && told.watch_id == -1);
-    assert_eq!(told.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
+    let (opened, sent) = steps(&mut watches);
+    let sent = &sent[0].1;
+    assert!(opened.is_empty() && sent.created && sent.canceled && sent.watch_id == -1);
+    assert_eq!(sent.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
 }
