@@ -1,14 +1,14 @@
-//! Reads history for the watchers of one stream that are behind, a bounded stretch at a time.
+//! Reads history for the watchers of one stream that are behind, a bounded page at a time.
 //!
 //! One pass serves all of them. It starts at the smallest revision that one of them needs, and asks
 //! of every change which of them want it. Recent history comes from the shared log, older history
 //! from the records of the store.
 //!
 //! Laws:
-//!  1. A stretch ends between two revisions. If its first revision alone is too large, it ends
-//!     within that one, and says where the next stretch continues. No watcher gets a part of a
+//!  1. A page ends between two revisions. If its first revision alone is too large, it ends
+//!     within that one, and says where the next page continues. No watcher gets a part of a
 //!     revision before all of it was read.
-//!  2. A stretch is bounded in revisions, in changes examined and handed out, in their bytes, and
+//!  2. A page is bounded in revisions, in changes examined and handed out, in their bytes, and
 //!     in watchers served. Only from the log, which has no large revisions, the first one is always
 //!     taken whole.
 //!
@@ -37,13 +37,13 @@ pub(super) struct Bounds {
     pub watchers: usize,
 }
 
-/// The result of a pass.
+/// The part of history that one pass has read.
 #[derive(Debug)]
-pub(super) struct Stretch {
+pub(super) struct HistoryPage {
     /// Everything up to here was read.
     pub upto: Revision,
-    /// Where the pass has stopped within its first revision, if it has.
-    pub torn: Option<RevSub>,
+    /// The first unread change, if the pass has stopped within its first revision.
+    pub resume_at: Option<RevSub>,
     /// The events for each watcher, in order.
     pub found: BTreeMap<i64, Vec<Event>>,
     /// Changes that were spent, as [`Bounds`] counts them.
@@ -64,7 +64,7 @@ pub(super) fn read(
     source: (&EventLog, &dyn View),
     bounds: Bounds,
     wanted: &Wanted<'_>,
-) -> Result<Stretch, Fault> {
+) -> Result<HistoryPage, Fault> {
     let mut pass = Pass::new(from, to, bounds);
     let (log, view) = source;
     if log.has_all_from(from) {
@@ -99,7 +99,7 @@ pub(super) fn read(
 
 /// The state of one pass.
 struct Pass {
-    stretch: Stretch,
+    page: HistoryPage,
     bounds: Bounds,
     /// The revision being read.
     current: Option<Revision>,
@@ -113,30 +113,31 @@ struct Pass {
 impl Pass {
     fn new(from: RevSub, to: Revision, bounds: Bounds) -> Pass {
         let upto = Revision(from.main.0 - 1);
-        let stretch = Stretch { upto, torn: None, found: BTreeMap::new(), changes: 0, bytes: 0 };
-        let goes_on = from.sub > 0;
-        let current = goes_on.then_some(from.main);
-        let revisions = usize::from(goes_on);
-        Pass { stretch, bounds, current, to, stopped: false, revisions, ids: Vec::new() }
+        let page =
+            HistoryPage { upto, resume_at: None, found: BTreeMap::new(), changes: 0, bytes: 0 };
+        let is_resumed = from.sub > 0;
+        let current = is_resumed.then_some(from.main);
+        let revisions = usize::from(is_resumed);
+        Pass { page, bounds, current, to, stopped: false, revisions, ids: Vec::new() }
     }
 
-    /// Whether a change still belongs to this stretch (laws 1 and 2).
+    /// Whether a change still belongs to this page (laws 1 and 2).
     fn admits(&mut self, at: RevSub) -> bool {
-        let (stretch, bounds) = (&self.stretch, &self.bounds);
-        let spent = stretch.changes >= bounds.changes || stretch.bytes >= bounds.bytes;
+        let (page, bounds) = (&self.page, &self.bounds);
+        let spent = page.changes >= bounds.changes || page.bytes >= bounds.bytes;
         if self.current == Some(at.main) {
             if spent && self.revisions > 1 {
-                self.leave_out(at.main);
+                self.drop_revision(at.main);
                 return false;
             }
             self.stopped = spent;
-            self.stretch.torn = self.stopped.then_some(at);
+            self.page.resume_at = self.stopped.then_some(at);
             return !self.stopped;
         }
         let main = at.main;
         let over =
-            spent || self.revisions >= bounds.revisions || stretch.found.len() >= bounds.watchers;
-        self.stretch.upto = self.current.unwrap_or(self.stretch.upto);
+            spent || self.revisions >= bounds.revisions || page.found.len() >= bounds.watchers;
+        self.page.upto = self.current.unwrap_or(self.page.upto);
         self.stopped = self.revisions > 0 && over;
         if !self.stopped {
             self.current = Some(main);
@@ -145,10 +146,10 @@ impl Pass {
         !self.stopped
     }
 
-    /// Drops the events of a revision that turns out to be long. The next stretch begins with it,
+    /// Drops the events of a revision that turns out to be long. The next page begins with it,
     /// and may read it in parts.
-    fn leave_out(&mut self, main: Revision) {
-        self.stretch.found.retain(|_, events| {
+    fn drop_revision(&mut self, main: Revision) {
+        self.page.found.retain(|_, events| {
             events.truncate(events.partition_point(|event| event.at.main < main));
             !events.is_empty()
         });
@@ -157,28 +158,28 @@ impl Pass {
 
     fn take(&mut self, key: &[u8], main: Revision, delete: bool, wanted: &Wanted<'_>) {
         self.ids.clear();
-        self.stretch.changes += 1 + wanted(key, main, delete, &mut self.ids);
+        self.page.changes += 1 + wanted(key, main, delete, &mut self.ids);
     }
 
     /// Gives the present change to the watchers that want it. The event is made only if there are
     /// any.
     fn hand_out(&mut self, len: usize, make: impl FnOnce() -> Event) {
         let bytes = len.saturating_mul(1 + self.ids.len());
-        self.stretch.bytes = self.stretch.bytes.saturating_add(bytes);
+        self.page.bytes = self.page.bytes.saturating_add(bytes);
         if self.ids.is_empty() {
             return;
         }
         let event = make();
         for id in &self.ids {
-            self.stretch.found.entry(*id).or_default().push(event.clone());
+            self.page.found.entry(*id).or_default().push(event.clone());
         }
     }
 
-    fn finish(mut self) -> Stretch {
+    fn finish(mut self) -> HistoryPage {
         if !self.stopped {
-            self.stretch.upto = self.to;
+            self.page.upto = self.to;
         }
-        self.stretch
+        self.page
     }
 }
 

@@ -4,11 +4,11 @@
 //! compaction can follow before they have done so. These watchers were not slow, so they are
 //! *spared*: they read from a kept state, and are not cancelled.
 //!
-//! Leaves out which watchers are spared (`stream.rs`).
+//! Leaves out which watchers are spared (`stream/unsynced.rs`).
 //!
 //! Laws:
 //!  1. A kept state keeps its files on the disk. So it is dropped soon after the last spared
-//!     watcher has passed it, and also if nobody has read it or an earlier one for [`PATIENCE`].
+//!     watcher has passed it, and also if nobody has read it or an earlier one for [`IDLE_MAX`].
 //!  2. At most [`STATES_MAX`] states are kept. A watcher that needs another one is cancelled.
 //!
 //! Worked example: r8 deletes a million keys, r9 is a put, and a compaction to r9 follows. The hub
@@ -23,10 +23,10 @@ use crate::store::View;
 use crate::time::Instant;
 
 /// The longest time for which a state is kept for watchers that do not read.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// The period in which the hub looks for states that it can drop. Each look visits all streams.
-const LOOK: Duration = Duration::from_millis(100);
+/// The period in which the hub looks for states that it can drop. Each check visits all streams.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Most kept states.
 const STATES_MAX: usize = 8;
@@ -35,7 +35,7 @@ const STATES_MAX: usize = 8;
 #[derive(Debug)]
 pub(super) struct History {
     states: VecDeque<Kept>,
-    look_at: Instant,
+    next_check: Instant,
 }
 
 struct Kept {
@@ -43,7 +43,7 @@ struct Kept {
     /// The first and the last revision whose changes it has.
     first: Revision,
     last: Revision,
-    /// Whether it was read since the last look.
+    /// Whether it was read since the last check.
     was_read: bool,
     /// When it is dropped unless somebody reads.
     until: Instant,
@@ -64,15 +64,15 @@ impl fmt::Debug for Kept {
 impl History {
     /// No kept states.
     pub fn new() -> History {
-        History { states: VecDeque::new(), look_at: Instant::NEVER }
+        History { states: VecDeque::new(), next_check: Instant::NEVER }
     }
 
     /// Keeps a state that has all changes from `first` on, if there is room (law 2).
     pub fn keep(&mut self, view: Box<dyn View + Send + Sync>, first: Revision, now: Instant) {
         if self.states.len() < STATES_MAX {
-            let (last, was_read, until) = (view.mark().revision, false, now + PATIENCE);
+            let (last, was_read, until) = (view.mark().revision, false, now + IDLE_MAX);
             self.states.push_back(Kept { view, first, last, was_read, until });
-            self.look_at = self.look_at.min(now + LOOK);
+            self.next_check = self.next_check.min(now + CHECK_PERIOD);
         }
     }
 
@@ -90,7 +90,7 @@ impl History {
 
     /// When [`History::release`] is due.
     pub fn deadline(&self) -> Instant {
-        self.look_at
+        self.next_check
     }
 
     /// Drops states by law 1. `needed` is the oldest compacted revision that somebody must read.
@@ -99,10 +99,10 @@ impl History {
         self.states.retain_mut(|kept| {
             is_approached |= std::mem::take(&mut kept.was_read);
             if is_approached {
-                kept.until = now + PATIENCE;
+                kept.until = now + IDLE_MAX;
             }
             now < kept.until && needed.is_some_and(|needed| needed <= kept.last)
         });
-        self.look_at = if self.states.is_empty() { Instant::NEVER } else { now + LOOK };
+        self.next_check = if self.states.is_empty() { Instant::NEVER } else { now + CHECK_PERIOD };
     }
 }

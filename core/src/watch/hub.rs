@@ -201,7 +201,7 @@ impl Hub {
 
     /// The client of a stream asks something. Unknown streams are ignored.
     pub fn request(&mut self, stream: WatchStreamId, request: WatchRequest, view: &impl View) {
-        self.learn(view.mark());
+        self.observe_compaction(view.mark());
         let (published, routes) = (self.published, &mut self.routes);
         let Some(state) = self.streams.get_mut(&stream) else { return };
         match request {
@@ -212,16 +212,16 @@ impl Hub {
             WatchRequest::Progress => state.request_progress(self.announced.revision),
         }
         if state.has_more(self.announced.revision) {
-            state.line_up(&mut self.ready);
+            state.enqueue(&mut self.ready);
         }
     }
 
     /// Refuses to create a watcher, since the client lacks a permission.
     pub fn refuse(&mut self, stream: WatchStreamId, reason: &str, view: &impl View) {
-        self.learn(view.mark());
+        self.observe_compaction(view.mark());
         let Some(state) = self.streams.get_mut(&stream) else { return };
         state.refuse(reason, self.published);
-        state.line_up(&mut self.ready);
+        state.enqueue(&mut self.ready);
     }
 
     /// Whether a stream has so many unsent answers that the session should read no more requests of
@@ -291,7 +291,7 @@ impl Hub {
         for id in std::mem::take(&mut self.held) {
             if let Some(stream) = self.streams.get_mut(&id) {
                 stream.release();
-                stream.line_up(&mut self.ready);
+                stream.enqueue(&mut self.ready);
             }
         }
     }
@@ -312,7 +312,7 @@ impl Hub {
     /// This member cannot read its own state.
     pub fn announce(&mut self, view: &impl View, budget: &mut Budget) -> Result<(), Fault> {
         let Some(from) = self.announcing else { return Ok(()) };
-        self.learn(view.mark());
+        self.observe_compaction(view.mark());
         let view = match from.main < view.mark().compacted {
             true => self.history.read(from.main),
             false => Some(view as &dyn View),
@@ -341,7 +341,7 @@ impl Hub {
                     self.streams.get_mut(&target.stream).expect("routes name open streams");
                 let (id, main) = (target.watcher, record.at.main);
                 if stream.miss(id, main, record.tombstone, &mut self.routes) {
-                    stream.line_up(&mut self.ready);
+                    stream.enqueue(&mut self.ready);
                 }
             }
             ControlFlow::Continue(())
@@ -353,7 +353,7 @@ impl Hub {
             self.streams.values_mut().for_each(Stream::spare_queued);
             self.log.restart(self.published.revision.next());
             self.announced = self.published;
-            self.name_those_behind();
+            self.enqueue_all_with_work();
         }
         Ok(())
     }
@@ -385,7 +385,7 @@ impl Hub {
         budget: &mut Budget,
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
-        self.learn(view.mark());
+        self.observe_compaction(view.mark());
         let Some(state) = self.streams.get_mut(&stream) else { return Ok(()) };
         let mut turn = PollContext {
             mark: self.announced,
@@ -406,7 +406,7 @@ impl Hub {
             self.held.insert(stream);
         }
         if state.has_more(self.announced.revision) {
-            state.line_up(&mut self.ready);
+            state.enqueue(&mut self.ready);
         }
         Ok(())
     }
@@ -418,7 +418,7 @@ impl Hub {
     pub fn next_ready(&mut self) -> Option<WatchStreamId> {
         loop {
             let next = self.ready.pop_front()?;
-            if self.streams.get_mut(&next).is_some_and(Stream::leave_line) {
+            if self.streams.get_mut(&next).is_some_and(Stream::dequeue) {
                 return Some(next);
             }
         }
@@ -429,7 +429,7 @@ impl Hub {
     pub fn resume(&mut self, stream: WatchStreamId) {
         let state = self.streams.get_mut(&stream);
         if let Some(state) = state.filter(|state| state.has_more(self.announced.revision)) {
-            state.line_up(&mut self.ready);
+            state.enqueue(&mut self.ready);
         }
     }
 
@@ -466,7 +466,7 @@ impl Hub {
             state.tick = now + state.period;
             self.ticks.insert((state.tick, stream));
             if state.has_more(self.announced.revision) {
-                state.line_up(&mut self.ready);
+                state.enqueue(&mut self.ready);
             }
         }
     }
@@ -511,7 +511,7 @@ impl Hub {
         for target in self.targets.drain(..) {
             let stream = self.streams.get_mut(&target.stream).expect("routes name open streams");
             if stream.offer(target.watcher, (seq, event), runs_max, &mut self.routes) {
-                stream.line_up(&mut self.ready);
+                stream.enqueue(&mut self.ready);
                 self.previous.extend(previous.take_if(|_| stream.wants_previous(target.watcher)));
             }
         }
@@ -532,21 +532,21 @@ impl Hub {
         }
         self.log.restart(mark.revision.next());
         (self.announced, self.published, self.announcing) = (mark, mark, None);
-        self.name_those_behind();
+        self.enqueue_all_with_work();
     }
 
     /// Watchers that were behind may continue, and watchers with events in the old log must do so.
-    fn name_those_behind(&mut self) {
+    fn enqueue_all_with_work(&mut self) {
         for stream in self.streams.values_mut() {
             if stream.has_more(self.announced.revision) {
-                stream.line_up(&mut self.ready);
+                stream.enqueue(&mut self.ready);
             }
         }
     }
 
     /// Takes over the compacted revision of a view. It may be newer than that of the last
     /// publication.
-    fn learn(&mut self, seen: Mark) {
+    fn observe_compaction(&mut self, seen: Mark) {
         assert!(
             seen.revision >= self.announced.revision,
             "a hub at {} is lent views that are at least as new, not {}",

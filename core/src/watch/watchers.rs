@@ -9,7 +9,7 @@
 //! the next new watcher is stored in the stream.
 
 use std::collections::BTreeMap;
-use std::ops::Index;
+use std::ops::{Index, IndexMut};
 
 use super::watcher::Watcher;
 
@@ -80,5 +80,11 @@ impl Index<i64> for Watchers {
 
     fn index(&self, id: i64) -> &Watcher {
         self.get(id).expect("named by the stream's own lists")
+    }
+}
+
+impl IndexMut<i64> for Watchers {
+    fn index_mut(&mut self, id: i64) -> &mut Watcher {
+        self.get_mut(id).expect("named by the stream's own lists")
     }
 }

@@ -1,0 +1,146 @@
+//! Sends the queued events of a stream's synced watchers, one response for each watcher in turn.
+//!
+//! Law: every synced watcher with queued events is *listed*. It is *held* instead while the
+//! previous pair of its next event is being loaded.
+
+use super::PollContext;
+use super::unsynced::Unsynced;
+use crate::id::Revision;
+use crate::store::Fault;
+use crate::watch::few::InlineQueue;
+use crate::watch::watcher::{Phase, Queue, Watcher};
+use crate::watch::watchers::Watchers;
+use crate::watch::{WatchEvent, send};
+
+/// The synced watchers of a stream that have events to send.
+#[derive(Debug, Default)]
+pub(super) struct Synced {
+    /// The longest waiting watcher is first. The queues of some may be empty again.
+    listed: InlineQueue<i64>,
+    held: Vec<i64>,
+}
+
+impl Synced {
+    /// Lists a watcher that has got an event, unless it is listed or held already.
+    pub fn list(&mut self, id: i64, watcher: &mut Watcher) {
+        if !watcher.listed {
+            watcher.listed = true;
+            self.listed.push(id);
+        }
+    }
+
+    /// Lists the held watchers again.
+    pub fn release(&mut self) {
+        self.held.drain(..).for_each(|id| self.listed.push(id));
+    }
+
+    pub fn has_listed(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    pub fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// The watcher that has waited longest.
+    pub fn first(&self) -> Option<i64> {
+        self.held.first().or(self.listed.front()).copied()
+    }
+
+    /// The watchers whose queues are not empty.
+    pub fn with_events(&self, watchers: &Watchers) -> impl Iterator<Item = i64> {
+        self.listed.iter().chain(&self.held).copied().filter(move |id| {
+            let phase = watchers.get(*id).map(|watcher| &watcher.phase);
+            matches!(phase, Some(Phase::Synced(queue)) if !queue.is_empty())
+        })
+    }
+
+    /// Sends queued events. A watcher whose events the log has dropped moves to `unsynced`.
+    pub fn poll(
+        &mut self,
+        watchers: &mut Watchers,
+        unsynced: &mut Unsynced,
+        turn: &mut PollContext<'_>,
+    ) -> Result<(), Fault> {
+        let mut bytes = turn.options.catchup_bytes;
+        while turn.room() > 0 && bytes > 0 {
+            let Some(id) = self.listed.pop() else { return Ok(()) };
+            turn.budget.spend(1, 0);
+            if let Some(watcher) = watchers.get_mut(id) {
+                let sent = self.send_front((id, watcher), bytes, unsynced, turn)?;
+                bytes = bytes.saturating_sub(sent);
+            }
+            if turn.budget.is_spent() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a watcher the front of its queue: whole revisions of about `bytes` at most. Returns
+    /// their bytes.
+    fn send_front(
+        &mut self,
+        (id, watcher): (i64, &mut Watcher),
+        bytes: usize,
+        unsynced: &mut Unsynced,
+        turn: &mut PollContext<'_>,
+    ) -> Result<usize, Fault> {
+        watcher.listed = false;
+        let Phase::Synced(queue) = &mut watcher.phase else { return Ok(0) };
+        let Some(front) = queue.front() else { return Ok(0) };
+        if !turn.log.holds(front) {
+            unsynced.add_slow(id, watcher, turn.routes);
+            return Ok(0);
+        }
+        let (main, mut queue) = (turn.log.get(front).at.main, std::mem::take(queue));
+        if must_hold(watcher, main, turn) {
+            (watcher.listed, watcher.phase) = (true, Phase::Synced(queue));
+            self.held.push(id);
+            return Ok(0);
+        }
+        let (events, newest, taken) = take_front(&mut queue, watcher, bytes, turn)?;
+        if !queue.is_empty() {
+            self.list(id, watcher);
+        }
+        watcher.phase = Phase::Synced(queue);
+        turn.send_events(id, watcher, newest, events);
+        Ok(taken)
+    }
+}
+
+/// Whether a watcher must wait for previous pairs before it gets the events of a revision.
+fn must_hold(watcher: &Watcher, main: Revision, turn: &PollContext<'_>) -> bool {
+    watcher.prev_kv && turn.loading.is_some_and(|loading| loading <= main)
+}
+
+/// Takes whole revisions off a queue whose front the log has: at least one, at most as many as the
+/// options say, and no more once `bytes` are reached or the budget is spent. Returns the events for
+/// the watcher, their newest revision, and their bytes.
+fn take_front(
+    queue: &mut Queue,
+    watcher: &Watcher,
+    bytes: usize,
+    turn: &mut PollContext<'_>,
+) -> Result<(Vec<WatchEvent>, Revision, usize), Fault> {
+    let (mut events, mut newest, mut taken, mut seen) = (Vec::new(), Revision::EMPTY, 0, 0);
+    while let Some(seq) = queue.front() {
+        let event = turn.log.get(seq);
+        if events.is_empty() || newest != event.at.main {
+            let full = seen >= turn.options.catchup_revisions || taken >= bytes;
+            let waits = turn.budget.is_spent() || must_hold(watcher, event.at.main, turn);
+            if seen > 0 && (full || waits) {
+                queue.owe(event.at.main);
+                break;
+            }
+            seen += 1;
+            newest = event.at.main;
+        }
+        taken += event.kv.len();
+        turn.budget.spend(1, event.kv.len());
+        let logged = Some((turn.log, seq));
+        events.push(send::event(watcher, event, logged, turn.view, turn.budget)?);
+        queue.pop();
+    }
+    Ok((events, newest, taken))
+}

@@ -1,0 +1,311 @@
+//! Sends history to the watchers of a stream that are behind, until they are synced.
+//!
+//! Laws:
+//!  1. A bounded number of watchers read history together. The others wait until there is room. So
+//!     history is read once for each such group, and not for each watcher.
+//!  2. A poll reads one page of history. It may use half of the remaining room and budget, so that
+//!     it does not delay the synced watchers.
+//!  3. A watcher that needs a compacted revision is cancelled, unless it is *spared* and a kept
+//!     state has that revision ([`crate::watch::history`]). A watcher is spared from the time when
+//!     it falls behind because events were left out of a publication, until it is synced again.
+//!
+//! Leaves out how a page is read ([`catchup`]).
+
+use std::collections::BTreeSet;
+
+use super::PollContext;
+use super::large_revisions::LargeRevisions;
+use crate::api::response::Event;
+use crate::id::{RevSub, Revision};
+use crate::store::{Fault, View};
+use crate::support::rng::Rng;
+use crate::watch::catchup::{self, Bounds, HistoryPage};
+use crate::watch::hub::Target;
+use crate::watch::index::KeyIndex;
+use crate::watch::watcher::{Phase, Queue, Watcher};
+use crate::watch::watchers::Watchers;
+use crate::watch::{WatchStreamId, send};
+
+/// The watchers of a stream that read history.
+#[derive(Debug)]
+pub(super) struct Unsynced {
+    stream: WatchStreamId,
+    /// The watchers that read now, by the revision that each needs next, and by their keys.
+    reading: BTreeSet<(Revision, i64)>,
+    reading_keys: KeyIndex<i64>,
+    /// The watchers that will read later, by the revision that each needs next.
+    waiting: BTreeSet<(Revision, i64)>,
+    spared: BTreeSet<i64>,
+    pub large: LargeRevisions,
+}
+
+impl Unsynced {
+    pub fn new(stream: WatchStreamId, rng: Rng) -> Unsynced {
+        Unsynced {
+            stream,
+            reading: BTreeSet::new(),
+            reading_keys: KeyIndex::new(rng),
+            waiting: BTreeSet::new(),
+            spared: BTreeSet::new(),
+            large: LargeRevisions::default(),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.reading.len() + self.waiting.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The oldest revision that one of the watchers needs next.
+    pub fn oldest_needed(&self) -> Option<Revision> {
+        self.reading.first().into_iter().chain(self.waiting.first()).map(|(next, _)| *next).min()
+    }
+
+    /// Adds a new watcher that starts in the past, at `next`.
+    pub fn insert(&mut self, id: i64, next: Revision) {
+        self.waiting.insert((next, id));
+    }
+
+    /// Takes a synced watcher out of the routes, and lets it read history from `next` on.
+    pub fn add(
+        &mut self,
+        id: i64,
+        watcher: &mut Watcher,
+        next: Revision,
+        routes: &mut KeyIndex<Target>,
+    ) {
+        routes.remove(&watcher.keys, Target { stream: self.stream, watcher: id });
+        self.insert(id, next);
+        watcher.phase = Phase::Behind { next };
+    }
+
+    /// Adds a synced watcher whose queue is too long, or whose first event the log has dropped.
+    pub fn add_slow(&mut self, id: i64, watcher: &mut Watcher, routes: &mut KeyIndex<Target>) {
+        // The queue is never empty here, so the hub's revision does not matter.
+        let next = watcher.next(Revision::EMPTY);
+        self.add(id, watcher, next, routes);
+    }
+
+    /// Removes all state of a watcher that has ended.
+    pub fn remove(&mut self, id: i64, watcher: &Watcher) {
+        self.large.remove(id);
+        self.spared.remove(&id);
+        if let Phase::Behind { next } = watcher.phase {
+            if self.reading.remove(&(next, id)) {
+                self.reading_keys.remove(&watcher.keys, id);
+            }
+            self.waiting.remove(&(next, id));
+        }
+    }
+
+    /// Protects a watcher from compactions until it is synced again (law 3).
+    pub fn spare(&mut self, id: i64) {
+        self.spared.insert(id);
+    }
+
+    pub fn spared(&self) -> impl Iterator<Item = i64> {
+        self.spared.iter().copied()
+    }
+
+    /// Cancels the watchers whose history was compacted, and sends a page to the others.
+    pub fn poll(
+        &mut self,
+        watchers: &mut Watchers,
+        turn: &mut PollContext<'_>,
+    ) -> Result<(), Fault> {
+        let are_all_cancelled = self.cancel_compacted(watchers, turn);
+        turn.halve(|turn| match self.read_page(watchers, are_all_cancelled, turn)? {
+            None => Ok(()),
+            Some(page) if self.large.resume_at().or(page.resume_at).is_some() => {
+                self.collect_large(&page, watchers, turn)
+            }
+            Some(page) => self.send_page(page, watchers, turn),
+        })
+    }
+
+    /// Cancels watchers whose history was compacted, oldest first (law 3). Returns whether the
+    /// turn's bounds have sufficed for all of them.
+    fn cancel_compacted(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) -> bool {
+        let (compacted, room) = (turn.mark.compacted, turn.room());
+        let is_lost =
+            |(next, id): &&(Revision, i64)| !(self.spared.contains(id) && turn.history.has(*next));
+        let mut lost: Vec<(Revision, i64)> = Vec::new();
+        for behind in [&self.reading, &self.waiting] {
+            lost.extend(behind.range(..(compacted, i64::MIN)).filter(is_lost).take(room + 1));
+        }
+        lost.sort_unstable();
+        for (_, id) in lost {
+            if turn.room() == 0 || turn.budget.is_spent() {
+                return false;
+            }
+            self.remove(id, &watchers[id]);
+            watchers[id].phase = Phase::Compacted;
+            turn.out.push(send::compacted(compacted, id));
+            turn.budget.spend(1, 0);
+        }
+        true
+    }
+
+    /// Reads the next page for the reading watchers, if one is due. Compacted history is read only
+    /// after all watchers that may not read it were cancelled.
+    fn read_page(
+        &mut self,
+        watchers: &Watchers,
+        are_all_cancelled: bool,
+        turn: &mut PollContext<'_>,
+    ) -> Result<Option<HistoryPage>, Fault> {
+        self.large.drop_unneeded(self.reading.first().map(|(next, _)| *next));
+        if self.large.resume_at().is_none() {
+            self.fill_reading(watchers, turn);
+        }
+        let Some(&(from, _)) = self.reading.first() else { return Ok(None) };
+        let is_future = from > turn.mark.revision;
+        if turn.room() == 0 || from < turn.mark.compacted && !are_all_cancelled || is_future {
+            return Ok(None);
+        }
+        let half = turn.budget.divided(2);
+        let bounds = Bounds {
+            revisions: turn.options.catchup_revisions,
+            changes: half.keys(),
+            bytes: turn.options.catchup_bytes.min(half.bytes()),
+            watchers: turn.room().div_ceil(2),
+        };
+        let (from, to) = match self.large.resume_at() {
+            Some(next) => (next, next.main),
+            None => (RevSub { main: from, sub: 0 }, turn.mark.revision),
+        };
+        let log = turn.log;
+        let Some((view, to)) = source(from, to, turn) else { return Ok(None) };
+        let page = catchup::read(from, to, (log, view), bounds, &|key, at, delete, ids| {
+            let mut asked = 0;
+            self.reading_keys.find(key, &mut |id| {
+                asked += 1;
+                let watcher = &watchers[id];
+                if watcher.next(to) <= at && watcher.accepts(at, delete) {
+                    ids.push(id);
+                }
+            });
+            asked
+        })?;
+        turn.budget.spend(page.changes, page.bytes);
+        Ok(Some(page))
+    }
+
+    /// Lets waiting watchers read, up to the limit (law 1).
+    fn fill_reading(&mut self, watchers: &Watchers, turn: &mut PollContext<'_>) {
+        while self.reading.len() < turn.options.catchup_watchers {
+            let Some((next, id)) = self.waiting.pop_first() else { return };
+            self.reading.insert((next, id));
+            self.reading_keys.insert(&watchers[id].keys, id);
+            turn.budget.spend(1, 0);
+            if turn.budget.is_spent() {
+                return;
+            }
+        }
+    }
+
+    /// Takes a page of a large revision. After the last page its watchers move past the revision.
+    fn collect_large(
+        &mut self,
+        page: &HistoryPage,
+        watchers: &mut Watchers,
+        turn: &mut PollContext<'_>,
+    ) -> Result<(), Fault> {
+        self.large.collect(page, watchers, turn)?;
+        if page.resume_at.is_none() {
+            let served = self.reading.range(..(page.upto.next(), i64::MIN));
+            for (before, id) in served.copied().collect::<Vec<_>>() {
+                self.advance((before, id), &mut watchers[id], next_after(page, turn), turn.routes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends each reading watcher its events of a page. A watcher that does not get all of them
+    /// reads the rest again.
+    fn send_page(
+        &mut self,
+        mut page: HistoryPage,
+        watchers: &mut Watchers,
+        turn: &mut PollContext<'_>,
+    ) -> Result<(), Fault> {
+        while let Some(&(before, id)) = self.reading.first().filter(|(next, _)| *next <= page.upto)
+        {
+            let (watcher, found) = (&mut watchers[id], page.found.remove(&id).unwrap_or_default());
+            let unsent = send_history(id, watcher, &found, turn)?;
+            self.advance((before, id), watcher, unsent.or(next_after(&page, turn)), turn.routes);
+            turn.budget.spend(1, 0);
+            if turn.budget.is_spent() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves a reading watcher from the revision `before` to `next`. With `None` it is synced.
+    fn advance(
+        &mut self,
+        (before, id): (Revision, i64),
+        watcher: &mut Watcher,
+        next: Option<Revision>,
+        routes: &mut KeyIndex<Target>,
+    ) {
+        self.reading.remove(&(before, id));
+        if let Some(next) = next {
+            watcher.phase = Phase::Behind { next };
+            self.reading.insert((next, id));
+        } else {
+            self.reading_keys.remove(&watcher.keys, id);
+            routes.insert(&watcher.keys, Target { stream: self.stream, watcher: id });
+            watcher.phase = Phase::Synced(Queue::default());
+            self.spared.remove(&id);
+        }
+    }
+}
+
+/// The revision that a watcher needs after a whole page. `None` if it is up to date then.
+fn next_after(page: &HistoryPage, turn: &PollContext<'_>) -> Option<Revision> {
+    (page.upto != turn.mark.revision || turn.announcing).then(|| page.upto.next())
+}
+
+/// The state from which to read the changes from `from` to `to`, and the last revision that can be
+/// read in this page.
+fn source<'a>(
+    from: RevSub,
+    to: Revision,
+    turn: &'a mut PollContext<'_>,
+) -> Option<(&'a dyn View, Revision)> {
+    if from.main >= turn.mark.compacted {
+        return Some((turn.view, to));
+    }
+    let kept = turn.history.read(from.main)?;
+    // A page from the log continues to the end of the log.
+    Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
+}
+
+/// Sends a watcher its events of a page. If reading previous pairs has spent the budget, returns
+/// the first revision that was not sent.
+fn send_history(
+    id: i64,
+    watcher: &mut Watcher,
+    found: &[Event],
+    turn: &mut PollContext<'_>,
+) -> Result<Option<Revision>, Fault> {
+    let (mut events, mut unsent, mut last) = (Vec::new(), None, Revision::EMPTY);
+    for event in found {
+        let main = event.at.main;
+        if !events.is_empty() && main != last && watcher.prev_kv && turn.budget.is_spent() {
+            unsent = Some(main);
+            break;
+        }
+        last = main;
+        events.push(send::event(watcher, event, None, turn.view, turn.budget)?);
+    }
+    if !events.is_empty() {
+        turn.send_events(id, watcher, turn.mark.revision, events);
+    }
+    Ok(unsent)
+}
