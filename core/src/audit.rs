@@ -39,7 +39,7 @@ pub(crate) struct Trail {
     from: Index,
     digests: VecDeque<u32>,
     /// The last entry whose digest was sent.
-    told: Index,
+    sent: Index,
 }
 
 impl Trail {
@@ -56,15 +56,15 @@ impl Trail {
         }
     }
 
-    /// The digests that were not sent yet. If there are more than [`TOLD_MAX`], only the newest
+    /// The digests that were not sent yet. If there are more than [`SENT_MAX`], only the newest
     /// ones.
-    pub(crate) fn tell(&mut self) -> Option<Audit> {
+    pub(crate) fn take_unsent(&mut self) -> Option<Audit> {
         let end = self.from.0 + self.digests.len() as u64;
-        let from = self.from.0.max(self.told.next().0).max(end.saturating_sub(TOLD_MAX));
+        let from = self.from.0.max(self.sent.next().0).max(end.saturating_sub(SENT_MAX));
         if from >= end {
             return None;
         }
-        self.told = Index(end - 1);
+        self.sent = Index(end - 1);
         let digests = self.digests.range((from - self.from.0) as usize..).copied().collect();
         Some(Audit { from: Index(from), digests })
     }
@@ -72,24 +72,24 @@ impl Trail {
     /// Whether this trail contains the digest of any entry in `audit`.
     pub(crate) fn knows_some_of(&self, audit: &Audit) -> bool {
         let end = self.from.0 + self.digests.len() as u64;
-        let told = audit.from.0.saturating_add(audit.digests.len() as u64);
-        audit.from.0 < end && self.from.0 < told
+        let their_end = audit.from.0.saturating_add(audit.digests.len() as u64);
+        audit.from.0 < end && self.from.0 < their_end
     }
 
     /// The first entry after which the other member's digest differs from this one's.
     pub(crate) fn parted(&self, audit: &Audit) -> Option<Index> {
-        let mut known = audit.digests.iter().enumerate().filter_map(|(place, told)| {
+        let mut known = audit.digests.iter().enumerate().filter_map(|(place, theirs)| {
             // The index comes from a peer: the sum may overflow.
             let at = audit.from.0.checked_add(place as u64)?;
             let place = usize::try_from(at.checked_sub(self.from.0)?).ok()?;
-            self.digests.get(place).map(|own| (at, own == told))
+            self.digests.get(place).map(|own| (at, own == theirs))
         });
         known.find(|(_, same)| !same).map(|(at, _)| Index(at))
     }
 }
 
 /// Most digests sent in one entry.
-const TOLD_MAX: u64 = 64;
+const SENT_MAX: u64 = 64;
 
 #[cfg(test)]
 mod tests {
@@ -104,12 +104,12 @@ mod tests {
     #[test]
     fn the_worked_example() {
         let mut one = trail(&[(4, 14), (5, 15)]);
-        assert_eq!(one.tell(), Some(Audit { from: Index(4), digests: vec![14, 15] }));
+        assert_eq!(one.take_unsent(), Some(Audit { from: Index(4), digests: vec![14, 15] }));
         one.push(Index(6), 16, 4);
         one.push(Index(7), 17, 4);
-        let audit = one.tell().expect("there is news");
+        let audit = one.take_unsent().expect("there is news");
         assert_eq!(audit, Audit { from: Index(6), digests: vec![16, 17] });
-        assert_eq!(one.tell(), None);
+        assert_eq!(one.take_unsent(), None);
         assert_eq!(trail(&[(6, 16), (7, 99), (8, 98)]).parted(&audit), Some(Index(7)));
         assert_eq!(trail(&[(6, 16), (7, 17), (8, 98)]).parted(&audit), None);
     }
@@ -130,6 +130,6 @@ mod tests {
     #[test]
     fn a_gap_starts_anew() {
         let mut trail = trail(&[(1, 1), (2, 2), (9, 9)]);
-        assert_eq!(trail.tell(), Some(Audit { from: Index(9), digests: vec![9] }));
+        assert_eq!(trail.take_unsent(), Some(Audit { from: Index(9), digests: vec![9] }));
     }
 }

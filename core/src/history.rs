@@ -5,7 +5,8 @@
 //! belonged to a process. Every release keeps that table in its checkpoints and snapshots, and
 //! changes it in the same way. So members of different releases have equal states and digests.
 //!
-//! Leaves out which peers a member accepts ([`Admission`]), and when it stops (`node/disputes.rs`).
+//! Leaves out which peers a member accepts ([`Admission`]), and when it stops
+//! (`node/members/disputes.rs`).
 //!
 //! Laws:
 //!  1. The marker of a restore depends only on the restored revision. So members that restore one

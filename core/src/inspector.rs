@@ -9,7 +9,7 @@
 //!
 //! Laws:
 //!  1. One round is in progress at a time, and each of its steps ends. A peer that does not answer,
-//!     or cannot, is given up after the rules' patience, and is not accused.
+//!     or cannot, is given up after a timeout, and is not accused.
 //!  2. A peer that has not applied the revision yet, or was not reached, is asked again until then.
 //!  3. Two hashes are compared only if both are of the same revision and the same compacted
 //!     revision.
@@ -84,7 +84,7 @@ pub struct Situation {
     pub compactions: Vec<KvHash>,
 }
 
-/// The state of all checks. See the module.
+/// The schedule of the hash checks, and the check that is under way.
 #[derive(Clone, Debug)]
 pub struct Inspector {
     rules: InspectorRules,
@@ -312,16 +312,16 @@ impl Inspector {
     /// Asks the other members of a round for the hashes that `own` is compared with.
     fn ask(&mut self, now: Instant, own: KvHash, round: Round, out: &mut Vec<InspectorOrder>) {
         self.number += 1;
-        let patience = match (round.kind, self.rules.every) {
+        let timeout = match (round.kind, self.rules.every) {
             // Hashing much data takes long, and the next check comes only after this one.
-            (Kind::Periodic, Some(every)) => self.rules.patience.max((every / 2).min(PATIENCE_MAX)),
+            (Kind::Periodic, Some(every)) => self.rules.patience.max((every / 2).min(TIMEOUT_MAX)),
             _ => self.rules.patience,
         };
         let asking = Asking {
             own,
             ask: HashAsk { number: self.number, revision: own.revision, compacted: own.compacted },
             answers: BTreeMap::new(),
-            deadline: now + patience,
+            deadline: now + timeout,
             repeat_at: now + self.rules.repeat,
         };
         let round = Round { stage: Stage::Asking(asking), ..round };
@@ -398,7 +398,7 @@ impl Round {
 }
 
 /// Longest wait of the periodic check, unless [`InspectorRules::patience`] is longer.
-const PATIENCE_MAX: Duration = Duration::from_secs(600);
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 fn after(now: Instant, pause: Option<Duration>) -> Instant {
     pause.map_or(Instant::NEVER, |pause| now + pause)

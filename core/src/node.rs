@@ -6,8 +6,8 @@
 //! checkpoints. All that arrives in one turn therefore normally becomes one log entry, one flush
 //! and one published snapshot. A turn applies at most one slice of the committed entries. If it has
 //! written to the log or sent messages, it leaves them to the next turn. [`Input::Idle`] lets the
-//! only voter apply an entry before it is committed (`node/ahead.rs`). Nothing is published or
-//! answered then.
+//! only voter apply an entry before it is committed (`node/applier/ahead.rs`). Nothing is published
+//! or answered then.
 //!
 //! The node consists of parts. Each part owns its state, and borrows others only for a call:
 //!
@@ -138,7 +138,7 @@ impl<'a> NodeContext<'a> {
     }
 }
 
-/// See the module.
+/// The deterministic state machine of one member: consensus and the replicated state.
 pub struct Node {
     config: NodeConfig,
     raft: Raft,
@@ -217,7 +217,7 @@ impl Node {
             Input::Wake => {}
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
-            Input::Met(told) => self.disputes.met(now, told),
+            Input::Met(intro) => self.disputes.met(now, intro),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Ended { peer } => {
@@ -302,7 +302,7 @@ impl Node {
     }
 
     /// Tells a new node that its log has begun after a checkpoint, as it does after a restore.
-    /// Restores of earlier releases leave no trace in the state.
+    /// A restore by a build with a peer protocol below 5 leaves no marker in the state.
     pub fn log_began_late(&mut self) {
         self.disputes.log_began_late();
     }
@@ -431,8 +431,9 @@ impl Node {
     }
 
     /// Passes a raft message to consensus. Commands that a follower has forwarded wait for the next
-    /// log batch before that (`gathering.rs`). Drops messages in another member's name, and
-    /// proposals that cannot be decoded: such an entry would halt every member that applies it.
+    /// log batch before that (`node/proposer/gathering.rs`). Drops messages in another member's
+    /// name, and proposals that cannot be decoded: such an entry would halt every member that
+    /// applies it.
     fn receive_raft(&mut self, now: Instant, from: MemberId, received: RaftMessage) {
         if received.kind == RaftKind::Propose && !is_of_term(&received, self.raft.term()) {
             return;

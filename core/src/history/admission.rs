@@ -1,6 +1,6 @@
 //! Decides which peers a member accepts. The server and the simulator both ask this code.
 //!
-//! Leaves out what a member does when peers refuse it (`node/disputes.rs`).
+//! Leaves out what a member does when peers refuse it (`node/members/disputes.rs`).
 //!
 //! Laws:
 //!  1. A removed peer is refused.
@@ -66,45 +66,45 @@ impl OwnView {
     }
 
     /// Whether a peer knows this member's id with another birth.
-    pub fn is_mistaken_by(&self, told: &Introduction) -> bool {
-        told.birth_of(self.member).is_some_and(|birth| birth != self.birth)
+    pub fn is_mistaken_by(&self, intro: &Introduction) -> bool {
+        intro.birth_of(self.member).is_some_and(|birth| birth != self.birth)
     }
 
     /// Whether one of the two knows the other's birth. No restore separates them then, because a
     /// restore gives every member a new birth.
-    pub fn is_related(&self, told: &Introduction) -> bool {
-        self.birth_of(told.peer) == Some(told.birth)
-            || told.birth_of(self.member) == Some(self.birth)
+    pub fn is_related(&self, intro: &Introduction) -> bool {
+        self.birth_of(intro.peer) == Some(intro.birth)
+            || intro.birth_of(self.member) == Some(self.birth)
     }
 
     /// Whether a peer shows that it has another history.
-    pub fn is_foreign(&self, told: &Introduction) -> bool {
-        let (Some(own), Some(other)) = (self.history(), told.history()) else { return false };
+    pub fn is_foreign(&self, intro: &Introduction) -> bool {
+        let (Some(own), Some(other)) = (self.history(), intro.history()) else { return false };
         // A peer that was forced to go on without this member refuses it as removed. This member
         // must hear that reason, also if it never learned the peer's birth.
         let has_left_it = own.restored == other.restored
-            && told.members().iter().all(|listed| listed.id != self.member)
-            && self.lists(told.peer);
-        if own != other && !has_left_it && !self.is_related(told) {
+            && intro.members().iter().all(|listed| listed.id != self.member)
+            && self.lists(intro.peer);
+        if own != other && !has_left_it && !self.is_related(intro) {
             return true;
         }
         // A peer of this history that the state does not list was added later. So it has every
         // marker and every removal that this member has.
         let is_removed = |listed: &ListedMember| self.known.removed.contains(&listed.id);
-        let has_parted = own.forced != other.forced || told.members().iter().any(is_removed);
-        has_parted && !self.lists(told.peer)
+        let has_parted = own.forced != other.forced || intro.members().iter().any(is_removed);
+        has_parted && !self.lists(intro.peer)
     }
 
     /// Whether a peer that the state does not list must connect again when it can show its history.
     /// The only voter needs that to notice that it is an old copy.
-    fn awaits_history(&self, told: &Introduction) -> bool {
+    fn awaits_history(&self, intro: &Introduction) -> bool {
         let is_forced = History::of(&self.known).forced != 0;
-        let asks = is_forced || (self.is_only_voter() && told.standing.is_some());
-        asks && told.history().is_none() && !self.lists(told.peer) && self.lists(self.member)
+        let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
+        asks && intro.history().is_none() && !self.lists(intro.peer) && self.lists(self.member)
     }
 }
 
-/// See the module.
+/// What a member knows of itself and of the peers that it has met, to accept or refuse a peer.
 #[derive(Debug)]
 pub struct Admission {
     own: OwnView,
@@ -146,24 +146,24 @@ impl Admission {
     }
 
     /// The reason to refuse a peer, if there is one. [`PeerRefusal::Unknown`] means "not yet".
-    pub fn objection(&mut self, told: &Introduction) -> Option<PeerRefusal> {
+    pub fn objection(&mut self, intro: &Introduction) -> Option<PeerRefusal> {
         let own = &self.own;
-        if own.known.removed.contains(&told.peer) {
+        if own.known.removed.contains(&intro.peer) {
             return Some(PeerRefusal::Removed);
         }
-        let recorded = own.birth_of(told.peer);
-        let birth = recorded.or_else(|| self.birth_met(told.peer));
-        if birth.is_some_and(|birth| birth != told.birth) {
+        let recorded = own.birth_of(intro.peer);
+        let birth = recorded.or_else(|| self.birth_met(intro.peer));
+        if birth.is_some_and(|birth| birth != intro.birth) {
             return Some(PeerRefusal::Reborn);
         }
-        if own.is_foreign(told) {
+        if own.is_foreign(intro) {
             return Some(PeerRefusal::OtherHistory);
         }
-        if own.log.is_forcing || own.awaits_history(told) {
+        if own.log.is_forcing || own.awaits_history(intro) {
             return Some(PeerRefusal::Unknown);
         }
-        if birth.is_none() && !own.is_mistaken_by(told) {
-            self.met.insert(told.peer, (told.birth, told.history()));
+        if birth.is_none() && !own.is_mistaken_by(intro) {
+            self.met.insert(intro.peer, (intro.birth, intro.history()));
         }
         None
     }
@@ -203,7 +203,7 @@ mod tests {
         admission
     }
 
-    fn told(by: &Admission) -> Introduction {
+    fn introduction(by: &Admission) -> Introduction {
         Introduction { peer: by.own.member, birth: by.own.birth, standing: Some(by.standing()) }
     }
 
@@ -213,10 +213,10 @@ mod tests {
             |id, revision| member(id, 100, &[1, 2, 3], &[restore_marker(Revision(revision))]);
         let mut one = restored(1, 7);
         let refused = Some(PeerRefusal::OtherHistory);
-        assert_eq!(one.objection(&told(&restored(2, 7))), None);
-        assert_eq!(one.objection(&told(&member(3, 0, &[1, 2, 3], &[]))), refused);
-        assert_eq!(one.objection(&told(&restored(3, 8))), refused, "another snapshot");
-        assert_eq!(one.objection(&told(&restored(3, 7))), None, "it is restored later");
+        assert_eq!(one.objection(&introduction(&restored(2, 7))), None);
+        assert_eq!(one.objection(&introduction(&member(3, 0, &[1, 2, 3], &[]))), refused);
+        assert_eq!(one.objection(&introduction(&restored(3, 8))), refused, "another snapshot");
+        assert_eq!(one.objection(&introduction(&restored(3, 7))), None, "it is restored later");
     }
 
     #[test]
@@ -224,9 +224,12 @@ mod tests {
         let mut one = member(1, 0, &[1, 2], &[restore_marker(Revision(7))]);
         let mut two = member(2, 0, &[1, 2], &[]);
         two.own.log.has_entries = false;
-        assert_eq!(one.objection(&told(&two)), None);
+        assert_eq!(one.objection(&introduction(&two)), None);
         two.own.known.births.insert(MemberId(1), 1);
-        assert_eq!((one.objection(&told(&two)), two.objection(&told(&one))), (None, None));
+        assert_eq!(
+            (one.objection(&introduction(&two)), two.objection(&introduction(&one))),
+            (None, None)
+        );
     }
 
     #[test]
@@ -235,14 +238,14 @@ mod tests {
         let mut one = member(1, 0, &[1, 5], &gone);
         let mut old = member(4, 0, &[1, 4], &gone[..1]);
         old.own.known.births.insert(MemberId(1), 1);
-        assert_eq!(one.objection(&told(&old)), Some(PeerRefusal::OtherHistory));
-        let earlier_release = Introduction { standing: None, ..told(&old) };
-        assert_eq!(one.objection(&earlier_release), Some(PeerRefusal::Unknown));
-        assert_eq!(one.objection(&told(&member(6, 0, &[1, 5, 6], &gone))), None);
-        // An earlier release has left no marker when it was forced.
+        assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));
+        let protocol_4 = Introduction { standing: None, ..introduction(&old) };
+        assert_eq!(one.objection(&protocol_4), Some(PeerRefusal::Unknown));
+        assert_eq!(one.objection(&introduction(&member(6, 0, &[1, 5, 6], &gone))), None);
+        // A member with a peer protocol below 5 leaves no marker when it is forced.
         let mut one = member(1, 0, &[1, 5], &gone[..1]);
         let old = member(4, 0, &[1, 2, 4], &[]);
-        assert_eq!(one.objection(&told(&old)), Some(PeerRefusal::OtherHistory));
+        assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));
     }
 
     #[test]
@@ -250,8 +253,8 @@ mod tests {
         let mut forced =
             member(3, 0, &[3], &[MemberId(1), MemberId(2), force_marker(Incarnation(9))]);
         let mut old = member(1, 0, &[1, 2, 3], &[]);
-        assert_eq!(forced.objection(&told(&old)), Some(PeerRefusal::Removed));
-        assert_eq!(old.objection(&told(&forced)), None);
+        assert_eq!(forced.objection(&introduction(&old)), Some(PeerRefusal::Removed));
+        assert_eq!(old.objection(&introduction(&forced)), None);
     }
 
     #[test]

@@ -167,7 +167,7 @@ fn unlike(
     groups: &BTreeMap<u32, Vec<MemberId>>,
 ) -> Vec<(MemberId, String)> {
     let wrong = groups.iter().filter(|(hash, _)| **hash != right);
-    let told = wrong.flat_map(|(hash, members)| {
+    let reasons = wrong.flat_map(|(hash, members)| {
         members.iter().map(move |member| {
             let why = format!(
                 "its hash at {}, compacted at {}, is {hash:08x} and not {right:08x}",
@@ -176,5 +176,5 @@ fn unlike(
             (*member, why)
         })
     });
-    told.collect()
+    reasons.collect()
 }

@@ -50,7 +50,7 @@ impl Removal {
         request: &DeleteRange,
         budget: &mut Budget,
     ) -> Option<DeleteDone> {
-        let Stretch { names, found, ended } = self.look(draft, budget);
+        let RangePart { names, found, ended } = self.scan_part(draft, budget);
         self.done.deleted += found.len() as u64;
         if request.prev_kv {
             self.done.prev.extend(found.iter().map(|(_, row)| row.modified));
@@ -61,7 +61,7 @@ impl Removal {
         ended.then(|| std::mem::take(&mut self.done))
     }
 
-    fn look(&mut self, draft: &Draft<'_>, budget: &mut Budget) -> Stretch {
+    fn scan_part(&mut self, draft: &Draft<'_>, budget: &mut Budget) -> RangePart {
         let (mut names, mut found, mut last) = (Vec::new(), Vec::new(), None);
         let single = self.rest.end == RangeEnd::Single;
         draft.view().scan(&self.rest, &mut |key, row| {
@@ -80,12 +80,12 @@ impl Removal {
         });
         let ended = last.is_none();
         self.rest.start = last.unwrap_or_default();
-        Stretch { names, found, ended }
+        RangePart { names, found, ended }
     }
 }
 
 /// A part of a range.
-struct Stretch {
+struct RangePart {
     /// The living keys, one after the other.
     names: Vec<u8>,
     /// The place of each key in `names`, and its row.

@@ -98,7 +98,7 @@ impl Delta {
     }
 }
 
-/// The counts and the digest. See the module.
+/// The counts of stored bytes, and the digest of all applied commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     written: u64,

@@ -138,13 +138,13 @@ pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Bod
 }
 
 /// Stores a member's birth and version, unless the member was removed meanwhile.
-pub(super) fn start(draft: &mut Draft<'_>, id: MemberId, told: Started) {
+pub(super) fn start(draft: &mut Draft<'_>, id: MemberId, record: Started) {
     let view = draft.view();
     let known = started(view).get(&id).copied();
     let is_member = view.table(Table::Members, &key_of(id)).is_some();
-    if is_member && known.is_none_or(|known| known.birth == told.birth) {
-        let Version { major, minor } = told.version;
-        let value = [&told.birth.to_be_bytes()[..], &[major, minor]].concat();
+    if is_member && known.is_none_or(|known| known.birth == record.birth) {
+        let Version { major, minor } = record.version;
+        let value = [&record.birth.to_be_bytes()[..], &[major, minor]].concat();
         draft.set(Table::Meta, birth_key(id), value.into());
     }
 }

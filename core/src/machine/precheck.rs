@@ -192,7 +192,7 @@ impl Comparison {
         compare: &Compare,
         budget: &mut Budget,
     ) -> Result<Option<bool>, Fault> {
-        if !self.scanned && self.pending.is_empty() && !self.look(view, compare, budget) {
+        if !self.scanned && self.pending.is_empty() && !self.scan_rows(view, compare, budget) {
             return Ok(Some(false));
         }
         // Values are read after the scan, so that `visit` does not read the view that calls it.
@@ -219,7 +219,7 @@ impl Comparison {
     }
 
     /// Examines some more rows. Returns false if one of them shows that the compare does not hold.
-    fn look(&mut self, view: &dyn View, compare: &Compare, budget: &mut Budget) -> bool {
+    fn scan_rows(&mut self, view: &dyn View, compare: &Compare, budget: &mut Budget) -> bool {
         if self.rest.end == RangeEnd::Single {
             self.scanned = true;
             budget.spend(1, self.rest.start.len());

@@ -32,7 +32,7 @@ pub enum AutoCompaction {
     Revisions(i64),
 }
 
-/// A rule and its samples. See the module.
+/// A rule for automatic compaction, with the revisions that it has sampled.
 #[derive(Clone, Debug)]
 pub struct Compactor {
     rule: AutoCompaction,

@@ -1,4 +1,4 @@
-//! Reads the pairs of the keys that a range has found, a stretch of them at a time.
+//! Reads the pairs of the keys that a range has found, a batch of them at a time.
 //!
 //! Values are stored by revision. So pairs that are not in memory are read in that order,
 //! neighbours together, and kept until the answer takes them. The disk is asked for a thousand of
@@ -27,7 +27,7 @@ use crate::support::arena::Arena;
 /// Makes the bytes that are kept of a pair; `None` if the pair is kept as it is.
 pub(super) type Make<'a> = dyn Fn(RevSub, &[u8]) -> Result<Option<Bytes>, Fault> + 'a;
 
-/// The pairs of a stretch that are being read.
+/// The pairs of a batch that are being read.
 #[derive(Debug, Default)]
 pub(super) struct Fetch {
     /// The places of the keys to read, by revision, and how many of them were read.
@@ -45,20 +45,15 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// Turns to another stretch, of which `kept` bytes were read before.
+    /// Turns to another batch, of which `kept` bytes were read before.
     pub fn turn_to(&mut self, kept: usize) {
         self.kept = kept;
     }
 
-    /// Begins to read the found keys in `stretch` for which `wanted` is true.
-    pub fn begin(
-        &mut self,
-        found: &[Found],
-        stretch: Range<usize>,
-        wanted: impl Fn(&Found) -> bool,
-    ) {
+    /// Begins to read the found keys in `batch` for which `wanted` is true.
+    pub fn begin(&mut self, found: &[Found], batch: Range<usize>, wanted: impl Fn(&Found) -> bool) {
         self.turns.clear();
-        self.turns.extend(stretch.filter(|place| wanted(&found[*place])));
+        self.turns.extend(batch.filter(|place| wanted(&found[*place])));
         self.turns.sort_unstable_by_key(|place| found[*place].at);
         (self.done, self.asked, self.owner, self.shared) = (0, 0, 0, 0);
     }
@@ -68,7 +63,7 @@ impl Fetch {
         self.done == self.turns.len()
     }
 
-    /// Bytes that are kept for the stretch.
+    /// Bytes that are kept for the batch.
     pub fn kept(&self) -> usize {
         self.kept
     }

@@ -62,7 +62,7 @@ pub struct HashKv {
 #[derive(Clone, Debug)]
 enum Stage {
     /// Looking for a key that lives at the revision. The range has the keys that were not examined,
-    /// and `Look` the progress with the first of them.
+    /// and the search has the progress with the first of them.
     Probing(KeyRange, VersionSearch),
     Reading(Kept),
 }

@@ -27,7 +27,7 @@ const BATCH: usize = 256;
 /// Most bytes of remembered keys, with 64 more for each.
 const KNOWN_BYTES: usize = 4 << 20;
 
-/// A visit in progress. See the module.
+/// A visit of the records that a hash or a copy includes. It can stop and continue.
 #[derive(Clone, Debug)]
 pub struct Kept {
     compacted: Revision,

@@ -5,7 +5,7 @@
 //! processor. A kept piece costs one look-up, and all answers that contain it share its bytes.
 //! Leaves out how pairs are read.
 //!
-//! The first pair of each stretch that is answered together begins a piece. After it a pair's own
+//! The first pair of each batch that is answered together begins a piece. After it a pair's own
 //! revision and length decide whether it begins one. So overlapping lists have the same pieces, and
 //! changing a key invalidates one of them.
 //!

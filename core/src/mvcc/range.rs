@@ -101,14 +101,14 @@ pub struct RangeScan {
     /// Whether the search for keys has ended.
     scanned: bool,
     /// Keys that are moved into the answer at a time: two slices' worth.
-    stretch: usize,
-    /// Reads the pairs of a stretch that are not in memory.
+    batch_keys: usize,
+    /// Reads the pairs of a batch that are not in memory.
     fetch: Fetch,
     /// Changes whose pairs are copied together. The memory is reused.
     together: Vec<RevSub>,
     /// The answer's pairs so far.
     pairs: Pairs,
-    /// Pieces of earlier lists, if the edge keeps them, and those found for the present stretch.
+    /// Pieces of earlier lists, if the edge keeps them, and those found for the present batch.
     lists: Option<ListCache>,
     known: VecDeque<Piece>,
     /// Length of the answer before the first piece in `known`, if that piece is being copied.
@@ -134,11 +134,11 @@ enum Phase {
     SortIn,
     /// Taking the keys in sorted order.
     SortOut,
-    /// Beginning the next stretch of the found keys. This many are in the answer.
-    NextStretch(usize),
-    /// Reading the pairs that are not in memory, between these places of a stretch.
+    /// Beginning the next batch of the found keys. This many are in the answer.
+    NextBatch(usize),
+    /// Reading the pairs that are not in memory, between these places of a batch.
     ReadSealed(usize, usize),
-    /// Copying pairs into the answer, from the first place up to the second, the stretch's end.
+    /// Copying pairs into the answer, from the first place up to the second, the batch's end.
     CopyPairs(usize, usize),
     Done,
 }
@@ -224,7 +224,7 @@ impl RangeScan {
             found: Vec::new(),
             answered: 0,
             scanned: false,
-            stretch: STRETCH_KEYS,
+            batch_keys: BATCH_KEYS,
             fetch: Fetch::default(),
             together: Vec::new(),
             pairs: Pairs::default(),
@@ -281,7 +281,7 @@ impl RangeScan {
         if self.pinned && self.below.main <= view.mark().compacted {
             return Err(Rejection::Compacted.into());
         }
-        self.stretch = budget.keys().saturating_mul(2).min(STRETCH_KEYS);
+        self.batch_keys = budget.keys().saturating_mul(2).min(BATCH_KEYS);
         while self.cover() && self.phase != Phase::Done {
             match self.phase {
                 Phase::Point => self.point(view, budget),
@@ -289,7 +289,7 @@ impl RangeScan {
                 Phase::Values(next) => self.read_values(view, next, budget)?,
                 Phase::SortIn => self.sort_in(budget),
                 Phase::SortOut => self.sort_out(budget),
-                Phase::NextStretch(next) => self.next_stretch(next),
+                Phase::NextBatch(next) => self.next_batch(next),
                 Phase::ReadSealed(start, end) => self.read_sealed(view, start, end, budget)?,
                 Phase::CopyPairs(next, end) => self.copy_pairs(view, next, end, budget)?,
                 Phase::Done => {}
@@ -357,7 +357,7 @@ impl RangeScan {
             self.count = 1;
             self.found.push(Found::newest(&row, None));
         }
-        (self.scanned, self.phase) = (true, Phase::NextStretch(0));
+        (self.scanned, self.phase) = (true, Phase::NextBatch(0));
     }
 
     /// Examines the rows that were read, or reads more. It cannot stop early if it must count.
@@ -385,7 +385,7 @@ impl RangeScan {
             }
         }
         self.scanned = self.exhausted || !(self.counting && self.counts_all) && self.wanted() == 0;
-        if self.scanned || self.found.len() >= self.stretch && self.in_order() {
+        if self.scanned || self.found.len() >= self.batch_keys && self.in_order() {
             self.found_some();
         }
         Ok(())
@@ -498,15 +498,15 @@ impl RangeScan {
             self.sort_and_cut();
             return Ok(());
         }
-        let end = self.found.len().min(next + STRETCH_KEYS);
+        let end = self.found.len().min(next + BATCH_KEYS);
         self.fetch.begin(&self.found, next..end, |found| found.kv.is_none());
         self.phase = Phase::Values(end);
         Ok(())
     }
 
-    /// Begins the stretch of found keys that starts at `start`.
-    fn next_stretch(&mut self, start: usize) {
-        let end = self.found.len().min(start + STRETCH_KEYS);
+    /// Begins the batch of found keys that starts at `start`.
+    fn next_batch(&mut self, start: usize) {
+        let end = self.found.len().min(start + BATCH_KEYS);
         let read = self.found[start..end].iter().map(Found::weight).sum();
         self.loose -= read;
         self.fetch.turn_to(read);
@@ -524,7 +524,7 @@ impl RangeScan {
         };
     }
 
-    /// Looks for pieces of a stretch that earlier answers contained.
+    /// Looks for pieces of a batch that earlier answers contained.
     fn look_up(&mut self, start: usize, end: usize) {
         let Some(lists) = self.lists.as_ref().filter(|_| !self.range.keys_only) else { return };
         let pairs = self.found[start..end].iter().map(|found| (found.at, found.len as usize));
@@ -559,7 +559,7 @@ impl RangeScan {
         (next, self.known.front().map_or(end, |piece| piece.places.start))
     }
 
-    /// Begins to read the pairs that may not be in memory, from `next` up to the stretch's end.
+    /// Begins to read the pairs that may not be in memory, from `next` up to the batch's end.
     fn begin_sealed(&mut self, view: &dyn View, next: usize, end: usize) {
         let (resident, index_only) = (view.resident(), self.index_only());
         self.fetch.begin(&self.found, next..end, |found| {
@@ -568,7 +568,8 @@ impl RangeScan {
         self.phase = Phase::ReadSealed(next, end);
     }
 
-    /// Continues to read these pairs.
+    /// Continues to read the pairs of the batch that are not in memory. When all are read, the keys
+    /// from `start` to `end` are copied into the answer.
     fn read_sealed(
         &mut self,
         view: &dyn View,
@@ -588,7 +589,7 @@ impl RangeScan {
         Ok(())
     }
 
-    /// Copies pairs of a stretch into the answer: those that were read, and those in memory. Stops
+    /// Copies pairs of a batch into the answer: those that were read, and those in memory. Stops
     /// at the first one that is neither.
     fn copy_pairs(
         &mut self,
@@ -599,7 +600,7 @@ impl RangeScan {
     ) -> Result<(), Fault> {
         let (mut next, until) = self.take_known(next, end, budget);
         if next == end {
-            self.phase = Phase::NextStretch(end);
+            self.phase = Phase::NextBatch(end);
             return Ok(());
         }
         let index_only = self.index_only();
@@ -645,12 +646,12 @@ impl RangeScan {
         Ok(())
     }
 
-    /// Prepares chunks for the pairs of these places. With `more` also for those of a next stretch.
+    /// Prepares chunks for the pairs of these places. With `more` also for those of a next batch.
     fn expect_pairs(&mut self, places: std::ops::Range<usize>, more: bool, without_values: bool) {
         let each = |found: &Found| if without_values { PAIR_OVERHEAD } else { found.len };
         let count = places.len();
         let bytes: usize = self.found[places].iter().map(|found| each(found) as usize).sum();
-        let follow = if more && !self.scanned { self.stretch } else { 0 };
+        let follow = if more && !self.scanned { self.batch_keys } else { 0 };
         self.pairs.expect(bytes + bytes / count.max(1) * follow);
     }
 
@@ -669,7 +670,7 @@ impl RangeScan {
             self.loose -= self.found.drain(limit..).map(|found| found.weight()).sum::<usize>();
             self.more = true;
         }
-        self.phase = Phase::NextStretch(0);
+        self.phase = Phase::NextBatch(0);
     }
 
     fn limit(&self) -> Option<usize> {
@@ -701,7 +702,7 @@ impl RangeScan {
                 return;
             }
         }
-        self.phase = Phase::NextStretch(0);
+        self.phase = Phase::NextBatch(0);
     }
 }
 
@@ -716,7 +717,7 @@ pub(super) const TOGETHER: usize = 512;
 
 /// Pairs that are read by revision together: enough to have neighbours among them, and sorted in
 /// less than half a millisecond.
-const STRETCH_KEYS: usize = 8192;
+const BATCH_KEYS: usize = 8192;
 
 /// The pair without value and lease, as a read shows it that answers from the index.
 fn index_only_pair(kv: &KeyValue<'_>) -> Bytes {

@@ -25,7 +25,7 @@
 //! slice, so turn 3 publishes both.
 //!
 //! Leaves out what the node does with the results, and entries that change the members
-//! (`apply.rs`).
+//! (`applier/results.rs`).
 
 pub(super) mod ahead;
 pub(super) mod results;
@@ -45,7 +45,7 @@ use crate::message::SnapshotMeta;
 use crate::mvcc::Budget;
 use crate::store::{Fault, Mark, Store};
 
-/// See the module.
+/// The committed entries that are not completely applied yet.
 pub(super) struct Applier {
     /// If an entry has more events, its turn publishes none. Watchers then read them from the
     /// store.

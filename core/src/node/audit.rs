@@ -47,7 +47,7 @@ impl Auditor {
 
     /// This member's digests, if there are new ones to publish.
     pub fn take_unpublished(&mut self) -> Option<Audit> {
-        self.trail.tell()
+        self.trail.take_unsent()
     }
 
     /// Compares another member's digests with this one's. Returns the first entry after which they

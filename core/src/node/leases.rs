@@ -317,7 +317,7 @@ impl Leases {
                 Asker::Request(request) if requests.is_open(request.sequence) => {
                     self.forward(request, work.question);
                 }
-                _ => self.tell(&work, LeaseOutcome::NotLeader, out),
+                _ => self.answer_asker(&work, LeaseOutcome::NotLeader, out),
             };
         }
         if !renew {
@@ -327,14 +327,14 @@ impl Leases {
                 }
                 None => LeaseOutcome::Missing,
             };
-            return self.tell(&work, outcome, out);
+            return self.answer_asker(&work, outcome, out);
         }
         match self.lessor.renew(node.now, lease) {
             Renewal::Renewed { ttl } => {
                 out.facts.push(Fact::LeaseRenewed { id: lease, ttl });
-                self.tell(&work, LeaseOutcome::Alive { ttl, granted: ttl, applied }, out);
+                self.answer_asker(&work, LeaseOutcome::Alive { ttl, granted: ttl, applied }, out);
             }
-            Renewal::Missing => self.tell(&work, LeaseOutcome::Missing, out),
+            Renewal::Missing => self.answer_asker(&work, LeaseOutcome::Missing, out),
             Renewal::Expiring => self.awaiting_command.entry(lease).or_default().push(work),
             Renewal::Noted { take_back } => {
                 self.notes_ended.extend(take_back);
@@ -343,7 +343,7 @@ impl Leases {
         }
     }
 
-    fn tell(&mut self, work: &WaitingQuestion, outcome: LeaseOutcome, out: &mut Output) {
+    fn answer_asker(&mut self, work: &WaitingQuestion, outcome: LeaseOutcome, out: &mut Output) {
         match work.asker {
             Asker::Peer { member, number } => {
                 let message = Message::LeaseAnswer(LeaseAnswer { number, outcome });

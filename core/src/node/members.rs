@@ -450,7 +450,7 @@ impl Members {
         if !std::mem::take(&mut self.must_check_version) || !leads {
             return;
         }
-        let least = machine::started(view).into_values().map(|told| told.version).min();
+        let least = machine::started(view).into_values().map(|started| started.version).min();
         let decided = machine::cluster_version(view);
         if let Some(version) = least.filter(|least| decided.is_none_or(|known| known < *least)) {
             proposer.propose_unqueued(Op::ClusterVersion(version), raft);

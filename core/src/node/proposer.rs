@@ -42,7 +42,7 @@ use crate::raft::Raft;
 use crate::time::Instant;
 use dater::Dater;
 use gathering::Gathering;
-use in_flight::Unanswered;
+use in_flight::InFlight;
 use queue::Queue;
 
 /// What happens to commands that a leader has taken and lost.
@@ -50,18 +50,19 @@ use queue::Queue;
 pub(super) enum IfLost {
     /// They are proposed to the next leader.
     ProposeAgain,
-    /// Their requests time out. Either nobody else can lead, or the leader could take the first copy
-    /// later, because it does not check the terms of proposals.
+    /// They are not proposed again, so their requests time out. This applies to the only voter,
+    /// which has no successor. It also applies if the leader does not check the terms of proposals:
+    /// that leader could still append the first copy, and the command would be applied twice.
     GiveUp,
 }
 
-/// See the module.
+/// The commands on their way into the log, from this member and from its followers.
 pub(super) struct Proposer {
     member: MemberId,
     incarnation: Incarnation,
     queue: Queue,
     gathering: Gathering,
-    unanswered: Unanswered,
+    in_flight: InFlight,
     /// Dates the entries that this member appends as the leader.
     pub dater: Dater,
     /// The crate `raft` has dropped a proposal since the last tick.
@@ -75,7 +76,7 @@ impl Proposer {
             incarnation: config.incarnation,
             queue: Queue::default(),
             gathering: Gathering::default(),
-            unanswered: Unanswered::default(),
+            in_flight: InFlight::default(),
             dater: Dater::default(),
             was_dropped: false,
         }
@@ -148,7 +149,7 @@ impl Proposer {
             self.gathering.proposed(next.count);
             if if_lost == IfLost::ProposeAgain {
                 let commands = self.queue.list(&next);
-                self.unanswered.keep(term, next.commands.clone(), commands, limits);
+                self.in_flight.keep(term, next.commands.clone(), commands, limits);
             }
             self.queue.proposed(&next);
         } else {
@@ -178,17 +179,17 @@ impl Proposer {
     /// Drops the commands of clients whose requests are not open any more.
     pub fn drop_late(&mut self, requests: &Requests) {
         self.queue.retain(|waiting| waiting.id.is_own() || requests.is_open(waiting.id.sequence));
-        self.unanswered.drop_answered(requests);
+        self.in_flight.drop_answered(requests);
     }
 
     /// This member has applied an entry of `term`. If it is the first one of that term, queues the
     /// commands that the leaders before have lost, and returns `true`. `is_unapplied` tells which
     /// requests wait for a command that this member has not applied.
     pub fn applied(&mut self, term: Term, is_unapplied: impl Fn(RequestId) -> bool) -> bool {
-        self.unanswered.drop_applied(&is_unapplied);
-        let is_first = self.unanswered.note_term(term);
+        self.in_flight.drop_applied(&is_unapplied);
+        let is_first = self.in_flight.note_term(term);
         if is_first {
-            for lost in self.unanswered.take_lost() {
+            for lost in self.in_flight.take_lost() {
                 self.queue.put_back(&lost.encoded, &lost.commands, |one| is_unapplied(one.id));
             }
         }
@@ -197,12 +198,12 @@ impl Proposer {
 
     /// A snapshot has replaced the state. It may contain commands of this member.
     pub fn state_replaced(&mut self) {
-        self.unanswered.forget();
+        self.in_flight.forget();
     }
 
     /// All proposed commands leave as one log batch, which ends at `last`.
     pub fn batch_leaves(&mut self, now: Instant, last: Index) {
-        self.gathering.leaves(now, last);
+        self.gathering.close_batch(now, last);
     }
 
     /// Whether the forwarded commands are as many bytes as one turn may propose.
@@ -234,8 +235,8 @@ impl Proposer {
     }
 }
 
-/// Whether a leader of `term` may take a forwarded proposal (law 3). Members of the first release
-/// name no term.
+/// Whether a leader of `term` may take a forwarded proposal (law 3). Members with a peer protocol
+/// below 3 name no term.
 pub(super) fn is_of_term(proposal: &RaftMessage, term: Term) -> bool {
     proposal.commit_term == Term(0) || proposal.commit_term == term
 }

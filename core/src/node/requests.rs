@@ -9,7 +9,7 @@
 //! Worked example: request 5 proposes a put, and times out. Its answer is `Timeout`. The command is
 //! applied a second later, and its result is dropped.
 //!
-//! Leaves out the order of the deadlines ([`Pending`]).
+//! Leaves out the order of the deadlines ([`BySequence`]).
 
 pub(super) mod admit;
 pub(super) mod by_sequence;
@@ -20,7 +20,7 @@ use crate::api::response::Response;
 use crate::id::{Incarnation, MemberId, RequestId};
 use crate::node::output::{Effect, Output};
 use crate::time::Instant;
-use by_sequence::{OpenRequest, Pending};
+use by_sequence::{BySequence, OpenRequest};
 
 /// The answer to a request.
 #[derive(Debug)]
@@ -29,18 +29,18 @@ pub(super) struct Answer {
     pub result: Result<Response, Rejection>,
 }
 
-/// See the module.
+/// The open requests of this member, and the answers that leave at the end of the turn.
 pub(super) struct Requests {
     member: MemberId,
     incarnation: Incarnation,
-    pending: Pending,
+    pending: BySequence,
     answers: Vec<Answer>,
 }
 
 impl Requests {
     pub fn new(config: &NodeConfig) -> Requests {
         let (member, incarnation) = (config.member, config.incarnation);
-        Requests { member, incarnation, pending: Pending::default(), answers: Vec::new() }
+        Requests { member, incarnation, pending: BySequence::default(), answers: Vec::new() }
     }
 
     /// Adds a request. Its number must be higher than those before it of the same edge.

@@ -6,7 +6,7 @@
 //! check, and exceed the quota only when it is applied. It then takes effect, but is answered
 //! "database space exceeded". etcd does the same: clients must expect that a write with this answer
 //! may have taken effect. A full disk is treated like an exceeded quota, and so is a disk that takes
-//! no checkpoint while writers wait for one (`unsaved.rs`).
+//! no checkpoint while writers wait for one (`checkpoints/unsaved.rs`).
 //!
 //! Laws:
 //!  1. A request over the quota is answered "database space exceeded" when the alarm is raised, or

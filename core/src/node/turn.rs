@@ -9,7 +9,7 @@
 //! put, which gives a log write and messages. So it leaves the committed entry to the next turn,
 //! which applies it, publishes, and answers.
 //!
-//! Leaves out whether a turn compacts, proposes or applies: `plan.rs` decides that.
+//! Leaves out whether a turn compacts, proposes or applies: `turn/plan.rs` decides that.
 
 pub(super) mod plan;
 

@@ -58,7 +58,7 @@ struct Fetches {
     arrived: Vec<Entry>,
 }
 
-/// See the module.
+/// Raft's log: the recent entries, and the requests for older entries on the disk.
 #[derive(Debug)]
 pub struct Log {
     first: u64,

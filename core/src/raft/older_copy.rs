@@ -116,8 +116,8 @@ impl Raft {
         }
     }
 
-    /// Checks a heartbeat by the fields that [`Raft::add_lost_entry`] has added. A leader of an
-    /// earlier release does not fill them, and its commit index is used unchecked.
+    /// Checks a heartbeat by the fields that [`Raft::add_lost_entry`] has added. A leader with a
+    /// peer protocol below 3 may leave them empty. Its commit index is then used unchecked.
     pub(super) fn check_heartbeat(&mut self, heartbeat: &mut RaftMessage) {
         if heartbeat.term < self.term() {
             return;

@@ -19,7 +19,7 @@ pub const CHUNK_BYTES: usize = 16 << 10;
 /// From this length on a piece is allocated alone.
 const ALONE_BYTES: usize = CHUNK_BYTES / 4;
 
-/// An arena. See the module.
+/// Cuts short byte strings from shared buffers, to save allocations.
 #[derive(Debug, Default)]
 pub struct Arena {
     chunk: BytesMut,

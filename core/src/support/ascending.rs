@@ -15,7 +15,7 @@
 
 use std::collections::VecDeque;
 
-/// The map. See the module.
+/// A map whose keys are added in ascending order.
 #[derive(Clone, Debug)]
 pub struct Ascending<T> {
     places: VecDeque<(u64, Option<T>)>,

@@ -1,4 +1,4 @@
-//! Passes the results of applied commands to the parts of the node.
+//! Runs the applier on the next entry, and passes the results to the other parts of the node.
 //!
 //! The [`Applier`](super) applies the commands. Some results concern this member at once,
 //! such as a changed list of members. The others wait until the whole entry is applied: events,

@@ -7,7 +7,7 @@
 //!
 //! | from | what happens |
 //! |---|---|
-//! | a half, at the latest | a checkpoint is due (`checkpoints.rs`) |
+//! | a half, at the latest | a checkpoint is due (`node/checkpoints.rs`) |
 //! | three quarters | this member's clients wait with writes that need space; all other requests go on |
 //! | the limit | the member begins no further entry |
 //!
@@ -23,8 +23,9 @@
 //!  3. Below the limit, a write waits at most a quarter of the request timeout. A checkpoint of a
 //!     large index can take longer than a request may. Writers then use up the last quarter slowly.
 //!
-//! Price: a checkpoint holds whole entries, so the limit can be exceeded by one entry. `queue.rs`
-//! keeps entries small, but cannot divide a transaction or the deletion of a range.
+//! Price: a checkpoint holds whole entries, so the limit can be exceeded by one entry.
+//! `node/proposer/queue.rs` keeps entries small, but cannot divide a transaction or the deletion
+//! of a range.
 //!
 //! Worked example, a limit of 64 MiB: a checkpoint begins at 16 MiB, and the disk is slow. At 48 MiB
 //! new puts wait. The checkpoint ends, 32 MiB are left, and the puts are proposed.

@@ -50,8 +50,8 @@ const STRANGERS_MAX: usize = 64;
 /// What a peer has said last.
 #[derive(Debug, Default)]
 struct Contact {
-    told: Option<Introduction>,
-    told_at: Instant,
+    intro: Option<Introduction>,
+    introduced_at: Instant,
     refusal: Option<(PeerRefusal, Instant)>,
     /// It has sent a message that only voters send, while this member had the only vote.
     acts_as_voter: bool,
@@ -74,7 +74,7 @@ pub(in crate::node) enum Verdict {
     Leave,
 }
 
-/// See the module.
+/// What each peer has last said about this member and its history.
 #[derive(Debug)]
 pub(in crate::node) struct Disputes {
     own: OwnView,
@@ -169,12 +169,12 @@ impl Disputes {
     }
 
     /// A peer has introduced itself, whether this member has accepted it or not.
-    pub fn met(&mut self, now: Instant, told: Introduction) {
-        let Some(contact) = self.contact(told.peer) else { return };
-        if contact.told.as_ref().is_some_and(|before| before.birth != told.birth) {
+    pub fn met(&mut self, now: Instant, intro: Introduction) {
+        let Some(contact) = self.contact(intro.peer) else { return };
+        if contact.intro.as_ref().is_some_and(|before| before.birth != intro.birth) {
             *contact = Contact::default();
         }
-        (contact.told, contact.told_at) = (Some(told), now);
+        (contact.intro, contact.introduced_at) = (Some(intro), now);
     }
 
     /// A peer has refused this member.
@@ -257,7 +257,7 @@ impl Disputes {
         let is_unconfirmed = own.birth != 0 && own.birth_of(own.member) != Some(own.birth);
         let objects = |contact: &Contact| {
             matches!(contact.refusal, Some((PeerRefusal::Reborn, _)))
-                || contact.told.as_ref().is_some_and(|told| own.is_mistaken_by(told))
+                || contact.intro.as_ref().is_some_and(|intro| own.is_mistaken_by(intro))
         };
         began_empty && (is_founder || is_unconfirmed) && self.contacts.values().any(objects)
     }
@@ -265,28 +265,28 @@ impl Disputes {
     /// Law 5: whether a peer has a later configuration of this member's own history.
     fn is_later(&self, peer: MemberId, contact: &Contact) -> bool {
         let own = &self.own;
-        // Earlier releases show no history. If such a peer is not listed, it could be from a
-        // cluster that was given up.
+        // A peer with a protocol below 5 names no history. If such a peer is not listed, it could be
+        // from a cluster that was given up.
         let has_no_past = own.known.removed.is_empty() && !own.log.is_imported;
         if contact.acts_as_voter && (own.lists(peer) || has_no_past) {
             return true;
         }
-        let Some(told) = contact.told.as_ref().filter(|told| !own.is_mistaken_by(told)) else {
+        let Some(intro) = contact.intro.as_ref().filter(|intro| !own.is_mistaken_by(intro)) else {
             return false;
         };
-        let (history, Some(other)) = (History::of(&own.known), told.history()) else {
+        let (history, Some(other)) = (History::of(&own.known), intro.history()) else {
             return false;
         };
         // A forced cluster that knows this member's birth was forced from a later state of it.
-        let is_forced_later = history.forced == 0 && told.birth_of(own.member) == Some(own.birth);
-        let is_own = (history.restored == other.restored || own.is_related(told))
+        let is_forced_later = history.forced == 0 && intro.birth_of(own.member) == Some(own.birth);
+        let is_own = (history.restored == other.restored || own.is_related(intro))
             && (history.forced == other.forced || is_forced_later)
-            && told.members().iter().all(|listed| !own.known.removed.contains(&listed.id));
+            && intro.members().iter().all(|listed| !own.known.removed.contains(&listed.id));
         let is_news = |listed: &ListedMember| {
             let known = own.known.members.get(&listed.id);
             known.is_none_or(|known| known.is_learner && !listed.is_learner)
         };
-        is_own && told.members().iter().any(is_news)
+        is_own && intro.members().iter().any(is_news)
     }
 
     /// Laws 1 to 3.
@@ -299,7 +299,7 @@ impl Disputes {
         let is_led = self.led_at.is_some_and(|at| node.now.since(at) < timeout);
         if is_led || node.role == Role::Leader {
             let is_forced = |peer: &&MemberId| {
-                let other = self.contacts[*peer].told.as_ref().and_then(Introduction::history);
+                let other = self.contacts[*peer].intro.as_ref().and_then(Introduction::history);
                 self.own.lists(**peer) && other.is_some_and(|other| other.forced != history.forced)
             };
             self.overruled.extend(disputes.keys().filter(is_forced));
@@ -335,16 +335,17 @@ impl Disputes {
         let (own, contact) = (&self.own, self.contacts.get(peer)?);
         let is_recent = |at| node.now.since(at) < node.limits.election_timeout * RECENT_TIMEOUTS;
         let refusal = contact.refusal.filter(|(_, at)| is_recent(*at)).map(|(why, _)| why);
-        let told = contact.told.as_ref().filter(|_| is_recent(contact.told_at));
-        let other = told.and_then(Introduction::history);
+        let intro = contact.intro.as_ref().filter(|_| is_recent(contact.introduced_at));
+        let other = intro.and_then(Introduction::history);
         let is_restored = other.is_some_and(|other| other.restored != 0);
         let has_known_birth =
-            told.zip(own.birth_of(*peer)).map(|(told, birth)| told.birth == birth);
+            intro.zip(own.birth_of(*peer)).map(|(intro, birth)| intro.birth == birth);
         // A peer with another birth may only have lost its data. It has a history of its own if it
         // was restored, or if its own log has that birth.
         let is_established =
-            is_restored || told.is_some_and(|told| told.birth_of(*peer) == Some(told.birth));
-        let is_foreign = told.is_some_and(|told| own.is_foreign(told) || own.is_mistaken_by(told))
+            is_restored || intro.is_some_and(|intro| intro.birth_of(*peer) == Some(intro.birth));
+        let is_foreign = intro
+            .is_some_and(|intro| own.is_foreign(intro) || own.is_mistaken_by(intro))
             || (has_known_birth == Some(false) && is_established)
             || matches!(refusal, Some(PeerRefusal::Reborn | PeerRefusal::OtherHistory));
         if is_foreign {

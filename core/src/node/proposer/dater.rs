@@ -17,7 +17,7 @@ use crate::entry::codec;
 use crate::raft::Raft;
 use crate::time::SKEW_MS_MAX;
 
-/// See the module. Times are milliseconds since 1970.
+/// The last reading of this member's wall clock. Times are milliseconds since 1970.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Dater {
     /// The wall clock, if the node is given one.

@@ -9,7 +9,7 @@
 //!
 //! Laws:
 //!  1. Forwarded commands wait like the leader's own, and leave before them. Only the limit on
-//!     batches on their way to the leader's disk does not hold them back (`plan.rs`).
+//!     batches on their way to the leader's disk does not hold them back (`node/turn/plan.rs`).
 //!  2. Forwarded commands are lost if the others depose this leader. The members that have forwarded
 //!     them propose them again ([`super::in_flight`]).
 //!
@@ -26,7 +26,7 @@ use crate::time::Instant;
 /// clients, 0 and 9 both gave fewer puts a second.
 const NEXT_BATCH_TENTHS: usize = 7;
 
-/// See the module.
+/// The forwarded proposals that wait for the leader's next log batch, and the previous batch.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Gathering {
     forwarded: Vec<RaftMessage>,
@@ -76,8 +76,8 @@ impl Gathering {
         self.proposed += commands;
     }
 
-    /// All proposed commands leave as one batch, which ends at `last`.
-    pub fn leaves(&mut self, now: Instant, last: Index) {
+    /// Notes that all proposed commands form one batch, which ends at `last`.
+    pub fn close_batch(&mut self, now: Instant, last: Index) {
         self.before = Batch { last, since: now, commands: std::mem::take(&mut self.proposed) };
     }
 

@@ -1,4 +1,4 @@
-//! Keeps proposed commands until their clients have an answer, and returns those that are lost.
+//! Keeps the commands in flight: proposed, but not answered yet. Returns those that a leader lost.
 //!
 //! If a leader fails, some of the commands that it has taken are in the log of its successor. The
 //! others are lost. This member proposes the lost ones again, so their clients notice nothing.
@@ -25,9 +25,9 @@ use crate::id::{RequestId, Term};
 use crate::limits::Limits;
 use crate::node::requests::Requests;
 
-/// See the module.
+/// The proposals whose clients still wait, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Unanswered {
+pub(in crate::node) struct InFlight {
     proposals: VecDeque<Proposal>,
     bytes: usize,
     /// The latest term of which this member has applied an entry.
@@ -43,7 +43,7 @@ pub(in crate::node) struct Proposal {
     pub commands: Vec<QueuedCommand>,
 }
 
-impl Unanswered {
+impl InFlight {
     /// Keeps a proposal of this term.
     pub fn keep(
         &mut self,

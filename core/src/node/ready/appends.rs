@@ -25,7 +25,7 @@ pub(in crate::node) struct Appended {
     pub since: Instant,
 }
 
-/// See the module.
+/// The log batches that the disk has not flushed yet, and the end of the durable log.
 #[derive(Debug)]
 pub(in crate::node) struct Appends {
     next: WalSeq,

@@ -1,4 +1,4 @@
-//! Keeps the requests of this member that are not answered yet, by their sequence numbers.
+//! Finds the open requests of this member by their sequence numbers, and by their deadlines.
 //!
 //! Each edge of a member numbers its requests in ascending order, so there is a ring for each edge.
 //! The number of a request also tells its edge ([`RequestId::edge`]).
@@ -20,14 +20,14 @@ pub(in crate::node) struct OpenRequest {
     pub is_proposal: bool,
 }
 
-/// See the module.
+/// The open requests, in one ring for each edge.
 #[derive(Default)]
-pub(in crate::node) struct Pending {
+pub(in crate::node) struct BySequence {
     rings: Vec<Ascending<OpenRequest>>,
     len: usize,
 }
 
-impl Pending {
+impl BySequence {
     /// How many requests wait, of all edges together.
     pub(in crate::node) fn len(&self) -> usize {
         self.len
@@ -81,7 +81,7 @@ mod tests {
         fn edges_do_not_disturb_each_other(
             steps in vec((0..4u64, 0..4u64, 0..40usize), 0..300),
         ) {
-            let (mut pending, mut twin) = (Pending::default(), BTreeMap::new());
+            let (mut requests, mut twin) = (BySequence::default(), BTreeMap::new());
             let (mut asked, mut now) = ([0; 4], 0);
             for (kind, edge, pick) in steps {
                 let count = &mut asked[edge as usize];
@@ -90,26 +90,26 @@ mod tests {
                         *count += 1;
                         let sequence = RequestId::first_of(edge as usize) + *count;
                         let deadline = Instant(now + 20);
-                        pending.push(sequence, OpenRequest { deadline, is_proposal: kind == 0 });
+                        requests.push(sequence, OpenRequest { deadline, is_proposal: kind == 0 });
                         twin.insert(sequence, deadline);
                     }
                     2 => {
                         let known: Vec<u64> = twin.keys().copied().collect();
                         let sequence = *known.get(pick).unwrap_or(&(edge << 60));
-                        prop_assert_eq!(pending.contains(sequence), twin.contains_key(&sequence));
-                        let removed = pending.remove(sequence).map(|waiting| waiting.deadline);
+                        prop_assert_eq!(requests.contains(sequence), twin.contains_key(&sequence));
+                        let removed = requests.remove(sequence).map(|waiting| waiting.deadline);
                         prop_assert_eq!(removed, twin.remove(&sequence));
                     }
                     _ => now += pick as u64,
                 }
-                while let Some((sequence, waiting)) = pending.first_late(Instant(now)) {
+                while let Some((sequence, waiting)) = requests.first_late(Instant(now)) {
                     let earliest = twin.values().min().copied();
                     prop_assert_eq!(Some(waiting.deadline), earliest);
-                    pending.remove(sequence);
+                    requests.remove(sequence);
                     prop_assert_eq!(twin.remove(&sequence), earliest);
                 }
                 let late = twin.values().filter(|deadline| **deadline <= Instant(now)).count();
-                prop_assert_eq!((pending.len(), late), (twin.len(), 0));
+                prop_assert_eq!((requests.len(), late), (twin.len(), 0));
             }
         }
     }

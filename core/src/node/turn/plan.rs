@@ -14,7 +14,8 @@
 //! Worked example: a follower gets an entry, and learns that the one before is committed. The turn
 //! gives the new entry to the log. The next turn applies the committed one.
 //!
-//! Leaves out which commands make up an entry (`queue.rs`), and how large a slice is (`apply.rs`).
+//! Leaves out which commands make up an entry (`node/proposer/queue.rs`), and how large a slice is
+//! (`node/applier/results.rs`).
 
 use crate::api::status::Role;
 use crate::node::Node;
@@ -52,7 +53,7 @@ pub(in crate::node) struct Proposals {
     pub can_join: bool,
     /// The maximum number of log batches is on its way to the disk.
     pub is_disk_busy: bool,
-    /// The earliest time for the next log batch (`gathering.rs`).
+    /// The earliest time for the next log batch (`node/proposer/gathering.rs`).
     pub next_batch: Instant,
 }
 
@@ -103,7 +104,7 @@ pub(in crate::node) enum Applies {
     Nothing,
 }
 
-/// See the module.
+/// Decides what the next turn does. The result depends only on `state`.
 pub(in crate::node) fn plan(state: &TurnState) -> Plan {
     let entries = &state.entries;
     let is_compacting = entries.is_compaction_pending && !state.is_installing;

@@ -163,7 +163,7 @@ impl MultiStepCall {
             Kind::Campaign(campaign) => campaign.answered(self.origin, &answer),
             Kind::Observe(observe) => observe.answered(self.origin, &answer),
             Kind::Single(single) => single.answered(self.origin, &answer),
-            Kind::RangeStream(_) => unreachable!("told above"),
+            Kind::RangeStream(_) => unreachable!("handled above"),
         }
     }
 

@@ -18,7 +18,7 @@ use super::{
     under,
 };
 
-/// See the module.
+/// A Campaign call under way.
 #[derive(Debug)]
 pub(super) struct Campaign {
     name: Bytes,

@@ -19,7 +19,7 @@ use super::{
     read, under,
 };
 
-/// See the module.
+/// A Lock call under way.
 #[derive(Debug)]
 pub(super) struct Lock {
     wait: QueueWait,

@@ -17,7 +17,7 @@ use holdfast_net::wire::Origin;
 
 use super::{Step, encoded, oldest, over, pair, prefixed, ranged, read, under};
 
-/// See the module.
+/// An Observe call under way.
 #[derive(Debug)]
 pub(super) struct Observe {
     prefix: Bytes,
@@ -62,16 +62,16 @@ impl Observe {
             return self.lead(origin, &first.kv);
         }
         self.header.revision = response.revision;
-        let mut told = Vec::new();
+        let mut messages = Vec::new();
         for event in &response.events {
             if event.delete {
                 self.follows = false;
                 self.leader = None;
-                return Step::Tell(told, Box::new(self.next()));
+                return Step::Tell(messages, Box::new(self.next()));
             }
-            told.push(self.message(origin, &event.kv));
+            messages.push(self.message(origin, &event.kv));
         }
-        Step::Tell(told, Box::new(Step::Wait))
+        Step::Tell(messages, Box::new(Step::Wait))
     }
 
     /// The next step after a message was sent.

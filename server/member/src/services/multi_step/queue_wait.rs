@@ -12,7 +12,7 @@ use holdfast_core::watch::WatchResponse;
 
 use super::{Step, first_pair, prefixed, ranged};
 
-/// See the module.
+/// A client's wait for the deletion of all older keys in its queue.
 #[derive(Debug)]
 pub(super) struct QueueWait {
     pub(super) prefix: Bytes,

@@ -27,7 +27,7 @@ use holdfast_net::wire::{self, Origin, WireLimits};
 
 use super::Step;
 
-/// See the module.
+/// A RangeStream call under way.
 #[derive(Debug)]
 pub(super) struct RangeStream {
     /// The request for the next piece.
