@@ -182,7 +182,8 @@ impl Node {
         let last_seq = boot.last_seq;
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
         let appends = Appends::new(last_seq, boot.last());
-        let (boot, forced) = boot.forced(&config);
+        let (boot, forced) =
+            boot.forced(config.member, config.incarnation, config.started.is_some());
         let disputes = Disputes::load(&config, &boot, store);
         let raft = Raft::new(config.member, &config.limits, rng, boot)?;
         let retry_after = config.limits.election_timeout / 2;

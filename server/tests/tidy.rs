@@ -36,11 +36,10 @@ const EDGES: [(&str, &str); 18] = [
 ];
 
 /// Imports that close a circle between the top-level modules of a package. None may be added.
-const CIRCULAR_IMPORTS: [(&str, &str, &str); 5] = [
+const CIRCULAR_IMPORTS: [(&str, &str, &str); 4] = [
     ("storage/bolt", "reader", "cursor"),
     ("core", "api", "mvcc"),
     ("core", "mvcc", "machine"),
-    ("core", "raft", "node"),
     ("fuzz", "disk", "seeds"),
 ];
 

@@ -14,8 +14,7 @@ use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
 use crate::history;
-use crate::id::{Index, MemberId, Position, Term};
-use crate::node::NodeConfig;
+use crate::id::{Incarnation, Index, MemberId, Position, Term};
 
 impl Boot {
     /// The end of the log.
@@ -35,14 +34,18 @@ impl Boot {
     ///
     /// Without data the option has no effect, as with etcd: the member begins a cluster or joins
     /// one.
-    pub(crate) fn forced(mut self, config: &NodeConfig) -> (Boot, Vec<Entry>) {
+    pub(crate) fn forced(
+        mut self,
+        member: MemberId,
+        incarnation: Incarnation,
+        has_birth: bool,
+    ) -> (Boot, Vec<Entry>) {
         let is_forced = self.force_new && self.last().index > Index(0);
         if !is_forced {
             return (self, Vec::new());
         }
-        let member = config.member;
         let force = Op::Member(MemberChange::ForceNew { id: member });
-        let command = Command::own(member, config.incarnation, force);
+        let command = Command::own(member, incarnation, force);
         let commit = self.hard_state.commit;
         let first_changed = self.entries.iter_mut().filter_map(|entry| {
             let undecided = entry.at.index > commit && removes(entry, member);
@@ -54,7 +57,8 @@ impl Boot {
         let first_changed = first_changed.min();
         let last = self.last();
         let term = self.hard_state.term.max(last.term).max(Term(1));
-        for command in config.started.map(|_| add_marker(config)).into_iter().chain([command]) {
+        let marker = has_birth.then(|| add_marker(member, incarnation));
+        for command in marker.into_iter().chain([command]) {
             let at = Position { term, index: self.last().index.next() };
             let data = codec::encode_entry(&[command]);
             self.entries.push(Entry { at, kind: EntryKind::ConfChange, data });
@@ -68,10 +72,10 @@ impl Boot {
     }
 }
 
-fn add_marker(config: &NodeConfig) -> Command {
-    let (id, peer_urls) = (history::force_marker(config.incarnation), Vec::new());
+fn add_marker(member: MemberId, incarnation: Incarnation) -> Command {
+    let (id, peer_urls) = (history::force_marker(incarnation), Vec::new());
     let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX };
-    Command::own(config.member, config.incarnation, Op::Member(add))
+    Command::own(member, incarnation, Op::Member(add))
 }
 
 /// Whether an entry removes a member.
