@@ -281,7 +281,7 @@ impl Sessions {
             // Fails if the asker has stopped waiting.
             drop(sender.send(result));
         }
-        self.edge.watches().0.tick(now);
+        self.edge.tick_watches(now);
         while let Some(stream) = self.edge.next_watch() {
             let stream = StreamId(stream.0);
             // The hub names a full stream again once its connection can take more.
@@ -325,7 +325,7 @@ impl Sessions {
         match method {
             Method::Watch => {
                 let now = self.came();
-                self.edge.watches().0.open(WatchStreamId(stream.0), now);
+                self.edge.open_watch(now, WatchStreamId(stream.0));
                 self.calls.insert(stream, Open { by, ..Open::new(method, now) });
             }
             Method::LeaseKeepAlive => {
@@ -448,8 +448,7 @@ impl Sessions {
                     if let Err(rejection) = self.edge.watch(now, id, request, &open.by) {
                         return self.end(stream, wire::status_of(rejection));
                     }
-                    let hub = self.edge.watches().0;
-                    if hub.is_congested(id) {
+                    if self.edge.is_watch_congested(id) {
                         self.poll_watch(stream);
                     }
                 }
@@ -593,7 +592,7 @@ impl Sessions {
         let ended = self.close(stream);
         self.look_at_time(stream, ended.as_ref(), None);
         match ended.map(|open| open.method) {
-            Some(Method::Watch) => self.edge.watches().0.close(WatchStreamId(stream.0)),
+            Some(Method::Watch) => self.edge.close_watch(WatchStreamId(stream.0)),
             // Their late answers find no call and are dropped.
             Some(Method::LeaseKeepAlive | Method::HealthWatch | Method::Snapshot) | None => {}
             Some(method) if multi_step::is_multi_step(method) => {}
@@ -665,7 +664,7 @@ impl holdfast_net::grpc::Services for Sessions {
                 if self.backups_wait() {
                     (self.wake)();
                 }
-                self.edge.watches().0.resume(WatchStreamId(stream.0));
+                self.edge.resume_watch(WatchStreamId(stream.0));
             }
         }
     }

@@ -27,9 +27,9 @@ use crate::auth::vault::CryptoWorker;
 use crate::auth::{AuthOptions, Credential, TokenOptions};
 
 /// Number of signed tokens that are remembered as verified.
-const BELIEVED_MAX: usize = 1024;
+const VERIFIED_MAX: usize = 1024;
 
-/// See the module.
+/// The tokens that an edge accepts, and the permissions of their users.
 pub(super) struct Access {
     guard: Guard,
     tokens: Tokens,
@@ -41,7 +41,7 @@ pub(super) struct Access {
 /// The tokens that this member accepts.
 enum Tokens {
     Simple(SimpleTokens),
-    Signed { signer: Signer, believed: BTreeMap<Box<str>, Claims> },
+    Signed { signer: Signer, verified: BTreeMap<Box<str>, Claims> },
     Nothing,
 }
 
@@ -65,7 +65,7 @@ impl Access {
                 Tokens::Simple(SimpleTokens::new(*ttl, options.tokens_max))
             }
             TokenOptions::Jwt(signer) => {
-                Tokens::Signed { signer: signer.clone(), believed: BTreeMap::new() }
+                Tokens::Signed { signer: signer.clone(), verified: BTreeMap::new() }
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
@@ -172,18 +172,18 @@ impl Access {
                 let user = simple.user(self.now, token)?;
                 Some(Identity { user, auth_revision: revision })
             }
-            Tokens::Signed { signer, believed } => {
+            Tokens::Signed { signer, verified } => {
                 let now = self.vault.unix_seconds();
-                let known = believed.get(token);
-                let known = known.filter(|said| said.expires == 0 || now < said.expires);
+                let known = verified.get(token);
+                let known = known.filter(|claims| claims.expires == 0 || now < claims.expires);
                 let Claims { user, revision, .. } = match known {
                     Some(claims) => claims.clone(),
                     None => {
                         let claims = signer.verify(token, now)?;
-                        if believed.len() >= BELIEVED_MAX {
-                            believed.clear();
+                        if verified.len() >= VERIFIED_MAX {
+                            verified.clear();
                         }
-                        believed.insert(token.into(), claims.clone());
+                        verified.insert(token.into(), claims.clone());
                         claims
                     }
                 };

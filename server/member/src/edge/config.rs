@@ -1,4 +1,4 @@
-//! The settings of an edge. `launch.rs` makes them from the flags, and the simulator from its seed.
+//! The settings of an edge. The server makes them from the flags, and the simulator from its seed.
 
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::inspector::CompactionHashes;

@@ -14,7 +14,7 @@ use crate::auth::vault::{CryptoThread, CryptoWorker, InlineCrypto};
 /// Wakes an edge from any thread.
 pub type ThreadWake = Arc<dyn Fn() + Send + Sync>;
 
-/// See the module.
+/// The workers that an edge gives its slow work to.
 pub struct Helpers {
     /// Password hashes and random bytes.
     pub vault: Box<dyn CryptoWorker>,

@@ -21,8 +21,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
-use holdfast_core::api::query::{Answer, AnswerBody, Header};
+use holdfast_core::api::auth::{AuthOp, AuthReply, Secret};
+use holdfast_core::api::query::{AnswerBody, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::api::response::{Body, Response};
@@ -30,12 +30,12 @@ use holdfast_core::machine;
 use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 
-use super::access::Issue;
-use super::reads::{PendingRead, Read};
-use super::{Edge, RequestPurpose};
+use super::access::{Access, Issue};
+use super::calls::{Answers, RequestPurpose, Requests};
+use super::state::MemberState;
 use crate::auth::jwt::Signer;
 use crate::auth::vault::{CryptoWorker, Done, Work};
-use crate::auth::{Caller, Credential, PASSWORD_BYTES_MAX};
+use crate::auth::{AuthOptions, Caller, PASSWORD_BYTES_MAX};
 use crate::driver::DriverInput;
 
 /// A login.
@@ -45,6 +45,12 @@ pub(super) struct Login {
     name: String,
     password: Secret,
     deadline: Instant,
+}
+
+impl Login {
+    pub(super) fn new(call: StreamId, name: String, password: Secret, deadline: Instant) -> Login {
+        Login { call, name, password, deadline }
+    }
 }
 
 /// A login whose password was compared.
@@ -80,13 +86,20 @@ enum Job {
 }
 
 /// The jobs that the vault works on.
-#[derive(Debug, Default)]
-pub(super) struct Jobs {
+#[derive(Debug)]
+pub(super) struct PasswordJobs {
     under_way: BTreeMap<u64, Job>,
     last: u64,
+    under_way_max: usize,
+    bcrypt_cost: u32,
 }
 
-impl Jobs {
+impl PasswordJobs {
+    pub(super) fn new(options: &AuthOptions) -> PasswordJobs {
+        let (under_way_max, bcrypt_cost) = (options.hashes_max, options.bcrypt_cost);
+        PasswordJobs { under_way: BTreeMap::new(), last: 0, under_way_max, bcrypt_cost }
+    }
+
     /// Removes the jobs of cancelled calls, so that others need not wait for them.
     pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>, vault: &mut dyn CryptoWorker) {
         for (number, _) in self.under_way.extract_if(.., |_, job| cancelled.contains(&job.call())) {
@@ -105,30 +118,24 @@ impl Job {
     }
 }
 
-impl Edge {
-    /// Takes a call of the Auth service.
-    pub(super) fn ask_auth(
-        &mut self,
-        caller: Caller,
-        query: AuthQuery,
-        inbox: &mut Vec<DriverInput>,
-    ) {
-        match query {
-            AuthQuery::Op(op) => self.write(caller, Op::Auth(op), inbox),
-            AuthQuery::Authenticate { name, password } => {
-                let call = caller.call;
-                let deadline = self.now + self.config.limits.request_timeout;
-                let read = Read::Login(Login { call, name, password, deadline });
-                // A login needs no credential, and may come with an expired token.
-                self.take_read(PendingRead { call, by: Credential::None, read }, false);
-            }
-            AuthQuery::UserAdd { name, password } => {
-                self.hash(password, Job::NewUser(caller, name));
-            }
-            AuthQuery::UserChangePassword { name, password } => {
-                self.hash(password, Job::NewPassword(caller, name));
-            }
-        }
+/// The handler of calls with passwords.
+pub(super) struct PasswordHandler<'a> {
+    pub state: &'a MemberState,
+    pub access: &'a mut Access,
+    pub jobs: &'a mut PasswordJobs,
+    pub requests: &'a mut Requests,
+    pub answers: &'a mut Answers,
+}
+
+impl PasswordHandler<'_> {
+    /// Lets the vault hash the password of a new user.
+    pub(super) fn add_user(&mut self, caller: Caller, name: String, password: Secret) {
+        self.hash(password, Job::NewUser(caller, name));
+    }
+
+    /// Lets the vault hash the new password of a user.
+    pub(super) fn change_password(&mut self, caller: Caller, name: String, password: Secret) {
+        self.hash(password, Job::NewPassword(caller, name));
     }
 
     /// Compares the password with the stored hash of the published state.
@@ -139,51 +146,51 @@ impl Edge {
                 let checked = Checked { login, hash, revision, signer: None, is_cancelled: false };
                 self.submit(work, Job::Login(Box::new(checked)));
             }
-            Err(rejection) => self.reads.answers.push((login.call, Err(rejection))),
+            Err(rejection) => self.answers.refuse(login.call, rejection),
         }
     }
 
-    /// Continues the calls whose jobs the vault has done.
-    pub(super) fn reap(&mut self, inbox: &mut Vec<DriverInput>) {
-        let mut done = Vec::new();
-        self.access.vault.reap(self.now, &mut done);
-        for (number, done) in done {
-            let Some(job) = self.jobs.under_way.remove(&number) else { continue };
-            match (job, done) {
-                (Job::NewUser(caller, name), Done::Hashed(password)) => {
-                    let op = AuthOp::UserAdd { name, password, no_password: false };
-                    self.write(caller, Op::Auth(op), inbox);
-                }
-                (Job::NewPassword(caller, name), Done::Hashed(password)) => {
-                    let op = AuthOp::UserChangePassword { name, password: Some(password) };
-                    self.write(caller, Op::Auth(op), inbox);
-                }
-                (Job::Login(checked), Done::Verified(true)) => {
-                    self.log_in(*checked, inbox);
-                }
-                (Job::Login(checked), Done::Verified(false)) => {
-                    self.refuse_call(checked.login.call, Rejection::AuthFailed);
-                }
-                (Job::Token(call, header, revision), Done::Signed(Some(token))) => {
-                    let reply = AuthReply::Authenticated { token, revision };
-                    let answer = Answer { header, body: AnswerBody::Auth(reply) };
-                    self.reads.answers.push((call, Ok(answer)));
-                }
-                (Job::Token(call, ..), Done::Signed(None)) => {
-                    self.refuse_call(call, Rejection::VerifyOnly);
-                }
-                (job, done) => unreachable!("{job:?} cannot end in {done:?}"),
+    /// Continues the call whose job the vault has done. Returns the write that the call makes
+    /// next, if the job has hashed its password.
+    pub(super) fn finish(
+        &mut self,
+        number: u64,
+        done: Done,
+        inbox: &mut Vec<DriverInput>,
+    ) -> Option<(Caller, Op)> {
+        match (self.jobs.under_way.remove(&number)?, done) {
+            (Job::NewUser(caller, name), Done::Hashed(password)) => {
+                let op = AuthOp::UserAdd { name, password, no_password: false };
+                return Some((caller, Op::Auth(op)));
             }
+            (Job::NewPassword(caller, name), Done::Hashed(password)) => {
+                let op = AuthOp::UserChangePassword { name, password: Some(password) };
+                return Some((caller, Op::Auth(op)));
+            }
+            (Job::Login(checked), Done::Verified(true)) => self.log_in(*checked, inbox),
+            (Job::Login(checked), Done::Verified(false)) => {
+                self.answers.refuse(checked.login.call, Rejection::AuthFailed);
+            }
+            (Job::Token(call, header, revision), Done::Signed(Some(token))) => {
+                let reply = AuthReply::Authenticated { token, revision };
+                self.answers.answer(call, header, AnswerBody::Auth(reply));
+            }
+            (Job::Token(call, ..), Done::Signed(None)) => {
+                self.answers.refuse(call, Rejection::VerifyOnly);
+            }
+            (job, done) => unreachable!("{job:?} cannot end in {done:?}"),
         }
+        None
     }
 
-    /// Takes the answer of the log to a login.
-    pub(super) fn logged_in(&mut self, checked: Checked, result: Result<Response, Rejection>) {
+    /// Takes the driver's reply to a login. Returns it if it is the call's answer: a simple token
+    /// needs no signature.
+    pub(super) fn logged_in(
+        &mut self,
+        checked: Checked,
+        result: Result<Response, Rejection>,
+    ) -> Option<Response> {
         let call = checked.login.call;
-        if checked.is_cancelled {
-            // Removes whatever the call becomes now.
-            self.cancel(call);
-        }
         match result {
             Ok(response) => match (&checked.signer, response.body) {
                 (Some(signer), Body::Auth(AuthReply::Authenticated { revision, .. })) => {
@@ -193,23 +200,24 @@ impl Edge {
                     let work = Work::Sign { claims, signer: signer.clone() };
                     self.submit(work, Job::Token(call, header, revision));
                 }
-                (_, body) => self.answer_write(call, Response { body, ..response }),
+                (_, body) => return Some(Response { body, ..response }),
             },
             Err(Rejection::AuthOldRevision) => self.check_again(checked),
-            Err(rejection) => self.refuse_call(call, rejection),
+            Err(rejection) => self.answers.refuse(call, rejection),
         }
+        None
     }
 
     /// Compares the password again after a change of users (law 2).
     fn check_again(&mut self, checked: Checked) {
-        if checked.login.deadline <= self.now {
-            return self.refuse_call(checked.login.call, Rejection::Timeout);
+        if checked.login.deadline <= self.state.now() {
+            return self.answers.refuse(checked.login.call, Rejection::Timeout);
         }
         match self.stored_hash(&checked.login.name) {
             Ok((hash, revision)) if hash == checked.hash => {
-                let mut outgoing = std::mem::take(&mut self.outgoing);
-                self.log_in(Checked { revision, ..checked }, &mut outgoing);
-                self.outgoing = outgoing;
+                let mut inbox = self.requests.lend_deferred();
+                self.log_in(Checked { revision, ..checked }, &mut inbox);
+                self.requests.return_deferred(inbox);
             }
             _ => self.check_password(checked.login),
         }
@@ -219,13 +227,13 @@ impl Edge {
         let (token, signer) = match self.access.issue() {
             Ok(Issue::Named(name)) => (Secret::from(name.as_str()), None),
             Ok(Issue::Signed(signer)) => (Secret::default(), Some(signer)),
-            Err(rejection) => return self.refuse_call(checked.login.call, rejection),
+            Err(rejection) => return self.answers.refuse(checked.login.call, rejection),
         };
         let user = checked.login.name.clone();
         let op = AuthOp::Authenticate { user, token, checked: checked.revision };
-        let waiting = RequestPurpose::Login(Box::new(Checked { signer, ..checked }));
+        let purpose = RequestPurpose::Login(Box::new(Checked { signer, ..checked }));
         let ask = Ask::Propose(Op::Auth(op));
-        self.send(Identity::default(), ask, waiting, inbox);
+        self.requests.send(Identity::default(), ask, purpose, inbox);
     }
 
     /// The password hash of a user who may log in, and the current auth revision.
@@ -234,7 +242,7 @@ impl Edge {
         if !state.enabled {
             return Err(Rejection::AuthNotEnabled);
         }
-        let user = machine::user(&self.source.snapshot, name.as_bytes());
+        let user = machine::user(self.state.snapshot(), name.as_bytes());
         let user = user.ok_or(Rejection::AuthFailed)?;
         if user.no_password {
             return Err(Rejection::NoPasswordUser);
@@ -244,24 +252,20 @@ impl Edge {
 
     fn hash(&mut self, password: Secret, job: Job) {
         if password.0.len() > PASSWORD_BYTES_MAX {
-            return self.refuse_call(job.call(), Rejection::PasswordTooLong);
+            return self.answers.refuse(job.call(), Rejection::PasswordTooLong);
         }
         let mut salt = [0; 16];
         self.access.vault.draw(&mut salt);
-        let cost = self.config.auth.bcrypt_cost;
+        let cost = self.jobs.bcrypt_cost;
         self.submit(Work::Hash { password, cost, salt }, job);
     }
 
     fn submit(&mut self, work: Work, job: Job) {
-        if self.jobs.under_way.len() >= self.config.auth.hashes_max {
-            return self.refuse_call(job.call(), Rejection::TooManyRequests);
+        if self.jobs.under_way.len() >= self.jobs.under_way_max {
+            return self.answers.refuse(job.call(), Rejection::TooManyRequests);
         }
         self.jobs.last += 1;
         self.jobs.under_way.insert(self.jobs.last, job);
-        self.access.vault.submit(self.now, self.jobs.last, work);
-    }
-
-    fn refuse_call(&mut self, call: StreamId, rejection: Rejection) {
-        self.reads.answers.push((call, Err(rejection)));
+        self.access.vault.submit(self.state.now(), self.jobs.last, work);
     }
 }

@@ -12,9 +12,9 @@
 //!     read from the snapshot that was published with it.
 //!  4. A read whose answer cannot grow, because other answers hold the member's memory for answers,
 //!     waits in a separate queue. The queue is ordered by the tickets that the reads have drawn for
-//!     memory. Its first read is tried in every turn and every [`LOOK`], and the others wait behind
-//!     it. So the oldest read of the member continues as soon as it may, without busy waiting.
-//!     Reads that need little memory never enter this queue.
+//!     memory. Its first read is tried in every turn and every [`RETRY_PERIOD`], and the others
+//!     wait behind it. So the oldest read of the member continues as soon as it may, without busy
+//!     waiting. Reads that need little memory never enter this queue.
 //!  5. A read that has waited there for the time of a request is refused, and its memory is
 //!     returned. The answer of a write that was applied before is a timeout, not a refusal: its
 //!     caller must not take the write for undone.
@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::query::{Answer, AnswerBody, Answered, Downgrade, Header};
+use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
 use holdfast_core::id::{LeaseId, Revision};
@@ -48,7 +48,9 @@ use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 use holdfast_storage::snapshot::Snapshot;
 
+use super::EdgeConfig;
 use super::access::Access;
+use super::calls::Answers;
 use super::login::Login;
 use super::maintenance::downgrade;
 use super::readers::{Readers, Reading, State};
@@ -91,17 +93,18 @@ pub(super) struct Source {
     pub snapshot: Snapshot,
 }
 
+/// A read that waits for the budget of the next turn.
 #[derive(Debug)]
-enum Coming {
+enum Queued {
     Read(PendingRead),
     Reading(Box<Reading>),
 }
 
-impl Coming {
+impl Queued {
     fn call(&self) -> StreamId {
         match self {
-            Coming::Read(asking) => asking.call,
-            Coming::Reading(reading) => reading.call,
+            Queued::Read(pending) => pending.call,
+            Queued::Reading(reading) => reading.call,
         }
     }
 }
@@ -112,7 +115,7 @@ pub(super) struct Reads {
     /// Permitted reads of one key each, for the current state (law 6).
     points: Vec<(StreamId, Range)>,
     /// Reads that wait because the turn's budget was spent.
-    coming: VecDeque<Coming>,
+    queued: VecDeque<Queued>,
     /// Continue long reads outside of the edge.
     readers: Box<dyn Readers>,
     /// The cancel flag of each read that the readers have, by its call.
@@ -123,41 +126,33 @@ pub(super) struct Reads {
     /// Reads that wait for memory, by their tickets (law 4).
     waiting_for_memory: BTreeMap<u64, Reading>,
     /// When these are tried next.
-    look_at: Instant,
+    retry_at: Instant,
     memory: AnswerMemory,
     lists: ListCache,
     /// How long a read may wait for memory.
-    patience: Duration,
+    memory_timeout: Duration,
     now: Instant,
-    /// Complete answers, in the order of their completion.
-    pub answers: Vec<(StreamId, Answered)>,
     /// The preloads that have ended, by their first revisions.
-    pub preloaded: Vec<Revision>,
+    preloaded: Vec<Revision>,
 }
 
 impl Reads {
-    /// An edge's reads, none yet. `slice` is the budget of each turn, and `readers` continue long
-    /// reads. A read waits at most `patience` for the memory for answers.
-    pub(super) fn new(
-        slice: Slice,
-        readers: Box<dyn Readers>,
-        (memory, lists): (AnswerMemory, ListCache),
-        patience: Duration,
-    ) -> Reads {
+    /// An edge's reads, none yet. `readers` continue long reads.
+    pub(super) fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Reads {
+        let limits = &config.limits;
         Reads {
-            slice,
+            slice: Slice::new(Budget::new(limits.edge_slice_keys, limits.edge_slice_bytes)),
             points: Vec::new(),
-            coming: VecDeque::new(),
+            queued: VecDeque::new(),
             readers,
             in_readers: BTreeMap::new(),
             back: Vec::new(),
             waiting_for_memory: BTreeMap::new(),
-            look_at: Instant(0),
-            memory,
-            lists,
-            patience,
+            retry_at: Instant(0),
+            memory: config.answers.clone(),
+            lists: ListCache::new(limits.list_cache_bytes, limits.list_piece_bytes),
+            memory_timeout: limits.request_timeout,
             now: Instant(0),
-            answers: Vec::new(),
             preloaded: Vec::new(),
         }
     }
@@ -167,49 +162,66 @@ impl Reads {
         self.now = self.now.max(now);
     }
 
-    /// When to look at the reads that wait for memory, or that return from the readers.
+    /// When to retry the reads that wait for memory, or to collect those of the readers.
     pub(super) fn deadline(&self) -> Instant {
-        let look_at =
-            if self.waiting_for_memory.is_empty() { Instant::NEVER } else { self.look_at };
-        look_at.min(self.readers.deadline())
+        let retry_at =
+            if self.waiting_for_memory.is_empty() { Instant::NEVER } else { self.retry_at };
+        retry_at.min(self.readers.deadline())
     }
 
     /// Whether reads wait for the next turn.
     pub(super) fn is_busy(&self) -> bool {
-        !self.coming.is_empty()
+        !self.queued.is_empty()
     }
 
     /// Number of reads that are not answered.
     pub(super) fn len(&self) -> usize {
         self.points.len()
-            + self.coming.len()
+            + self.queued.len()
             + self.in_readers.len()
             + self.waiting_for_memory.len()
     }
 
-    /// The budget of watches.
-    pub(super) fn watches(&mut self) -> &mut Budget {
+    /// The preloads that have ended since the last call, by their first revisions.
+    pub(super) fn take_preloaded(&mut self) -> impl Iterator<Item = Revision> {
+        self.preloaded.drain(..)
+    }
+
+    /// The budget of watches and other long streams.
+    pub(super) fn stream_budget(&mut self) -> &mut Budget {
         self.slice.watches()
     }
 
     /// Takes a read (law 1).
-    pub(super) fn read(&mut self, asking: PendingRead, source: &Source, access: &mut Access) {
+    pub(super) fn read(
+        &mut self,
+        pending: PendingRead,
+        source: &Source,
+        access: &mut Access,
+        answers: &mut Answers,
+    ) {
         if self.may_begin() {
-            self.begin(asking, source, access);
+            self.begin(pending, source, access, answers);
         } else {
-            self.coming.push_back(Coming::Read(asking));
+            self.queued.push_back(Queued::Read(pending));
         }
     }
 
     /// Takes the positions of values in the answer of a write. They are read from the snapshot
     /// published with it.
-    pub(super) fn resolve(&mut self, call: StreamId, source: Source, resolution: Resolution) {
+    pub(super) fn resolve(
+        &mut self,
+        call: StreamId,
+        source: Source,
+        resolution: Resolution,
+        answers: &mut Answers,
+    ) {
         let work = Work::Resolution(Box::new(resolution.with_memory(self.memory.hold())));
         let reading = Reading::new(call, source, work, Rejection::Timeout);
         if self.may_begin() {
-            self.advance(reading);
+            self.advance(reading, answers);
         } else {
-            self.coming.push_back(Coming::Reading(Box::new(reading)));
+            self.queued.push_back(Queued::Reading(Box::new(reading)));
         }
     }
 
@@ -225,12 +237,11 @@ impl Reads {
         self.lists = self.lists.anew();
     }
 
-    /// Removes the answers and the reads of cancelled calls. A read that has begun may hold much
-    /// memory, so it is only marked here, and the readers drop it.
+    /// Removes the reads of cancelled calls. A read that has begun may hold much memory,
+    /// so it is only marked here, and the readers drop it.
     pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
-        self.answers.retain(|(call, _)| !cancelled.contains(call));
         self.points.retain(|(call, _)| !cancelled.contains(call));
-        self.coming.retain(|coming| !cancelled.contains(&coming.call()));
+        self.queued.retain(|queued| !cancelled.contains(&queued.call()));
         let in_readers = cancelled.iter().filter_map(|call| self.in_readers.get(call));
         let starved = self.waiting_for_memory.values();
         let starved = starved.filter(|reading| cancelled.contains(&reading.call));
@@ -241,45 +252,45 @@ impl Reads {
 
     /// Does the turn's waiting reads: new ones that had to wait, then those that return from the
     /// readers, then those that wait for memory.
-    pub(super) fn work(&mut self, source: &Source, access: &mut Access) {
-        self.answer_points(source);
-        self.begin_waiting(source, access);
-        self.slice.go_on();
-        self.come_back();
-        self.feed();
-        self.begin_waiting(source, access);
-        self.answer_points(source);
+    pub(super) fn work(&mut self, source: &Source, access: &mut Access, answers: &mut Answers) {
+        self.answer_points(source, answers);
+        self.begin_waiting(source, access, answers);
+        self.slice.begin_continued_reads();
+        self.collect_returned(answers);
+        self.retry_starved(answers);
+        self.begin_waiting(source, access, answers);
+        self.answer_points(source, answers);
         self.slice.end_reads();
     }
 
-    fn come_back(&mut self) {
+    fn collect_returned(&mut self, answers: &mut Answers) {
         let mut back = std::mem::take(&mut self.back);
         self.readers.reap(self.now, &mut back);
         for reading in back.drain(..) {
             self.in_readers.remove(&reading.call);
             match reading.is_unwanted() {
                 true => self.discard(*reading),
-                false => self.settle(*reading),
+                false => self.settle(*reading, answers),
             }
         }
         self.back = back;
     }
 
     /// Continues the reads that wait for memory, in order, up to the first that still gets none.
-    fn feed(&mut self) {
+    fn retry_starved(&mut self, answers: &mut Answers) {
         if self.waiting_for_memory.is_empty() {
             return;
         }
-        if self.look_at <= self.now {
-            self.look_at = self.now + LOOK;
-            self.give_up();
+        if self.retry_at <= self.now {
+            self.retry_at = self.now + RETRY_PERIOD;
+            self.expire_starved(answers);
         }
         while !self.slice.reads().is_spent()
             && let Some((ticket, reading)) = self.waiting_for_memory.pop_first()
         {
             match reading.is_unwanted() {
                 true => self.discard(reading),
-                false => self.advance(reading),
+                false => self.advance(reading, answers),
             }
             if self.waiting_for_memory.contains_key(&ticket) {
                 break;
@@ -288,12 +299,12 @@ impl Reads {
     }
 
     /// Refuses the reads that have waited too long for memory (law 5).
-    fn give_up(&mut self) {
-        let (now, answers) = (self.now, &mut self.answers);
+    fn expire_starved(&mut self, answers: &mut Answers) {
+        let now = self.now;
         let over = self.waiting_for_memory.extract_if(.., |_, reading| {
             let late = reading.deadline.is_some_and(|deadline| deadline <= now);
             if late && !reading.is_unwanted() {
-                answers.push((reading.call, Err(reading.late)));
+                answers.refuse(reading.call, reading.late);
             }
             late || reading.is_unwanted()
         });
@@ -311,28 +322,34 @@ impl Reads {
     }
 
     fn may_begin(&mut self) -> bool {
-        self.coming.is_empty() && !self.slice.reads().is_spent()
+        self.queued.is_empty() && !self.slice.reads().is_spent()
     }
 
-    fn begin_waiting(&mut self, source: &Source, access: &mut Access) {
+    fn begin_waiting(&mut self, source: &Source, access: &mut Access, answers: &mut Answers) {
         while !self.slice.reads().is_spent()
-            && let Some(coming) = self.coming.pop_front()
+            && let Some(queued) = self.queued.pop_front()
         {
-            match coming {
-                Coming::Read(asking) => self.begin(asking, source, access),
-                Coming::Reading(reading) => self.advance(*reading),
+            match queued {
+                Queued::Read(pending) => self.begin(pending, source, access, answers),
+                Queued::Reading(reading) => self.advance(*reading, answers),
             }
         }
     }
 
     /// Begins a read. The caller's permissions are those of the state that it reads.
-    fn begin(&mut self, asking: PendingRead, source: &Source, access: &mut Access) {
-        let PendingRead { call, by, read } = asking;
+    fn begin(
+        &mut self,
+        pending: PendingRead,
+        source: &Source,
+        access: &mut Access,
+        answers: &mut Answers,
+    ) {
+        let PendingRead { call, by, read } = pending;
         let reader = match permitted(&by, &read, source, access) {
             Ok(reader) => reader,
             Err(rejection) => {
                 self.slice.reads().spend(1, 0);
-                return self.answers.push((call, Err(rejection)));
+                return answers.refuse(call, rejection);
             }
         };
         let work = match read {
@@ -341,24 +358,23 @@ impl Reads {
                 self.slice.reads().spend(2, 0);
                 self.points.push((call, range));
                 if self.points.len() >= POINTS {
-                    self.answer_points(source);
+                    self.answer_points(source, answers);
                 }
                 return;
             }
-            Read::Range(range) => return self.scan(call, &range, false, source),
-            Read::Piece(range) => return self.scan(call, &range, true, source),
+            Read::Range(range) => return self.scan((call, &range), false, source, answers),
+            Read::Piece(range) => return self.scan((call, &range), true, source, answers),
             Read::HashKv(_, Some(hash)) => {
                 self.slice.reads().spend(1, 0);
-                let (header, body) = (source.header, AnswerBody::HashKv(hash));
-                return self.answers.push((call, Ok(Answer { header, body })));
+                return answers.answer(call, source.header, AnswerBody::HashKv(hash));
             }
             Read::HashKv(revision, None) => match HashKv::new(&source.snapshot, revision) {
                 Ok(hash) => Work::HashKv(hash),
-                Err(rejection) => return self.refuse(call, rejection),
+                Err(rejection) => return self.refuse(call, rejection, answers),
             },
             Read::Hash => match HashAll::new(&source.snapshot) {
                 Ok(hash) => Work::Hash(hash),
-                Err(rejection) => return self.refuse(call, rejection),
+                Err(rejection) => return self.refuse(call, rejection, answers),
             },
             Read::Txn(txn) => {
                 let resolution = Resolution::of_reads(txn).with_memory(self.memory.hold());
@@ -385,89 +401,89 @@ impl Reads {
                     header: source.header,
                     body: AnswerBody::Downgrade(version),
                 };
-                return self.answers.push((call, version.map(answer)));
+                return answers.push(call, version.map(answer));
             }
             Read::Members => {
                 let members = machine::members(&source.snapshot);
                 self.slice.reads().spend(members.len(), 0);
-                let (header, body) = (source.header, AnswerBody::MemberList(members));
-                return self.answers.push((call, Ok(Answer { header, body })));
+                return answers.answer(call, source.header, AnswerBody::MemberList(members));
             }
         };
-        self.start(call, work, source);
+        self.start(call, work, source, answers);
     }
 
     /// Answers the gathered reads of one key each. Call it before the state changes, so that they
     /// are read from the state that their permissions were checked in.
-    pub(super) fn answer_points(&mut self, source: &Source) {
+    pub(super) fn answer_points(&mut self, source: &Source, answers: &mut Answers) {
         if self.points.is_empty() {
             return;
         }
         let points = std::mem::take(&mut self.points);
         let keys: Vec<&[u8]> = points.iter().map(|(_, range)| &range.keys.start[..]).collect();
         let (mut answered, mut large, mut bytes) = (vec![false; points.len()], Vec::new(), 0);
-        let answers = &mut self.answers;
         let read = point::read(&source.snapshot, &keys, &mut |place, answer| {
             answered[place] = true;
             let Some(answer) = answer else { return large.push(place) };
             bytes += answer.kvs.encoded_len();
-            let body = AnswerBody::Range(answer);
-            answers.push((points[place].0, Ok(Answer { header: source.header, body })));
+            answers.answer(points[place].0, source.header, AnswerBody::Range(answer));
         });
         self.slice.reads().spend(0, bytes);
         if let Err(fault) = read {
             let left = points.iter().zip(answered).filter(|(_, answered)| !answered);
             let refusal = refusal(fault.into());
-            self.answers.extend(left.map(|((call, _), _)| (*call, Err(refusal))));
+            left.for_each(|((call, _), _)| answers.refuse(*call, refusal));
         }
         for (call, range) in large.into_iter().map(|place| &points[place]) {
-            self.scan(*call, range, false, source);
+            self.scan((*call, range), false, source, answers);
         }
         self.points = points;
         self.points.clear();
     }
 
     /// Begins a range, or a piece of a RangeStream.
-    fn scan(&mut self, call: StreamId, range: &Range, is_bulk: bool, source: &Source) {
+    fn scan(
+        &mut self,
+        (call, range): (StreamId, &Range),
+        is_bulk: bool,
+        source: &Source,
+        answers: &mut Answers,
+    ) {
         let scan = match RangeScan::new(&source.snapshot, range) {
             Ok(scan) => scan.with_memory(Some(self.memory.hold())),
-            Err(rejection) => return self.refuse(call, rejection),
+            Err(rejection) => return self.refuse(call, rejection, answers),
         };
         // A stream would push the pieces of all other lists out of their cache.
         let scan = if is_bulk { scan.without_count() } else { scan.with_lists(&self.lists) };
         let late = Rejection::NoAnswerMemory;
         let reading = Reading::new(call, source.clone(), Work::Range(scan), late);
-        self.advance(Reading { is_bulk, ..reading });
+        self.advance(Reading { is_bulk, ..reading }, answers);
     }
 
-    fn start(&mut self, call: StreamId, work: Work, source: &Source) {
-        self.advance(Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory));
+    fn start(&mut self, call: StreamId, work: Work, source: &Source, answers: &mut Answers) {
+        self.advance(Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory), answers);
     }
 
-    fn refuse(&mut self, call: StreamId, rejection: Rejection) {
+    fn refuse(&mut self, call: StreamId, rejection: Rejection, answers: &mut Answers) {
         self.slice.reads().spend(1, 0);
-        self.answers.push((call, Err(rejection)));
+        answers.refuse(call, rejection);
     }
 
     /// Does the first piece of a read, also after it has waited for memory (law 2).
-    fn advance(&mut self, mut reading: Reading) {
+    fn advance(&mut self, mut reading: Reading, answers: &mut Answers) {
         let step = self.slice.step().without_waiting();
         self.slice.reads().lend(step, |piece| reading.step(piece));
-        self.settle(reading);
+        self.settle(reading, answers);
     }
 
-    fn settle(&mut self, reading: Reading) {
+    fn settle(&mut self, reading: Reading, answers: &mut Answers) {
         match reading.state {
             State::Going(_) => {
                 self.in_readers.insert(reading.call, reading.is_unwanted.clone());
                 self.readers.submit(self.now, Box::new(reading));
             }
             State::Starved(ticket, _) => self.starve(ticket, reading),
-            State::Complete(body) => {
-                let header = reading.source.header;
-                self.answers.push((reading.call, Ok(Answer { header, body })));
-            }
-            State::Failed(error) => self.answers.push((reading.call, Err(refusal(error)))),
+            State::Complete(body) => answers.answer(reading.call, reading.source.header, body),
+            State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
             State::Dropped => {}
         }
@@ -475,10 +491,10 @@ impl Reads {
 
     /// Puts a read into the queue for memory. Its time runs from its first wait.
     fn starve(&mut self, ticket: u64, mut reading: Reading) {
-        let deadline = self.now + self.patience;
+        let deadline = self.now + self.memory_timeout;
         reading.deadline.get_or_insert(deadline);
         if self.waiting_for_memory.is_empty() {
-            self.look_at = self.now + LOOK;
+            self.retry_at = self.now + RETRY_PERIOD;
         }
         self.waiting_for_memory.insert(ticket, reading);
     }
@@ -491,7 +507,7 @@ const NO_CALL: StreamId = StreamId(u64::MAX);
 const POINTS: usize = 64;
 
 /// How often reads that wait for memory are tried when nothing else happens.
-const LOOK: Duration = Duration::from_millis(10);
+const RETRY_PERIOD: Duration = Duration::from_millis(10);
 
 /// Checks whether the caller may do this read. Returns a reader if each key must be checked during
 /// the read.

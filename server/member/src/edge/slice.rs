@@ -13,11 +13,11 @@
 
 use holdfast_core::mvcc::Budget;
 
-/// See the module.
+/// The shares of one turn's budget.
 #[derive(Clone, Debug)]
 pub(super) struct Slice {
     whole: Budget,
-    /// For new reads and, after [`Slice::go_on`], for those under way.
+    /// For new reads and, after [`Slice::begin_continued_reads`], for those under way.
     reads: Budget,
     /// For watches, until the next turn.
     watches: Budget,
@@ -45,7 +45,7 @@ impl Slice {
     }
 
     /// Begins the share of the reads under way.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn begin_continued_reads(&mut self) {
         self.reads = Slice::with_rest(self.reads, self.whole.divided(4));
     }
 
@@ -70,7 +70,7 @@ mod tests {
     fn shares_are_passed_on_and_nobody_is_left_without() {
         let mut slice = Slice::new(Budget::new(2048, 8192));
         slice.reads().spend(600, 0);
-        slice.go_on();
+        slice.begin_continued_reads();
         assert_eq!(slice.reads, Budget::new(424 + 512, 4096 + 2048));
         slice.reads().spend(400, 9000);
         slice.end_reads();
@@ -79,7 +79,7 @@ mod tests {
         let mut least = Slice::new(Budget::new(1, 1));
         assert!(!least.reads().is_spent() && !least.watches().is_spent());
         least.reads().spend(9, 9);
-        least.go_on();
+        least.begin_continued_reads();
         assert!(!least.reads().is_spent());
     }
 }

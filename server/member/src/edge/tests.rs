@@ -5,20 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::query::{OpAnswer, RangeAnswer, Write, lease_status};
+use holdfast_core::api::query::{Answer, AnswerBody, OpAnswer, RangeAnswer, Write, lease_status};
 use holdfast_core::api::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Txn, TxnOp,
+    Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Request,
+    Txn, TxnOp,
 };
 use holdfast_core::api::response;
-use holdfast_core::api::response::Member;
+use holdfast_core::api::response::{Body, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, Term};
+use holdfast_core::id::{
+    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, Revision, Term,
+};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::mvcc::Pairs;
 use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_storage::disk::{Disk, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
@@ -509,7 +514,7 @@ fn what_the_driver_never_answers_is_refused_late() {
     let answers = rig.taken();
     let refused = |call| (StreamId(call), Err(Rejection::Timeout));
     assert_eq!(answers, (1..=5).map(refused).collect::<Vec<_>>());
-    assert_eq!((rig.edge.calls.len(), rig.edge.calls.reads()), (0, 0));
+    assert_eq!((rig.edge.calls.len(), rig.edge.calls.requests.reads()), (0, 0));
     rig.edge.replied(late, Err(Rejection::Stopped));
     assert!(rig.answers().is_empty(), "one answer is enough");
 }
@@ -573,8 +578,8 @@ fn what_is_cancelled_before_its_read_index_comes_is_not_read() {
     rig.edge.cancel(StreamId(1));
     let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
     rig.edge.replied(index, Ok(response));
-    assert_eq!(rig.edge.reads.len(), 0);
-    assert!(rig.edge.cancelled.is_empty());
+    assert_eq!(rig.edge.calls.reads_len(), 0);
+    assert!(rig.edge.calls.cancelled().is_empty());
 }
 
 #[test]
@@ -602,5 +607,5 @@ fn a_cancelled_call_is_not_answered_and_leaves_nothing() {
         answered.into_keys().collect::<Vec<_>>(),
         (5..60).filter(|c| *c != 58).collect::<Vec<_>>()
     );
-    assert!(rig.edge.cancelled.is_empty(), "{:?}", rig.edge.cancelled);
+    assert!(rig.edge.calls.cancelled().is_empty(), "{:?}", rig.edge.calls.cancelled());
 }

@@ -61,7 +61,7 @@ pub(super) enum Work {
 pub(super) enum LeasesLeft {
     /// The leader's order, the number of its leases that were looked up, and those of them that are
     /// in the answer.
-    Told(Arc<[LeaseId]>, usize, HashSet<LeaseId>),
+    InOrder(Arc<[LeaseId]>, usize, HashSet<LeaseId>),
     /// The leases of the snapshot from this id on, except for these.
     ById(LeaseId, HashSet<LeaseId>),
     Nothing,
@@ -69,10 +69,10 @@ pub(super) enum LeasesLeft {
 
 impl LeasesLeft {
     /// All leases, in the leader's order if there is one.
-    pub fn new(told: Option<Arc<[LeaseId]>>) -> LeasesLeft {
+    pub fn new(order: Option<Arc<[LeaseId]>>) -> LeasesLeft {
         let listed = HashSet::new();
-        match told {
-            Some(told) => LeasesLeft::Told(told, 0, listed),
+        match order {
+            Some(order) => LeasesLeft::InOrder(order, 0, listed),
             None => LeasesLeft::ById(LeaseId(i64::MIN), listed),
         }
     }
@@ -80,9 +80,9 @@ impl LeasesLeft {
     /// Moves leases into the answer until the budget is spent.
     fn list(&mut self, snapshot: &Snapshot, budget: &mut Budget, found: &mut Pairs) {
         match self {
-            LeasesLeft::Told(told, next, listed) => {
-                let most = next.saturating_add(budget.keys().max(1)).min(told.len());
-                for id in &told[*next..most] {
+            LeasesLeft::InOrder(order, next, listed) => {
+                let most = next.saturating_add(budget.keys().max(1)).min(order.len());
+                for id in &order[*next..most] {
                     if machine::lease_ttl(snapshot, *id).is_some() {
                         found.push(Pair::whole(&lease_status(*id)));
                         listed.insert(*id);
@@ -90,7 +90,7 @@ impl LeasesLeft {
                 }
                 budget.spend(most - *next, 0);
                 *next = most;
-                if most == told.len() {
+                if most == order.len() {
                     *self = LeasesLeft::ById(LeaseId(i64::MIN), std::mem::take(listed));
                 }
             }
@@ -143,7 +143,7 @@ impl Work {
             Work::HashKv(hash) => hash.step(snapshot, budget),
             Work::Hash(hash) => hash.step(snapshot, budget),
             Work::Leases { attached: Some(at), .. } => {
-                if look_at_attached(snapshot, at, budget)?
+                if check_attached(snapshot, at, budget)?
                     && let Work::Leases { attached, .. } = self
                 {
                     *attached = None;
@@ -212,7 +212,7 @@ impl Work {
 const LIST_BYTES: usize = 512;
 
 /// Checks the permissions for attached keys. Returns true when all were checked.
-fn look_at_attached(
+fn check_attached(
     snapshot: &Snapshot,
     (reader, id, from): &mut (KeyReader, LeaseId, Bytes),
     budget: &mut Budget,

@@ -149,7 +149,7 @@ impl Sessions {
     /// Continues the call of a stream that has room again.
     pub(super) fn resume_multi_step_call(&mut self, stream: StreamId) {
         if let Some(watch) = self.multi_step_calls.watching.get(&stream) {
-            self.edge.watches().0.resume(WatchStreamId(watch.0));
+            self.edge.resume_watch(WatchStreamId(watch.0));
         }
         if !self.multi_step_calls.paused.remove(&stream) {
             return;
@@ -294,7 +294,7 @@ impl Sessions {
             fragment: false,
         };
         let id = WatchStreamId(watch.0);
-        self.edge.watches().0.open(id, now);
+        self.edge.open_watch(now, id);
         let watched = self.edge.watch(now, id, WatchRequest::Create(create), &by);
         watched.expect("nothing of a stream that is just open waits");
         (self.wake)();
@@ -303,7 +303,7 @@ impl Sessions {
     fn unwatch(&mut self, owner: StreamId) {
         if let Some(watch) = self.multi_step_calls.watching.remove(&owner) {
             self.multi_step_calls.watches.remove(&watch);
-            self.edge.watches().0.close(WatchStreamId(watch.0));
+            self.edge.close_watch(WatchStreamId(watch.0));
         }
     }
 }

@@ -4,37 +4,51 @@
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::api::response::Response;
-use holdfast_core::api::status::Role;
-use holdfast_core::mvcc::compactor::Compactor;
+use holdfast_core::mvcc::compactor::{AutoCompaction, Compactor};
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 
 use crate::driver::DriverInput;
-use crate::edge::{Edge, RequestPurpose};
+use crate::edge::calls::{RequestPurpose, Requests};
+use crate::edge::state::MemberState;
 
-impl Edge {
+/// The automatic compaction of an edge. It does nothing without a rule.
+pub(in crate::edge) struct AutoCompactor {
+    rule: Option<AutoCompaction>,
+    /// Exists from the first turn on if there is a rule.
+    compactor: Option<Compactor>,
+}
+
+impl AutoCompactor {
+    pub fn new(rule: Option<AutoCompaction>) -> AutoCompactor {
+        AutoCompactor { rule, compactor: None }
+    }
+
     /// Proposes a compaction if one is due.
-    pub(in crate::edge) fn compact_by_itself(&mut self, inbox: &mut Vec<DriverInput>) {
-        let Some(rule) = self.config.auto_compaction else { return };
-        let now = self.now;
-        let revision = self.source.snapshot.mark().revision;
-        let leads = self.status.role == Role::Leader;
+    pub fn run(
+        &mut self,
+        state: &MemberState,
+        requests: &mut Requests,
+        inbox: &mut Vec<DriverInput>,
+    ) {
+        let Some(rule) = self.rule else { return };
+        let (now, revision) = (state.now(), state.snapshot().mark().revision);
         let compactor = self.compactor.get_or_insert_with(|| Compactor::new(rule, now, revision));
-        if let Some(revision) = compactor.due(now, revision, leads) {
+        if let Some(revision) = compactor.due(now, revision, state.is_leader()) {
             let ask = Ask::Propose(Op::Compact { revision });
-            self.send(Identity::SYSTEM, ask, RequestPurpose::Compaction, inbox);
+            requests.send(Identity::SYSTEM, ask, RequestPurpose::Compaction, inbox);
         }
     }
 
     /// Takes the result of an automatic compaction. If another one has already compacted the
     /// revision, that is a success.
-    pub(in crate::edge) fn compacted_by_itself(
-        &mut self,
-        now: Instant,
-        result: &Result<Response, Rejection>,
-    ) {
+    pub fn replied(&mut self, now: Instant, result: &Result<Response, Rejection>) {
         if let Some(compactor) = &mut self.compactor {
             compactor.done(now, matches!(result, Ok(_) | Err(Rejection::Compacted)));
         }
+    }
+
+    pub fn deadline(&self) -> Instant {
+        self.compactor.as_ref().map_or(Instant::NEVER, Compactor::deadline)
     }
 }

@@ -7,17 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
-use holdfast_core::api::query::{Downgrade, Write, lease_status};
-use holdfast_core::api::request::{KeyRange, Put, Range, RangeEnd};
-use holdfast_core::api::response::{AlarmKind, Member};
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header, Write, lease_status};
+use holdfast_core::api::request::{KeyRange, Put, Range, RangeEnd, Request};
+use holdfast_core::api::response::{AlarmKind, Body, Member};
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, Term};
+use holdfast_core::id::{ClusterId, Incarnation, Index, LeaseId, MemberId, Position, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_net::call::{Metadata, Method};
 use holdfast_net::wire::{Origin, WireLimits};
@@ -735,7 +738,7 @@ fn a_login_that_is_given_up_is_forgotten_by_the_vault() {
     rig.edge.cancel(call);
     rig.turn();
     assert_eq!(rig.edge.access.vault.deadline(), Instant::NEVER);
-    assert!(rig.edge.cancelled.is_empty());
+    assert!(rig.edge.calls.cancelled().is_empty());
     assert!(rig.log_in("bob", "b").is_ok());
 }
 

@@ -225,7 +225,7 @@ fn many_questions_of_one_peer_keep_one_hash() {
         let ask = HashAsk { number: number / 2, revision: Revision(40), compacted: Revision(-1) };
         rig.turn(false, &[Fact::HashAsked { by: MemberId(1), ask }]);
     }
-    assert_eq!(rig.edge.inspection.jobs.len(), 1);
+    assert_eq!(rig.edge.inspection.jobs_len(), 1);
     for revision in [i64::MIN, -1, 0, 1] {
         let ask = HashAsk { number: 77, revision: Revision(revision), compacted: Revision(-1) };
         rig.turn(false, &[Fact::HashAsked { by: MemberId(1), ask }]);
@@ -234,5 +234,5 @@ fn many_questions_of_one_peer_keep_one_hash() {
         let (revision, before) = (Revision(revision), Revision(revision - 1));
         rig.turn(false, &[Fact::Compacted { revision, before }]);
     }
-    assert_eq!(rig.edge.inspection.jobs.len(), 1, "nothing is remembered here");
+    assert_eq!(rig.edge.inspection.jobs_len(), 1, "nothing is remembered here");
 }

@@ -154,8 +154,8 @@ fn who_waits_too_long_is_refused_and_gives_back_what_it_holds() {
     let late = rig.pass(LOOK);
     let expected = [(2, Err(Rejection::NoAnswerMemory)), (3, Err(Rejection::Timeout))];
     assert_eq!(late, BTreeMap::from(expected), "what was written is not said to be undone");
-    assert_eq!((rig.used(), rig.edge.reads.len()), (held, 0));
-    assert!(rig.edge.cancelled.is_empty());
+    assert_eq!((rig.used(), rig.edge.calls.reads_len()), (held, 0));
+    assert!(rig.edge.calls.cancelled().is_empty());
     drop(first);
     rig.ask(5, list());
     assert!(rig.settle().contains_key(&5));

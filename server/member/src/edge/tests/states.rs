@@ -316,7 +316,12 @@ fn assert_over(mut scene: Scene, state: &str) {
     scene.pass(Duration::from_secs(60));
     assert_eq!(scene.answers(), [], "{state}");
     let edge = &scene.rig.edge;
-    let left = (edge.calls.len(), edge.calls.reads(), edge.reads.len(), edge.cancelled.len());
+    let left = (
+        edge.calls.len(),
+        edge.calls.requests.reads(),
+        edge.calls.reads_len(),
+        edge.calls.cancelled().len(),
+    );
     assert_eq!(left, (0, 0, 0, 0), "{state}");
 }
 

@@ -1,0 +1,260 @@
+//! Puts a new call into its first state: a request to the driver, a read, a job for the vault, or a
+//! wait. A call that needs none of these is answered at once.
+//!
+//! This handler enforces the bounds on the number of calls (law 4 of the edge).
+//!
+//! Worked example: a put is identified and becomes a request. A linearizable range is gathered for
+//! the next read index. A serializable range is read at once.
+
+use holdfast_core::api::auth::AuthQuery;
+use holdfast_core::api::query::{AnswerBody, Header, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Ask, Identity, Op};
+use holdfast_core::id::{Index, MemberId, Revision};
+use holdfast_core::machine::guard::Act;
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{WatchRequest, WatchStreamId};
+use holdfast_net::call::StreamId;
+
+use super::Calls;
+use super::requests::{RequestPurpose, TimeToLiveCall};
+use super::waits::{Unidentified, Until};
+use crate::auth::{Caller, Credential};
+use crate::driver::DriverInput;
+use crate::edge::access::Access;
+use crate::edge::login::{Login, PasswordHandler};
+use crate::edge::reads::{PendingRead, Read};
+use crate::edge::state::MemberState;
+use crate::edge::{CallQuery, EdgeConfig, maintenance};
+
+/// The handler of new calls.
+pub(in crate::edge) struct Intake<'a> {
+    pub config: &'a EdgeConfig,
+    pub state: &'a MemberState,
+    pub access: &'a mut Access,
+    pub calls: &'a mut Calls,
+}
+
+impl Intake<'_> {
+    /// Takes a query. It waits if this member has not applied the entry that assigns its token.
+    pub fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+        match self.awaited_entry(&asked.by) {
+            Some(entry) => {
+                let call = Unidentified::Ask(Box::new(asked));
+                self.calls.waits.await_token(self.state.now(), entry, call);
+            }
+            None => self.dispatch(asked, inbox),
+        }
+    }
+
+    /// Keeps a request of a watch stream if it must wait for its token. Otherwise returns it.
+    ///
+    /// # Errors
+    /// The request would have to wait behind others, and too many wait already.
+    pub fn hold_watch(
+        &mut self,
+        stream: WatchStreamId,
+        request: WatchRequest,
+        by: &Credential,
+    ) -> Result<Option<WatchRequest>, Rejection> {
+        let entry = self.calls.waits.entry_of_stream(stream).or_else(|| self.awaited_entry(by));
+        let Some(entry) = entry else { return Ok(Some(request)) };
+        if !self.calls.waits.has_room_for_token() {
+            return Err(Rejection::TooManyRequests);
+        }
+        let call = Unidentified::Watch(stream, request, by.clone());
+        self.calls.waits.await_token(self.state.now(), entry, call);
+        Ok(None)
+    }
+
+    /// The entry that assigns the caller's token, if a call must and may wait for it.
+    fn awaited_entry(&self, by: &Credential) -> Option<Index> {
+        let entry = self.access.waits_for(by).filter(|entry| *entry > self.state.applied())?;
+        self.calls.waits.has_room_for_token().then_some(entry)
+    }
+
+    /// Takes a query whose caller can be identified.
+    pub(super) fn dispatch(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+        let CallQuery { call, query, by } = asked;
+        let reading = |read| PendingRead { call, by: by.clone(), read };
+        let (purpose, ask) = match query {
+            Query::Range(range) => {
+                let local = range.serializable;
+                return self.take_read(reading(Read::Range(range)), local);
+            }
+            Query::RangePiece(range) => return self.take_read(reading(Read::Piece(range)), true),
+            Query::Txn(txn) if txn.is_read_only() => {
+                let local = txn.is_serializable();
+                return self.take_read(reading(Read::Txn(txn)), local);
+            }
+            Query::MemberList { linearizable } => {
+                return self.take_read(reading(Read::Members), !linearizable);
+            }
+            Query::Downgrade(asked) => {
+                return self.take_read(reading(Read::Downgrade(asked)), false);
+            }
+            // Only the leader knows the remaining times of leases. Other members list the leases in
+            // the order of their state.
+            Query::LeaseLeases if self.state.is_leader() => {
+                (RequestPurpose::Leases(call, by.clone()), Ask::LeasesByTimeLeft)
+            }
+            Query::LeaseLeases => return self.take_read(reading(Read::Leases(None)), true),
+            Query::Status => return self.answer_status(call, &by),
+            Query::HashKv { revision } => {
+                let known = self.config.compaction_hashes.find(Revision(revision), None);
+                return self.take_read(reading(Read::HashKv(revision, known)), true);
+            }
+            Query::Hash => return self.take_read(reading(Read::Hash), true),
+            Query::Defragment => return self.answer_defragment(call, &by),
+            Query::MoveLeader { to } => return self.move_leader(Caller { call, by }, to, inbox),
+            Query::LeaseKeepAlive { id } => {
+                if !self.may(call, &by, Act::LeaseKeepAlive(id)) {
+                    return;
+                }
+                let revision = self.state.source().header.revision;
+                (RequestPurpose::KeepAlive(call, id, revision), Ask::LeaseKeepAlive { id })
+            }
+            Query::LeaseTimeToLive { id, keys } => {
+                if !self.may(call, &by, Act::Identified) {
+                    return;
+                }
+                let keys = keys.then_some(by.clone());
+                (
+                    RequestPurpose::TimeToLive(TimeToLiveCall { call, id, keys }),
+                    Ask::LeaseTimeToLive { id },
+                )
+            }
+            Query::Auth(query) => return self.dispatch_auth(Caller { call, by }, query, inbox),
+            Query::Write(Write::Compact { revision, physical: true }) => {
+                let revision = Revision(revision);
+                (RequestPurpose::Physical(call, revision), Ask::Propose(Op::Compact { revision }))
+            }
+            Query::Txn(txn) => return self.write(Caller { call, by }, Op::Txn(txn), inbox),
+            Query::Write(write) => {
+                let op = self.calls.requests.op(write, self.config);
+                return self.write(Caller { call, by }, op, inbox);
+            }
+        };
+        self.pass_to_driver(&by, purpose, ask, inbox);
+    }
+
+    /// Takes a call of the Auth service.
+    fn dispatch_auth(&mut self, caller: Caller, query: AuthQuery, inbox: &mut Vec<DriverInput>) {
+        match query {
+            AuthQuery::Op(op) => self.write(caller, Op::Auth(op), inbox),
+            AuthQuery::Authenticate { name, password } => {
+                let read = Read::Login(Login::new(caller.call, name, password, self.deadline()));
+                // A login needs no credential, and may come with an expired token.
+                self.take_read(
+                    PendingRead { call: caller.call, by: Credential::None, read },
+                    false,
+                );
+            }
+            AuthQuery::UserAdd { name, password } => {
+                self.passwords().add_user(caller, name, password);
+            }
+            AuthQuery::UserChangePassword { name, password } => {
+                self.passwords().change_password(caller, name, password);
+            }
+        }
+    }
+
+    /// Passes a write to the driver. The caller's permission is checked when the write is applied.
+    pub(super) fn write(&mut self, caller: Caller, op: Op, inbox: &mut Vec<DriverInput>) {
+        let purpose = RequestPurpose::Write(caller.call);
+        self.pass_to_driver(&caller.by, purpose, Ask::Propose(op), inbox);
+    }
+
+    fn pass_to_driver(
+        &mut self,
+        by: &Credential,
+        purpose: RequestPurpose,
+        ask: Ask,
+        inbox: &mut Vec<DriverInput>,
+    ) {
+        let most = self.config.limits.pending_commands_max;
+        if self.calls.len() >= most || self.calls.reads_len() >= most || inbox.len() >= most {
+            return self.calls.refuse(purpose, Rejection::TooManyRequests);
+        }
+        match self.access.identify(by) {
+            Ok(identity) => self.calls.requests.send(identity, ask, purpose, inbox),
+            Err(rejection) => self.calls.refuse(purpose, rejection),
+        }
+    }
+
+    /// Takes a read. A local one is read from the newest snapshot, the others are gathered for a
+    /// read index.
+    fn take_read(&mut self, pending: PendingRead, local: bool) {
+        let reads = self.calls.requests.reads() + self.calls.reads_len();
+        if reads >= self.config.limits.pending_commands_max {
+            self.calls.answers.refuse(pending.call, Rejection::TooManyRequests);
+        } else if local {
+            self.read(pending);
+        } else {
+            self.calls.requests.gather(pending);
+        }
+    }
+
+    /// Begins a read for which the newest snapshot is new enough.
+    pub(super) fn read(&mut self, pending: PendingRead) {
+        let Calls { reads, answers, .. } = self.calls;
+        match pending.read {
+            Read::Login(login) => self.passwords().check_password(login),
+            _ => reads.read(pending, self.state.source(), self.access, answers),
+        }
+    }
+
+    /// Asks the node to hand over the leadership. The call is answered once the other member leads.
+    /// It is refused if that takes longer than a request may. (In etcd a caller without a deadline
+    /// waits for ever.)
+    fn move_leader(&mut self, caller: Caller, to: MemberId, inbox: &mut Vec<DriverInput>) {
+        let Caller { call, by } = caller;
+        if !self.may(call, &by, Act::Admin) {
+            return;
+        }
+        if let Err(rejection) = maintenance::check_transferee(self.state, to) {
+            return self.calls.answers.refuse(call, rejection);
+        }
+        if self.calls.len() >= self.config.limits.pending_commands_max {
+            return self.calls.answers.refuse(call, Rejection::TooManyRequests);
+        }
+        self.calls.requests.send_unawaited(Identity::SYSTEM, Ask::MoveLeader { to }, inbox);
+        let (deadline, until) = (self.deadline(), Until::Leads { to, call });
+        match until.is_met(self.state) {
+            true => self.calls.answers.answer(call, Header::default(), AnswerBody::MoveLeader),
+            false => self.calls.waits.push(deadline, until),
+        }
+    }
+
+    fn answer_status(&mut self, call: StreamId, by: &Credential) {
+        if self.may(call, by, Act::Identified) {
+            let body = AnswerBody::Status(maintenance::status(self.state, self.config.quota));
+            self.calls.answers.answer(call, self.state.source().header, body);
+        }
+    }
+
+    /// Answers a defragmentation. There is nothing to do: the member frees space by itself, and
+    /// without a pause.
+    fn answer_defragment(&mut self, call: StreamId, by: &Credential) {
+        if self.may(call, by, Act::Admin) {
+            self.calls.answers.answer(call, Header::default(), AnswerBody::Defragment);
+        }
+    }
+
+    /// Checks the permission for an act that does not go through the log. Refuses the call if it is
+    /// missing.
+    fn may(&mut self, call: StreamId, by: &Credential, act: Act<'_>) -> bool {
+        let permitted = self.access.permit(self.state.snapshot(), by, act);
+        permitted.map_err(|rejection| self.calls.answers.refuse(call, rejection)).is_ok()
+    }
+
+    /// The deadline of a call that begins now.
+    fn deadline(&self) -> Instant {
+        self.state.now() + self.config.limits.request_timeout
+    }
+
+    pub(super) fn passwords(&mut self) -> PasswordHandler<'_> {
+        let Calls { passwords: jobs, requests, answers, .. } = self.calls;
+        PasswordHandler { state: self.state, access: self.access, jobs, requests, answers }
+    }
+}

@@ -1,0 +1,169 @@
+//! The calls that wait for a state of this member: an applied entry, a compaction, or a new leader.
+//!
+//! Laws:
+//!  1. Calls that can continue at the same time do so in the order in which they began to wait.
+//!  2. A call waits for the log entry that assigns its token no longer than the request timeout.
+//!     Then its token is checked by the state that this member has.
+//!  3. The requests of one watch stream keep their order: if one waits for its token, the later
+//!     ones wait behind it.
+//!  4. The number of calls that wait for a token is bounded, because each may hold as much memory
+//!     as a request. Further calls are checked at once.
+//!
+//! Worked example: a client logs in on member 1 and sends a call to member 3, which is behind.
+//! Member 3 continues the call when it has applied the login.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_core::api::query::Header;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::{Index, MemberId, Revision};
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{WatchRequest, WatchStreamId};
+use holdfast_net::call::StreamId;
+
+use crate::auth::Credential;
+use crate::edge::state::MemberState;
+use crate::edge::work::Lease;
+use crate::edge::{CallQuery, EdgeConfig};
+
+/// The state that a call waits for, and what is needed to continue the call.
+pub(super) enum Until {
+    /// This member has applied the log entry that assigns the caller's token.
+    TokenAssigned(Index, Unidentified),
+    /// This member has applied as much as the leader had when it answered about the lease.
+    LeaseApplied { applied: Index, call: StreamId, by: Credential, lease: Lease },
+    /// This member has carried out the compaction to this revision. Then the call gets `result`.
+    Compacted { revision: Revision, call: StreamId, result: Result<Header, Rejection> },
+    /// The member `to` is the leader.
+    Leads { to: MemberId, call: StreamId },
+    /// This member has applied this entry. The call that waited for it was cancelled, and only its
+    /// place is left.
+    Cancelled(Index),
+}
+
+/// A query or a request for a watch whose caller cannot be identified yet.
+pub(super) enum Unidentified {
+    Ask(Box<CallQuery>),
+    Watch(WatchStreamId, WatchRequest, Credential),
+}
+
+impl Until {
+    /// Whether the call can continue.
+    pub fn is_met(&self, state: &MemberState) -> bool {
+        match self {
+            Until::TokenAssigned(entry, _)
+            | Until::LeaseApplied { applied: entry, .. }
+            | Until::Cancelled(entry) => *entry <= state.applied(),
+            Until::Compacted { revision, .. } => *revision <= state.compacted(),
+            Until::Leads { to, .. } => state.status().leader == Some(*to),
+        }
+    }
+
+    /// The log entry, if this member must apply one.
+    fn entry(&self) -> Option<Index> {
+        match self {
+            Until::TokenAssigned(entry, _)
+            | Until::LeaseApplied { applied: entry, .. }
+            | Until::Cancelled(entry) => Some(*entry),
+            Until::Compacted { .. } | Until::Leads { .. } => None,
+        }
+    }
+
+    /// The call. A request for a watch is none.
+    fn call(&self) -> Option<StreamId> {
+        match self {
+            Until::TokenAssigned(_, Unidentified::Ask(asked)) => Some(asked.call),
+            Until::TokenAssigned(_, Unidentified::Watch(..)) | Until::Cancelled(_) => None,
+            Until::LeaseApplied { call, .. }
+            | Until::Compacted { call, .. }
+            | Until::Leads { call, .. } => Some(*call),
+        }
+    }
+}
+
+struct Wait {
+    deadline: Instant,
+    until: Until,
+}
+
+/// The calls that wait for a state, in the order in which they began to wait.
+pub(super) struct Waits {
+    waits: Vec<Wait>,
+    token_timeout: Duration,
+    token_waits_max: usize,
+}
+
+impl Waits {
+    pub fn new(config: &EdgeConfig) -> Waits {
+        Waits {
+            waits: Vec::new(),
+            token_timeout: config.limits.request_timeout,
+            token_waits_max: config.auth.waiting_max,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.waits.len()
+    }
+
+    pub fn push(&mut self, deadline: Instant, until: Until) {
+        self.waits.push(Wait { deadline, until });
+    }
+
+    /// Lets a call wait for the entry that assigns its token (law 2).
+    pub fn await_token(&mut self, now: Instant, entry: Index, call: Unidentified) {
+        self.push(now + self.token_timeout, Until::TokenAssigned(entry, call));
+    }
+
+    /// Whether one more call may wait for its token (law 4).
+    pub fn has_room_for_token(&self) -> bool {
+        let waiting =
+            self.waits.iter().filter(|wait| matches!(wait.until, Until::TokenAssigned(..)));
+        waiting.count() < self.token_waits_max
+    }
+
+    /// The entry that an earlier request of this watch stream waits for (law 3).
+    pub fn entry_of_stream(&self, stream: WatchStreamId) -> Option<Index> {
+        self.waits.iter().find_map(|wait| match wait.until {
+            Until::TokenAssigned(entry, Unidentified::Watch(waiting, ..)) if waiting == stream => {
+                Some(entry)
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether a call waits until an entry is applied.
+    pub fn awaits_entry(&self) -> bool {
+        self.waits.iter().any(|wait| wait.until.entry().is_some())
+    }
+
+    /// Takes out the calls that can continue.
+    pub fn take_ready(&mut self, state: &MemberState) -> Vec<Until> {
+        let ready = self.waits.extract_if(.., |wait| wait.until.is_met(state));
+        ready.map(|wait| wait.until).collect()
+    }
+
+    /// Takes out the calls that have waited too long.
+    pub fn take_late(&mut self, now: Instant) -> Vec<Until> {
+        let late = self.waits.extract_if(.., |wait| wait.deadline <= now);
+        late.map(|wait| wait.until).collect()
+    }
+
+    /// When the next call has waited too long.
+    pub fn deadline(&self) -> Instant {
+        self.waits.iter().map(|wait| wait.deadline).min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Removes cancelled calls. A call that waits for an entry leaves an empty place.
+    pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
+        self.waits.retain_mut(|Wait { until, .. }| {
+            let is_cancelled = until.call().is_some_and(|call| cancelled.contains(&call));
+            match until.entry() {
+                Some(entry) if is_cancelled => *until = Until::Cancelled(entry),
+                _ => return !is_cancelled,
+            }
+            true
+        });
+    }
+}

@@ -1,0 +1,100 @@
+//! The watch streams of an edge: creates their watchers, and passes each publication to the [`Hub`].
+//!
+//! Law: a new watcher needs the permission to read its keys.
+//!
+//! Leaves out which watcher gets which event (the hub), and requests that wait for their token
+//! ([`super::calls`]).
+//!
+//! Worked example: bob may read `a`, and asks to watch `a` and `b`. The hub creates the first
+//! watcher. The second is answered as created and cancelled, with the text of the refusal.
+
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::Event;
+use holdfast_core::machine::guard::Act;
+use holdfast_core::mvcc::Budget;
+use holdfast_core::mvcc::preload::Preload;
+use holdfast_core::store::View;
+use holdfast_core::watch::{Hub, HubOptions, WatchRequest, WatchStreamId};
+use holdfast_net::wire;
+use holdfast_storage::snapshot::Snapshot;
+
+use super::access::Access;
+use super::state::MemberState;
+use crate::auth::Credential;
+
+/// The hub of an edge, with the rules that tie it to permissions and snapshots.
+pub(super) struct Watches {
+    pub hub: Hub,
+}
+
+impl Watches {
+    pub fn new(options: HubOptions, snapshot: &Snapshot) -> Watches {
+        Watches { hub: Hub::new(options, snapshot.mark()) }
+    }
+
+    /// Takes a request whose caller can be identified. As in etcd, a negative start revision is
+    /// refused before the permission is checked, and everything else after.
+    pub fn request(
+        &mut self,
+        (stream, request): (WatchStreamId, WatchRequest),
+        by: &Credential,
+        access: &mut Access,
+        snapshot: &Snapshot,
+    ) {
+        let permitted = match &request {
+            WatchRequest::Create(create) if create.start >= 0 => {
+                access.permit(snapshot, by, Act::Range(&create.keys))
+            }
+            _ => Ok(()),
+        };
+        match permitted {
+            Ok(()) => self.hub.request(stream, request, snapshot),
+            Err(rejection) => self.hub.refuse(stream, &cancel_reason(rejection), snapshot),
+        }
+    }
+
+    /// Takes the events between the `previous` snapshot and the newest. Returns the previous pairs
+    /// that watchers need from the disk.
+    pub fn published(
+        &mut self,
+        events: Vec<Event>,
+        previous: &Snapshot,
+        newest: &Snapshot,
+    ) -> Option<Preload> {
+        self.hub.published(events, newest.mark());
+        self.hub.preload(previous.mark().revision, newest)
+    }
+
+    /// After a compaction, gives the hub a state that still has the compacted changes. Only a
+    /// checkpoint removes records. So that is the new state, unless the edge has skipped a
+    /// checkpoint since the `previous` one.
+    pub fn keep_history(&mut self, previous: Snapshot, state: &MemberState) {
+        let (newest, first) = (state.snapshot(), previous.mark().compacted);
+        if newest.mark().compacted > first {
+            let kept = if newest.has_files_of(&previous) { newest.clone() } else { previous };
+            self.hub.keep(kept, first, state.now());
+        }
+    }
+
+    /// The next stream that has something to send, while `budget` lasts.
+    pub fn next_ready(
+        &mut self,
+        snapshot: &Snapshot,
+        budget: &mut Budget,
+    ) -> Option<WatchStreamId> {
+        if budget.is_spent() {
+            return None;
+        }
+        // The error is reported later, by the watchers that read the same state.
+        if self.hub.announce(snapshot, budget).is_err() {
+            self.hub.restored(snapshot);
+        }
+        self.hub.next_ready()
+    }
+}
+
+/// A status as gRPC for Go prints it: the text that etcd sends to a watcher.
+fn cancel_reason(rejection: Rejection) -> String {
+    let status = wire::status_of(rejection);
+    format!("rpc error: code = {:?} desc = {}", status.code, status.message)
+}
