@@ -31,12 +31,12 @@ use crate::edge::{CallQuery, Edge, EdgeCounts};
 use crate::telemetry::prefix_usage::PrefixUsage;
 use crate::telemetry::slow_log::{EndedCall, SlowCalls, SlowOptions};
 
-mod calls;
 pub mod multi_step;
 mod multi_step_calls;
+mod table;
 
-use calls::Calls;
 use multi_step_calls::MultiStepCalls;
+use table::Calls;
 
 /// Election timeouts without a leader after which streams that require one are ended (etcd's rule).
 const LEADERLESS_TIMEOUTS: u32 = 3;
