@@ -10,18 +10,18 @@
 
 use holdfast_net::call::StreamId;
 
-/// See the module.
-pub(super) struct Calls<T> {
+/// Calls by the places of their streams.
+pub(super) struct CallTable<T> {
     places: Vec<Option<(StreamId, T)>>,
 }
 
-impl<T> Default for Calls<T> {
-    fn default() -> Calls<T> {
-        Calls { places: Vec::new() }
+impl<T> Default for CallTable<T> {
+    fn default() -> CallTable<T> {
+        CallTable { places: Vec::new() }
     }
 }
 
-impl<T> Calls<T> {
+impl<T> CallTable<T> {
     /// Adds a call. It replaces a call that had the same place.
     pub(super) fn insert(&mut self, stream: StreamId, call: T) {
         let place = stream.place();
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn an_old_name_finds_nothing() {
-        let mut calls = Calls::default();
+        let mut calls = CallTable::default();
         let [old, new, other] = [5 << 20 | 7, 6 << 20 | 7, 5 << 20 | 2].map(StreamId);
         calls.insert(old, 'a');
         calls.insert(other, 'b');

@@ -1,0 +1,108 @@
+//! Maintenance.Snapshot: checks the caller's permission, then sends a [`Backup`] piece by piece.
+//!
+//! Law: the pieces of a turn stay within the edge's budget for streams, and a full stream gets none.
+//!
+//! Leaves out what a backup contains ([`crate::backup`]).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_core::api::query::{Answered, Query};
+use holdfast_net::call::{Method, StreamId};
+use holdfast_net::grpc::Taken;
+use holdfast_net::proto::etcdserverpb::SnapshotRequest;
+use holdfast_net::wire;
+
+use super::calls::{CallState, OpenCalls};
+use super::context::CallContext;
+use crate::auth::Caller;
+use crate::backup::Backup;
+
+/// The calls for a backup that are under way.
+#[derive(Default)]
+pub(super) struct Backups {
+    /// The internal call that checks the permission, by the client's call, and the other way round.
+    checks: BTreeMap<StreamId, StreamId>,
+    owners: BTreeMap<StreamId, StreamId>,
+    sending: BTreeMap<StreamId, Backup>,
+}
+
+impl Backups {
+    pub fn begin(&mut self, caller: Caller, message: &Bytes, context: &mut CallContext) {
+        let Caller { call: stream, by } = caller;
+        if let Err(status) = wire::decode_message::<SnapshotRequest>(message) {
+            return context.end(stream, status);
+        }
+        context.open(stream, Method::Snapshot, CallState::Other);
+        // A defragmentation needs the same permission and does nothing. Its check also waits for a
+        // token that this member has not applied yet.
+        let check = context.ask_internal(by, Query::Defragment);
+        self.checks.insert(stream, check);
+        self.owners.insert(check, stream);
+    }
+
+    /// The client's call whose permission an internal call checks.
+    pub fn owner(&self, call: StreamId) -> Option<StreamId> {
+        self.owners.get(&call).copied()
+    }
+
+    /// Takes the answer to a check, and begins the backup if it is permitted. Returns the answers
+    /// of other calls.
+    pub fn answered(
+        &mut self,
+        call: StreamId,
+        answered: Answered,
+        context: &mut CallContext,
+    ) -> Option<Answered> {
+        let Some(stream) = self.owners.remove(&call) else { return Some(answered) };
+        self.checks.remove(&stream);
+        let edge = &context.edge;
+        match answered.and_then(|_| Backup::new(edge.snapshot().clone(), edge.thread_wake())) {
+            Ok(backup) => {
+                self.sending.insert(stream, backup);
+                context.wake();
+            }
+            Err(rejection) => context.end(stream, wire::status_of(rejection)),
+        }
+        None
+    }
+
+    /// Whether a piece can be sent without a turn of the driver.
+    pub fn is_ready(&self, calls: &OpenCalls) -> bool {
+        self.sending.iter().any(|(stream, backup)| backup.is_ready() && !calls.is_full(*stream))
+    }
+
+    /// Sends this turn's pieces of all backups.
+    pub fn send(&mut self, context: &mut CallContext) {
+        self.sending.retain(|stream, backup| send_pieces(*stream, backup, context));
+    }
+
+    /// Drops the state of a call that has ended early.
+    pub fn forget(&mut self, stream: StreamId, context: &mut CallContext) {
+        self.sending.remove(&stream);
+        if let Some(check) = self.checks.remove(&stream) {
+            self.owners.remove(&check);
+            context.edge.cancel(check);
+        }
+    }
+}
+
+/// Sends this turn's pieces of one backup. Returns whether the call goes on.
+fn send_pieces(stream: StreamId, backup: &mut Backup, context: &mut CallContext) -> bool {
+    while !context.calls.is_full(stream) && !context.edge.stream_budget().is_spent() {
+        match backup.next(context.edge.stream_budget()) {
+            Ok(Some((message, last))) => {
+                if context.send(stream, message, last) == Taken::Gone || last {
+                    context.calls.close(stream);
+                    return false;
+                }
+            }
+            Ok(None) => break,
+            Err(rejection) => {
+                context.end(stream, wire::status_of(rejection));
+                return false;
+            }
+        }
+    }
+    true
+}

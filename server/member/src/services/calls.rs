@@ -1,0 +1,141 @@
+//! The open calls of a thread's clients, and the streams that carry their replies.
+//!
+//! Laws:
+//!  1. A stream is *full* from a reply that fills its buffer until its connection reports room.
+//!  2. A call with one answer that has taken long is logged when it ends.
+//!
+//! Leaves out what a call means: each service keeps that in the call's [`CallState`].
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_core::api::query::Answer;
+use holdfast_core::time::Instant;
+use holdfast_net::call::{GrpcStatus, Method, Reply, StreamId};
+use holdfast_net::grpc::{Streams, Taken};
+use holdfast_net::payload::Payload;
+
+use super::renewals::RenewalStream;
+use super::require_leader::RequireLeader;
+use super::table::CallTable;
+use super::unary::LoggedRequest;
+use crate::auth::Credential;
+use crate::telemetry::slow_log::{EndedCall, SlowCalls, SlowOptions};
+
+/// A call that has not ended.
+pub(super) struct OpenCall {
+    pub method: Method,
+    pub arrived_at: Instant,
+    pub state: CallState,
+}
+
+/// What a service keeps for one call.
+pub(super) enum CallState {
+    /// A call that is one query to the edge.
+    Unary(LoggedRequest),
+    /// A watch stream, with the credential for all its requests.
+    Watch(Credential),
+    /// A keepalive stream.
+    Renewals(RenewalStream),
+    /// A health watch that has reported the server as serving.
+    ServingHealth,
+    /// A multi-step call, a backup, or another health watch.
+    Other,
+}
+
+/// The calls that have not ended.
+pub(super) struct OpenCalls {
+    table: CallTable<OpenCall>,
+    streams: Rc<Streams>,
+    full: BTreeSet<StreamId>,
+    pub require_leader: RequireLeader,
+    slow: SlowCalls,
+}
+
+impl OpenCalls {
+    pub fn new(streams: Rc<Streams>, slow: SlowOptions, election_timeout: Duration) -> OpenCalls {
+        OpenCalls {
+            table: CallTable::default(),
+            streams,
+            full: BTreeSet::new(),
+            require_leader: RequireLeader::new(election_timeout),
+            slow: SlowCalls::new(slow),
+        }
+    }
+
+    pub fn insert(&mut self, stream: StreamId, call: OpenCall) {
+        self.table.insert(stream, call);
+    }
+
+    pub fn get(&self, stream: StreamId) -> Option<&OpenCall> {
+        self.table.get(stream)
+    }
+
+    pub fn state_mut(&mut self, stream: StreamId) -> Option<&mut CallState> {
+        self.table.get_mut(stream).map(|call| &mut call.state)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (StreamId, &OpenCall)> {
+        self.table.iter()
+    }
+
+    /// The transport's side of the streams, which also counts for metrics.
+    pub fn streams(&self) -> &Streams {
+        &self.streams
+    }
+
+    /// Gives a message to the stream's connection (law 1).
+    pub fn send(&mut self, stream: StreamId, message: Payload, last: bool) -> Taken {
+        let taken = self.streams.reply(Reply::Message { stream, message, last });
+        if taken == Taken::Full {
+            self.full.insert(stream);
+        }
+        taken
+    }
+
+    pub fn send_status(&self, stream: StreamId, status: GrpcStatus) {
+        self.streams.reply(Reply::End { stream, status });
+    }
+
+    pub fn is_full(&self, stream: StreamId) -> bool {
+        self.full.contains(&stream)
+    }
+
+    /// The stream has room again, or is gone.
+    pub fn set_writable(&mut self, stream: StreamId) {
+        self.full.remove(&stream);
+    }
+
+    /// Removes a call that is over.
+    pub fn close(&mut self, stream: StreamId) -> Option<OpenCall> {
+        self.require_leader.remove(stream);
+        self.table.remove(stream)
+    }
+
+    /// Removes a call that ends without an answer of the edge, and logs it if it was slow.
+    pub fn close_unanswered(&mut self, stream: StreamId) -> Option<OpenCall> {
+        self.close(stream).inspect(|call| self.log_if_slow(stream, call, None))
+    }
+
+    /// Logs a call that is over if it has taken long (law 2). `answer` includes its encoded size.
+    #[inline]
+    pub fn log_if_slow(
+        &mut self,
+        stream: StreamId,
+        call: &OpenCall,
+        answer: Option<(&Answer, usize)>,
+    ) {
+        let (now, method) = (self.streams.now(), call.method);
+        let time = now.since(call.arrived_at);
+        if self.slow.is_told(time) && !method.is_stream() {
+            let (request, request_bytes, reads) = match &call.state {
+                CallState::Unary(request) => (&request.prefix[..], request.len, request.only_reads),
+                _ => (&[][..], 0, false),
+            };
+            let remote = self.streams.remote(stream);
+            let call = EndedCall { method, remote, request, request_bytes, reads, answer };
+            self.slow.tell(now, time, &call);
+        }
+    }
+}

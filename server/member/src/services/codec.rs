@@ -1,0 +1,48 @@
+//! Decodes the queries of a thread's calls, and encodes their responses into a shared buffer.
+//!
+//! Leaves out the formats themselves ([`wire`]).
+
+use bytes::{Bytes, BytesMut};
+use holdfast_core::api::query::{Answer, Query};
+use holdfast_core::id::Term;
+use holdfast_core::watch::WatchResponse;
+use holdfast_net::call::{GrpcStatus, Method};
+use holdfast_net::payload::Payload;
+use holdfast_net::wire::{self, Origin, WireLimits};
+
+use super::multi_step::{MultiStepCall, Step};
+
+/// The bounds of requests, and the ids and the buffer for responses.
+pub(super) struct Codec {
+    origin: Origin,
+    limits: WireLimits,
+    /// The buffer that small responses are cut from.
+    chunk: BytesMut,
+}
+
+impl Codec {
+    pub fn new(origin: Origin, limits: WireLimits) -> Codec {
+        Codec { origin, limits, chunk: BytesMut::new() }
+    }
+
+    pub fn decode_query(&self, method: Method, message: &Bytes) -> Result<Query, GrpcStatus> {
+        wire::decode_query(method, message, &self.limits)
+    }
+
+    /// Decodes the request of a multi-step call. Returns the call and its first step.
+    pub fn decode_multi_step(
+        &self,
+        method: Method,
+        message: &Bytes,
+    ) -> Result<(MultiStepCall, Step), GrpcStatus> {
+        MultiStepCall::begin(method, message, self.origin, &self.limits)
+    }
+
+    pub fn encode_answer(&mut self, answer: &Answer) -> Payload {
+        wire::answer_payload(self.origin, answer, &mut self.chunk)
+    }
+
+    pub fn encode_watch(&mut self, term: Term, response: &WatchResponse) -> Payload {
+        wire::watch_payload(self.origin, term, response, &mut self.chunk)
+    }
+}

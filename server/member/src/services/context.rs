@@ -1,0 +1,145 @@
+//! What every service works with: the way to the edge for queries, and to the clients for replies.
+//!
+//! Laws:
+//!  1. The clock is read once for all messages of a batch.
+//!  2. Internal calls and watches have ids that no client's call has.
+//!  3. When a call ends early, the edge stops working on it.
+
+use std::rc::Rc;
+
+use holdfast_core::api::query::Query;
+use holdfast_core::time::Instant;
+use holdfast_core::watch::WatchStreamId;
+use holdfast_net::call::{GrpcStatus, Method, StreamId};
+use holdfast_net::grpc::Taken;
+use holdfast_net::payload::Payload;
+
+use super::SessionsConfig;
+use super::calls::{CallState, OpenCall, OpenCalls};
+use super::codec::Codec;
+use crate::auth::Credential;
+use crate::driver::DriverInput;
+use crate::edge::{CallQuery, Edge};
+
+/// The ids of internal calls begin after this one. The ids of clients' calls are lower.
+const INTERNAL: u64 = 0xff << 56;
+
+/// Whether a call or a watch stream is one of the member itself.
+pub(super) fn is_internal(call: StreamId) -> bool {
+    call.0 > INTERNAL
+}
+
+/// The parts that all services of a thread share.
+pub(super) struct CallContext {
+    pub edge: Edge,
+    pub calls: OpenCalls,
+    pub codec: Codec,
+    /// The edge's requests for the next turn of the driver.
+    inbox: Vec<DriverInput>,
+    wake: Rc<dyn Fn()>,
+    clock: Rc<dyn Fn() -> Instant>,
+    /// When the current batch of messages arrived (law 1).
+    batch_time: Option<Instant>,
+    last_internal: u64,
+}
+
+impl CallContext {
+    pub fn new(edge: Edge, config: SessionsConfig) -> CallContext {
+        CallContext {
+            edge,
+            calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),
+            codec: Codec::new(config.origin, config.limits),
+            inbox: Vec::new(),
+            wake: config.wake,
+            clock: config.clock,
+            batch_time: None,
+            last_internal: INTERNAL,
+        }
+    }
+
+    /// Reads the clock.
+    pub fn now(&self) -> Instant {
+        (self.clock)()
+    }
+
+    /// When the current batch of messages arrived.
+    pub fn arrival_time(&mut self) -> Instant {
+        *self.batch_time.get_or_insert_with(|| (self.clock)())
+    }
+
+    /// Ends a batch of messages, and lets the driver take its requests.
+    pub fn end_batch(&mut self) {
+        self.batch_time = None;
+        self.wake();
+    }
+
+    /// Wakes the driver's task.
+    pub fn wake(&self) {
+        (self.wake)();
+    }
+
+    /// Adds a call of the current batch to the open calls.
+    pub fn open(&mut self, stream: StreamId, method: Method, state: CallState) {
+        let arrived_at = self.arrival_time();
+        self.calls.insert(stream, OpenCall { method, arrived_at, state });
+    }
+
+    /// Passes a client's query of the current batch to the edge.
+    pub fn ask(&mut self, asked: CallQuery) {
+        let now = self.arrival_time();
+        self.edge.ask(now, asked, &mut self.inbox);
+    }
+
+    /// Passes a query to the edge as a new internal call, and returns that call.
+    pub fn ask_internal(&mut self, by: Credential, query: Query) -> StreamId {
+        let call = self.new_internal_id();
+        self.submit(|edge, now, inbox| edge.ask(now, CallQuery { call, query, by }, inbox));
+        call
+    }
+
+    /// Lets the edge make a request that is not part of a batch, and wakes the driver for it.
+    pub fn submit(&mut self, request: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>)) {
+        let now = self.now();
+        request(&mut self.edge, now, &mut self.inbox);
+        self.wake();
+    }
+
+    /// A new id for an internal call or watch stream (law 2).
+    pub fn new_internal_id(&mut self) -> StreamId {
+        self.last_internal += 1;
+        StreamId(self.last_internal)
+    }
+
+    /// Moves the edge's requests to `inbox`.
+    pub fn collect(&mut self, inbox: &mut Vec<DriverInput>) {
+        self.edge.flush(self.now(), &mut self.inbox);
+        inbox.append(&mut self.inbox);
+    }
+
+    /// Sends a message. If the client is gone, forgets the call. A service that keeps state of its
+    /// own for the call must then drop that state.
+    pub fn send(&mut self, stream: StreamId, message: impl Into<Payload>, last: bool) -> Taken {
+        let taken = self.calls.send(stream, message.into(), last);
+        if taken == Taken::Gone {
+            self.forget(stream);
+        }
+        taken
+    }
+
+    /// Ends a call with a status.
+    pub fn end(&mut self, stream: StreamId, status: GrpcStatus) {
+        self.forget(stream);
+        self.calls.send_status(stream, status);
+    }
+
+    /// Removes a call that gets no further message, also from the edge (law 3).
+    pub fn forget(&mut self, stream: StreamId) {
+        self.calls.set_writable(stream);
+        match self.calls.close_unanswered(stream).map(|call| call.state) {
+            Some(CallState::Unary(_)) => self.edge.cancel(stream),
+            Some(CallState::Watch(_)) => self.edge.close_watch(WatchStreamId(stream.0)),
+            // Late answers to renewals find no call and are dropped.
+            Some(CallState::Renewals(_) | CallState::ServingHealth | CallState::Other) | None => {}
+        }
+    }
+}

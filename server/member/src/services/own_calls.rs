@@ -1,0 +1,50 @@
+//! Calls from inside the process, such as health checks. Their answers go to channels.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::api::query::Answered;
+use holdfast_net::call::StreamId;
+use tokio::sync::oneshot::{Receiver, Sender, channel};
+
+use crate::edge::Edge;
+
+/// The tasks of this process that wait for the edge. A task may stop waiting at any time. Its
+/// answer is then dropped.
+#[derive(Default)]
+pub(super) struct OwnCalls {
+    waiting: BTreeMap<StreamId, Sender<Answered>>,
+    initial_check: Option<Sender<Result<(), String>>>,
+}
+
+impl OwnCalls {
+    /// The channel for the answer to an internal call.
+    pub fn expect_answer(&mut self, call: StreamId) -> Receiver<Answered> {
+        let (sender, receiver) = channel();
+        self.waiting.insert(call, sender);
+        receiver
+    }
+
+    /// Takes an answer if a task waits for it. Otherwise returns it.
+    pub fn answered(&mut self, call: StreamId, answered: Answered) -> Option<Answered> {
+        let Some(sender) = self.waiting.remove(&call) else { return Some(answered) };
+        drop(sender.send(answered));
+        None
+    }
+
+    /// Begins the initial comparison of hashes, and returns the channel for its result.
+    pub fn begin_initial_check(&mut self, edge: &mut Edge) -> Receiver<Result<(), String>> {
+        let (sender, receiver) = channel();
+        self.initial_check = Some(sender);
+        edge.check_initially();
+        receiver
+    }
+
+    /// Passes on the result of the initial comparison if the edge has it.
+    pub fn poll_initial_check(&mut self, edge: &mut Edge) {
+        if let Some(result) = edge.take_conclusion()
+            && let Some(sender) = self.initial_check.take()
+        {
+            drop(sender.send(result));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Keepalive streams: each message renews a lease, and gets one answer.
+//!
+//! Laws:
+//!  1. A stream ends only after its earlier renewals are answered.
+//!  2. After a refusal, further messages are ignored, as in etcd, whose handler has returned.
+//!  3. The first refusal is the stream's status. A stream that its client has half closed ends with
+//!     success, unless a renewal is refused.
+//!
+//! Worked example: a client renews the leases 1 and 2, and may not renew 2. It gets the answer for
+//! lease 1, then the stream ends with the refusal.
+
+use bytes::Bytes;
+use holdfast_core::api::query::Answered;
+use holdfast_net::call::{Code, GrpcStatus, Method, StreamId};
+use holdfast_net::wire;
+
+use super::calls::CallState;
+use super::context::CallContext;
+use crate::auth::{Caller, Credential};
+use crate::edge::CallQuery;
+
+/// The state of one keepalive stream.
+pub(super) struct RenewalStream {
+    /// The credential for all renewals.
+    by: Credential,
+    /// Number of renewals without an answer.
+    unanswered: usize,
+    /// Whether the edge has refused the last renewal at once. The refusal arrives with the answers.
+    is_refused: bool,
+    /// The status that ends the stream once its renewals are answered.
+    ending: Option<GrpcStatus>,
+}
+
+pub(super) fn begin(caller: Caller, context: &mut CallContext) {
+    let renewals = RenewalStream { by: caller.by, unanswered: 0, is_refused: false, ending: None };
+    context.open(caller.call, Method::LeaseKeepAlive, CallState::Renewals(renewals));
+}
+
+/// Passes a renewal to the edge. The driver answers it, or the edge refuses it at once.
+pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext) {
+    let by = match state(stream, context) {
+        Some(RenewalStream { by, is_refused: false, ending: None, .. }) => by.clone(),
+        _ => return,
+    };
+    let query = match context.codec.decode_query(Method::LeaseKeepAlive, message) {
+        Ok(query) => query,
+        Err(status) => return end_after_answers(stream, status, context),
+    };
+    let before = context.edge.answers_waiting();
+    context.ask(CallQuery { call: stream, query, by });
+    let is_refused = context.edge.answers_waiting() > before;
+    if let Some(renewals) = state(stream, context) {
+        renewals.unanswered += 1;
+        renewals.is_refused = is_refused;
+    }
+}
+
+/// Sends the edge's answer to a renewal.
+pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallContext) {
+    let Some(renewals) = state(stream, context) else { return };
+    renewals.unanswered = renewals.unanswered.saturating_sub(1);
+    match answered {
+        Ok(answer) => {
+            let message = context.codec.encode_answer(&answer);
+            context.send(stream, message, false);
+            end_if_answered(stream, context);
+        }
+        Err(rejection) => end_after_answers(stream, wire::status_of(rejection), context),
+    }
+}
+
+/// Takes the end of a client's messages. It has no effect on other calls than keepalive streams.
+pub(super) fn half_closed(stream: StreamId, context: &mut CallContext) {
+    end_after_answers(stream, GrpcStatus { code: Code::Ok, message: String::new() }, context);
+}
+
+/// Ends a stream with this status, by laws 1 and 3.
+fn end_after_answers(stream: StreamId, status: GrpcStatus, context: &mut CallContext) {
+    let Some(renewals) = state(stream, context) else { return };
+    if renewals.ending.as_ref().is_none_or(|ending| ending.code == Code::Ok) {
+        renewals.ending = Some(status);
+    }
+    end_if_answered(stream, context);
+}
+
+fn end_if_answered(stream: StreamId, context: &mut CallContext) {
+    let answered = state(stream, context).filter(|renewals| renewals.unanswered == 0);
+    if let Some(status) = answered.and_then(|renewals| renewals.ending.take()) {
+        context.end(stream, status);
+    }
+}
+
+fn state(stream: StreamId, context: &mut CallContext) -> Option<&mut RenewalStream> {
+    match context.calls.state_mut(stream)? {
+        CallState::Renewals(renewals) => Some(renewals),
+        _ => None,
+    }
+}

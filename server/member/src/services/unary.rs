@@ -1,0 +1,103 @@
+//! Calls that are one query to the edge and get one answer, such as Put and Range.
+//!
+//! Worked example: a Put is decoded and passed to the edge. Some turns later the edge has its
+//! answer, which is encoded and sent as the call's last message.
+
+use bytes::Bytes;
+use holdfast_core::api::query::{Answered, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::status::Role;
+use holdfast_net::call::{Method, StreamId};
+use holdfast_net::wire::{self, Origin};
+
+use super::calls::CallState;
+use super::context::CallContext;
+use super::learner;
+use crate::auth::Caller;
+use crate::edge::CallQuery;
+use crate::telemetry::prefix_usage::PrefixUsage;
+
+/// The service of unary calls. It samples their keys and users for metrics.
+pub(super) struct UnaryCalls {
+    usage: PrefixUsage,
+}
+
+/// What the log shows of a request if its call takes long.
+pub(super) struct LoggedRequest {
+    /// The message or its beginning: see [`logged_prefix`].
+    pub prefix: Bytes,
+    /// The length of the whole message.
+    pub len: usize,
+    pub only_reads: bool,
+}
+
+impl UnaryCalls {
+    pub fn new(origin: Origin) -> UnaryCalls {
+        UnaryCalls { usage: PrefixUsage::new(origin.member.0) }
+    }
+
+    /// Samples of the requests by prefix and user.
+    pub fn usage(&self) -> &PrefixUsage {
+        &self.usage
+    }
+
+    /// Decodes a call, and passes its query to the edge.
+    pub fn begin(
+        &mut self,
+        caller: Caller,
+        method: Method,
+        message: Bytes,
+        context: &mut CallContext,
+    ) {
+        let Caller { call, by } = caller;
+        if context.edge.status().role == Role::Learner && !learner::may_check(method, &message) {
+            return context.end(call, wire::status_of(Rejection::NotSupportedForLearner));
+        }
+        let query = match context.codec.decode_query(method, &message) {
+            Ok(query) => query,
+            Err(status) => return context.end(call, status),
+        };
+        let is_read_only_txn = matches!(&query, Query::Txn(txn) if txn.is_read_only());
+        let only_reads = is_read_only_txn || method == Method::Range;
+        let (len, prefix) = (message.len(), logged_prefix(method, message));
+        context.open(call, method, CallState::Unary(LoggedRequest { prefix, len, only_reads }));
+        if is_read_only_txn {
+            context.calls.streams().set_reading(call);
+        } else if let Query::Write(Write::LeaseGrant { ttl, .. }) = &query {
+            context.calls.streams().tallies().lease_ttls.observe(*ttl);
+        }
+        if self.usage.is_sample() {
+            self.usage.add(&query, &context.edge.user(&by));
+        }
+        context.ask(CallQuery { call, query, by });
+    }
+}
+
+/// Sends the edge's answer, and ends the call.
+pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallContext) {
+    let Some(call) = context.calls.close(stream) else { return };
+    match answered {
+        Ok(answer) => {
+            let message = context.codec.encode_answer(&answer);
+            context.calls.log_if_slow(stream, &call, Some((&answer, message.len())));
+            context.send(stream, message, true);
+        }
+        Err(rejection) => {
+            context.calls.log_if_slow(stream, &call, None);
+            context.end(stream, wire::status_of(rejection));
+        }
+    }
+}
+
+/// The part of a KV request that is kept for the log until its call is over. A large message is not
+/// kept as a whole: it would take its memory twice while the log is written.
+fn logged_prefix(method: Method, message: Bytes) -> Bytes {
+    match message.len() {
+        _ if !method.request_ends_with_call() => Bytes::new(),
+        0..=WHOLE_BYTES_MAX => message,
+        _ => Bytes::copy_from_slice(&message[..PREFIX_BYTES]),
+    }
+}
+
+const WHOLE_BYTES_MAX: usize = 4 << 10;
+const PREFIX_BYTES: usize = 1 << 10;
