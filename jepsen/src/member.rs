@@ -61,6 +61,11 @@ impl Layout {
         self.dir.join(self.name(at))
     }
 
+    /// The folder with a member's `wal` and `data`, unless it has taken over the data of etcd.
+    pub fn member_dir(&self, at: usize) -> PathBuf {
+        self.data_dir(at).join("member")
+    }
+
     /// The path of a member's log file.
     pub fn log(&self, at: usize) -> PathBuf {
         self.dir.join(format!("{}.log", self.name(at)))

@@ -11,9 +11,6 @@ mod deaf;
 mod failover;
 #[path = "ctl/forms.rs"]
 mod forms;
-#[expect(dead_code, reason = "the kill test uses the rest")]
-#[path = "../../jepsen/src/member.rs"]
-mod member;
 #[path = "ctl/mirror.rs"]
 mod mirror;
 #[path = "ctl/pages.rs"]

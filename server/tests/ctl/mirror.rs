@@ -3,9 +3,9 @@
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_cli::ctl::commands::mirror::Names;
+use holdfast_jepsen::member::Member;
 use rustix::process::Signal;
 
-use crate::member::Member;
 use crate::world::{Cluster, Ended, Running};
 
 /// Starts a mirror from the first cluster to the second one.

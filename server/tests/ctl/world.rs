@@ -16,9 +16,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::member::{Layout, Member};
 use rustix::process::{Pid, Signal, kill_process};
-
-use crate::member::{Layout, Member};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -9,11 +9,11 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
 
+use holdfast_jepsen::member::Member;
 use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::member::Member;
 use crate::rig::{Scratch, Server, binary, ctl};
 use mock::{EMPTY, answer, header};
 

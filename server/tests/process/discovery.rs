@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
 use pb::{ClusterClient, KvClient};
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, has_all, layout_of, put, says};

@@ -47,7 +47,7 @@ async fn each_driver_goes_on_where_the_other_stopped() {
 async fn without_a_working_ring_there_is_the_pool() {
     let mut server = Server::start("no-ring", &[]).await;
     server.kill();
-    let in_the_way = server.layout.files(0).join("probe");
+    let in_the_way = server.layout.member_dir(0).join("probe");
     std::fs::write(&in_the_way, "").expect("is written");
     choose(&mut server, "io_uring");
     let said = server.refuses();

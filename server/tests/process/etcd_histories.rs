@@ -23,10 +23,10 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::skipped;
 use serde_json::{Value, json};
 
-use crate::member::Member;
 use crate::rig::{Server, has_all, util};
 
 mod answers;

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::skipped;
 use tonic::Code;
 
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, delete, get, has_all, put, range, says};
 
@@ -205,7 +205,7 @@ async fn a_directory_of_another_member_is_refused() {
         format!("--data-dir {data} holds the data of another member, m2, and this one is m1");
     let remedy = "start it with --name m2 or give m1 the --data-dir that is its own";
     has_all(&said, &[&wrong, remedy]);
-    assert!(layout.files(0).join("wal").exists(), "it is left as it was");
+    assert!(layout.member_dir(0).join("wal").exists(), "it is left as it was");
 }
 
 #[tokio::test]

@@ -8,6 +8,8 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use pb::{KvClient, LeaseClient, WatchClient};
@@ -15,8 +17,6 @@ use tokio::sync::mpsc;
 use tonic::Code;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, http_get, put, refused, says};
 

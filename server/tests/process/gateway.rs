@@ -5,10 +5,10 @@ use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::member::Member;
 use holdfast_net::gateway::Route;
 use serde_json::{Value, json};
 
-use crate::member::Member;
 use crate::rig::{Server, get, http_get, put};
 use crate::web::{self, post, post_with, send};
 

@@ -2,17 +2,17 @@
 //! answers and errors must be the same. prost-reflect makes the test's JSON, so the gateway's own
 //! code is not involved.
 
+use holdfast_jepsen::dice::Dice;
 use holdfast_net::gateway::Route;
+use pb::{KvClient, LeaseClient};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::dice::Dice;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::Server;
 use crate::web::post;
-use pb::{KvClient, LeaseClient};
 
 const REQUESTS: usize = 600;
 

@@ -4,6 +4,8 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::client;
+use pb::{KvClient, LeaseClient};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -11,13 +13,11 @@ use tokio::time::{sleep, timeout};
 use tonic::codegen::tokio_stream;
 
 use crate::authority::Authority;
-use crate::client;
 use crate::members::requiring;
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
 use crate::rig::{Server, get, has_all, http_get, put, says};
 use crate::streams::{Watching, watch};
-use pb::{KvClient, LeaseClient};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -6,8 +6,9 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use crate::dice::Dice;
-use crate::member::{Layout, Member};
+use holdfast_jepsen::dice::Dice;
+use holdfast_jepsen::member::{Layout, Member};
+
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
 
 /// Longer than an incomplete request may keep its connection open.

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 
-use crate::member::Member;
 use crate::rig::{Server, ctl, has_all, run, util};
 
 /// The files below a folder, and their bytes.
@@ -50,7 +50,7 @@ async fn state(server: &mut Server) -> String {
 }
 
 fn delete_member(server: &Server) {
-    drop(fs::remove_dir_all(server.layout.files(0)));
+    drop(fs::remove_dir_all(server.layout.member_dir(0)));
 }
 
 /// Saves a snapshot in which `state` is `good`, and changes the key afterwards.
@@ -69,7 +69,7 @@ fn move_in(server: &Server, source: &str, flags: &[&str]) {
     let staging = server.layout.dir.join("staging");
     util(&[&["snapshot", "restore", source, "--data-dir", &text(&staging)], flags].concat());
     delete_member(server);
-    rename_file(&staging.join("member"), &server.layout.files(0)).expect("is moved");
+    rename_file(&staging.join("member"), &server.layout.member_dir(0)).expect("is moved");
     fs::remove_dir(staging).expect("everything is in member");
 }
 
@@ -112,7 +112,7 @@ async fn a_restored_log_directory_may_replace_the_former_one() {
 #[tokio::test]
 async fn a_member_that_is_moved_back_does_not_get_the_log_of_its_successor() {
     let mut server = with_wal_dir("runbook-moved-back");
-    let member = server.layout.files(0);
+    let member = server.layout.member_dir(0);
     let old = member.with_extension("old");
     let [fast, newer, target] =
         ["fast", "newer", "target"].map(|name| server.layout.dir.join(name));
@@ -137,7 +137,7 @@ async fn the_directory_of_an_earlier_release_is_migrated() {
     let mut server = Server::prepare("earlier", &[]);
     let side = server.layout.data_dir(0).join("holdfast");
     unpack("side-folder", &side);
-    let database = text(&server.layout.files(0).join("snap/db"));
+    let database = text(&server.layout.member_dir(0).join("snap/db"));
     has_all(&util(&["snapshot", "status", &database]), &[", 3, 2, "]);
     assert_eq!(state(&mut server).await, "old");
     has_all(&server.said(), &["moved the data from"]);
@@ -169,7 +169,7 @@ async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
         let side = server.layout.data_dir(0).join("holdfast");
         unpack("side-folder", &side);
         match is_by_etcd {
-            true => unpack("restored-by-etcd/alone", &server.layout.files(0)),
+            true => unpack("restored-by-etcd/alone", &server.layout.member_dir(0)),
             false => move_in(&server, &snapshot, &[]),
         }
         assert_eq!(state(&mut server).await, "good");
@@ -181,7 +181,7 @@ async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
 #[tokio::test]
 async fn each_restore_of_etcd_counts_once_and_its_files_may_be_deleted() {
     for mut server in [Server::prepare("by-etcd", &[]), with_wal_dir("by-etcd-wal-dir")] {
-        let member = server.layout.files(0);
+        let member = server.layout.member_dir(0);
         assert_eq!(state(&mut server).await, "");
         for _ in 0..2 {
             delete_member(&server);
@@ -204,7 +204,7 @@ async fn each_restore_of_etcd_counts_once_and_its_files_may_be_deleted() {
 #[tokio::test]
 async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
     let mut server = Server::prepare("by-etcd-several", &[]);
-    unpack("restored-by-etcd/one-of-three", &server.layout.files(0));
+    unpack("restored-by-etcd/one-of-three", &server.layout.member_dir(0));
     server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
     server.says("starting a holdfast member").await;
     server.kill();
@@ -214,7 +214,7 @@ async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
 #[tokio::test]
 async fn the_tools_read_a_stopped_member_and_change_nothing() {
     let mut server = Server::start("rescue", &["--snapshot-count=1"]).await;
-    let (data_dir, member) = (server.layout.data_dir(0), server.layout.files(0));
+    let (data_dir, member) = (server.layout.data_dir(0), server.layout.member_dir(0));
     ctl(&server, &["put", "state", "in the checkpoint"]);
     ctl(&server, &["lease", "grant", "5000"]);
     server.says("saved snapshot").await;

@@ -7,17 +7,17 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
+use pb::{ClusterClient, KvClient, MaintenanceClient};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::metrics;
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
 use crate::rig::{Scratch, get, has_all, http_get, layout_of, put, says};
 use crate::streams::{Watching, watch};
-use pb::{ClusterClient, KvClient, MaintenanceClient};
 
 mod histories;
 
@@ -236,7 +236,7 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
     for at in [0, 2] {
         cluster.members[at].take().expect("it runs").kill();
     }
-    std::fs::remove_dir_all(cluster.layout.files(2)).expect("its data can be removed");
+    std::fs::remove_dir_all(cluster.layout.member_dir(2)).expect("its data can be removed");
     std::fs::remove_file(cluster.layout.log(2)).expect("is there");
     cluster.start(2, &[0, 1, 2], "new", &[]);
     says(&cluster.layout, 2, "starting a holdfast member").await;

@@ -4,10 +4,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_host::discovery::dns::NAME_SERVER;
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
 use pb::KvClient;
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};

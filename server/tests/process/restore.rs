@@ -6,9 +6,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::member::Member;
 use serde_json::Value;
 
-use crate::member::Member;
 use crate::rig::{Scratch, Server, ctl, layout_of, run, util};
 
 /// A member's answer about its keys, without the member's id.

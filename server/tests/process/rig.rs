@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
+use pb::KvClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
-use pb::KvClient;
 
 /// The longest wait for a member, on a machine that is busy with other tests.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -91,13 +91,6 @@ pub fn ctl(server: &Server, args: &[&str]) -> String {
     let (succeeded, text) = run("ctl", &[&["--endpoints", &url], args].concat());
     assert!(succeeded, "{args:?}: {text}");
     text
-}
-
-impl Layout {
-    /// The folder with a member's `wal` and `data`, unless it has taken over the data of etcd.
-    pub fn files(&self, at: usize) -> PathBuf {
-        self.data_dir(at).join("member")
-    }
 }
 
 /// A member and its directory.
@@ -181,7 +174,7 @@ impl Server {
 
     /// The paths of the log's segments, in the order of their names.
     pub fn segments(&self) -> Vec<PathBuf> {
-        let folder = self.layout.files(0).join("wal");
+        let folder = self.layout.member_dir(0).join("wal");
         let files = std::fs::read_dir(folder).expect("a member has a log");
         let mut files: Vec<PathBuf> = files.map(|file| file.expect("is read").path()).collect();
         files.retain(|file| file.extension().is_some_and(|extension| extension == "seg"));

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use holdfast_jepsen::member::Member;
 
 use crate::bucket::mock;
-use crate::member::Member;
 use crate::rig::{Server, binary, run};
 
 const PASSWORD: &str = "Zq7vKx93WmTbRf2LpY8c";

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::{rename_file, skipped};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
 
@@ -80,7 +80,7 @@ async fn the_log_has_a_directory_of_its_own() {
 async fn a_log_can_be_moved_while_the_member_is_stopped() {
     let mut server = Server::start("wal-moved", &[]).await;
     server.kv().await.put(put("a", "1")).await.expect("is put");
-    let mut place = server.layout.files(0).join("wal");
+    let mut place = server.layout.member_dir(0).join("wal");
     for name in ["fast", "faster"] {
         server.stop().await;
         let next = server.layout.dir.join(name);

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::kill::{Options, Report, run};
+use holdfast_jepsen::kill::{Options, Report, run};
+
 use crate::rig::{Scratch, binary};
 
 async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Report {

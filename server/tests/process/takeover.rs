@@ -10,11 +10,11 @@ use std::process::Command;
 
 use holdfast_etcdfile::wal::Entry;
 use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, Writer};
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::member::Member;
 use crate::rig::{Server, binary, has_all, run};
 
 const ROOT: [&str; 2] = ["--user", "root:secret"];

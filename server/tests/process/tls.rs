@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_client::secure::{Route, Secure};
+use holdfast_jepsen::member::{Layout, Member};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +21,6 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use crate::authority::{Authority, Issued};
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
 use crate::rig::{Scratch, has_all, http_get, layout_of, put, says, says_after};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::Member;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::client;
-use crate::member::Member;
 use crate::proto::{authpb, etcdserverpb as pb};
 use crate::rig::{Scratch, Server, get, http_get, layout_of, put, refused};
 

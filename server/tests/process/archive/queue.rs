@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::client;
+use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::rename_file;
 
 use super::{await_revision, restored};
-use crate::client;
-use crate::member::{Layout, Member};
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Scratch, Server, binary, ctl, has_all, http_get, put, run, util};
 

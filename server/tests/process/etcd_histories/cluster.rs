@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use holdfast_jepsen::member::{Layout, Member};
 use serde_json::{Value, json};
 
 use super::files::{DATABASE, Files};
 use super::gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
-use crate::member::{Layout, Member};
 use crate::rig::Scratch;
 
 /// The most members that a history can name.

@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_jepsen::dice::Dice;
 use serde_json::{Value, json};
 
 use super::Case;
@@ -14,7 +15,6 @@ use super::answers::{self, KEYS, PASSWORDS, RANGES, USERS};
 use super::cluster::Cluster;
 use super::files::{DATABASE, Files};
 use super::gateway::{Gateway, ROOT_PASSWORD, base64};
-use crate::dice::Dice;
 
 const ROLES: [&str; 2] = ["first", "second"];
 
