@@ -17,6 +17,10 @@
 //!
 //! Worked example: `run(&Options::new(binary, dir, 3), &mut |line| println!("{line}"))`.
 
+pub mod history;
+pub mod verdict;
+pub mod worker;
+
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -27,11 +31,11 @@ use tokio::task::LocalSet;
 
 use crate::client::Client;
 use crate::dice::Dice;
-use crate::history::{History, Totals};
-use crate::member::{Layout, Member};
+use crate::harness::process::{Layout, Member};
 use crate::proto::mvccpb::KeyValue;
-use crate::verdict::{compare, judge};
-use crate::worker::{Shared, Worker};
+use history::{History, Totals};
+use verdict::{compare, judge};
+use worker::{Shared, Worker};
 
 /// The longest time until a cluster must be healthy again.
 pub const RECOVERY_MAX: Duration = Duration::from_secs(60);

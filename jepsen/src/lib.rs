@@ -7,10 +7,11 @@
 pub mod arguments;
 pub mod client;
 pub mod dice;
-pub mod history;
+pub mod harness;
 pub mod kill;
-pub mod member;
-pub mod verdict;
-pub mod worker;
 
 pub use holdfast_net::proto;
+
+mod old_paths;
+#[doc(hidden)]
+pub use old_paths::*;

@@ -12,8 +12,8 @@
 use std::process::ExitCode;
 
 use holdfast_jepsen::arguments::{USAGE, parse};
+use holdfast_jepsen::harness::process::kill_all;
 use holdfast_jepsen::kill::{Options, run};
-use holdfast_jepsen::member::kill_all;
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_client::secure::{Route, Secure};
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::process::{Layout, Member};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,9 +1,9 @@
 //! The checks at the end: compares the stored pairs with the acknowledged writes, and the members
 //! with each other.
 //!
-//! Not handled here: checks that are possible while the test runs ([`history`](crate::history)).
+//! Not handled here: checks that are possible while the test runs ([`history`](crate::kill::history)).
 //!
-//! Laws that are checked, with the terms of [`history`](crate::history):
+//! Laws that are checked, with the terms of [`history`](crate::kill::history):
 //! 1. An acknowledged single has its value and its revision, unless its delete was tried. If the
 //!    delete was acknowledged, the single does not exist.
 //! 2. There are no pairs that no client has written.
@@ -19,7 +19,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{
+use crate::kill::history::{
     History, MISSED, Outcome, register_key, shown, single_key, single_of, swap_of, text,
 };
 use crate::proto::mvccpb::KeyValue;
@@ -134,9 +134,10 @@ fn judge_register(history: &History, register: usize, pair: Option<&KeyValue>) -
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::history::{single_value, swap_value};
     use bytes::Bytes;
+
+    use super::*;
+    use crate::kill::history::{single_value, swap_value};
 
     fn pair(key: Bytes, value: Bytes, revision: i64) -> KeyValue {
         KeyValue {

@@ -4,7 +4,7 @@
 //! that follows from its name. The same connection may delete it later. A *register* `r/<number>`
 //! is only written with a *swap*: a transaction that writes the register if it has not changed
 //! since it was read. The value names the swap. Not handled here: the checks at the end
-//! ([`verdict`](crate::verdict)).
+//! ([`verdict`](crate::kill::verdict)).
 //!
 //! Laws:
 //! 1. A write is recorded as unknown before it is sent. Only an answer makes it acknowledged.

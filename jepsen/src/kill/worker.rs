@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::dice::Dice;
-use crate::history::{History, Outcome, register_key, single_key, single_value, swap_value};
+use crate::kill::history::{History, Outcome, register_key, single_key, single_value, swap_value};
 
 /// The pause between two attempts to connect.
 const RECONNECT: Duration = Duration::from_millis(30);

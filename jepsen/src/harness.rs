@@ -1,0 +1,3 @@
+//! Runs clusters of real processes on this machine.
+
+pub mod process;
