@@ -18,7 +18,6 @@
 pub mod chart;
 pub mod cluster;
 pub mod disk;
-pub mod etcd;
 pub mod failover;
 pub mod json;
 mod machine;
@@ -32,11 +31,15 @@ pub mod stats;
 pub mod svg;
 pub mod table;
 
+#[doc(hidden)]
+pub use super::old_paths::in_compare::*;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
+use holdfast_jepsen::harness;
 
 use cluster::{Cluster, Side};
 use disk::Disk;
@@ -212,7 +215,7 @@ impl Setting {
         let mut machine = machine::describe();
         machine.push(("file_system", self.disk.name.clone()));
         for (side, binary) in &self.sides {
-            machine.push((side.name(), etcd::version(binary)));
+            machine.push((side.name(), harness::version(binary)));
         }
         machine
     }
@@ -236,7 +239,7 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
         return Ok(Some(etcd.clone()));
     }
     eprintln!("building etcd from its Go module (the first time takes minutes)");
-    let built = etcd::build()?;
+    let built = harness::build_etcd()?;
     if built.is_none() {
         eprintln!("no Go on this machine, so no etcd: measuring Holdfast alone");
     }

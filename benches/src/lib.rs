@@ -4,3 +4,5 @@
 pub mod compare;
 pub mod loadgen;
 pub mod twin;
+
+mod old_paths;

@@ -29,7 +29,6 @@ mod report;
 mod requests;
 mod socket;
 mod tally;
-mod tls;
 mod values;
 mod work;
 mod worker;
@@ -39,13 +38,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
+pub use holdfast_jepsen::harness::Tls;
 
 pub use process::Usage;
 pub use ready::{Writer, leader_of, wait_ready};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};
-pub use tls::Tls;
-
 use values::Pattern;
 use worker::Shared;
 

@@ -14,7 +14,6 @@
 //! smaller.
 
 pub mod certificates;
-mod door;
 pub mod generate;
 pub mod known;
 pub mod names;
@@ -34,9 +33,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use holdfast_jepsen::harness::build_etcd;
 
 use crate::compare::cluster::{Cluster, Side as Who};
-use crate::compare::etcd;
 use certificates::Certificates;
 use generate::{Area, Generator};
 use restored::Target;
@@ -132,7 +131,7 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
         Some(etcd) => Ok(Some(etcd.clone())),
         None => {
             eprintln!("building etcd from its Go module (the first time takes minutes)");
-            etcd::build()
+            build_etcd()
         }
     }
 }

@@ -21,7 +21,8 @@ const EDGES: [(&str, &str); 18] = [
     ("storage/etcdfile", "bolt"),
     // Tests that cannot run on a machine report that through `storage`.
     ("net", "core storage"),
-    ("net/tls", "core net storage"),
+    // Tests take certificates, folders and mock servers from the harness in `jepsen`.
+    ("net/tls", "core jepsen net storage"),
     ("net/client", "core net tls"),
     ("server/member", "archive bolt core etcdfile net storage tls"),
     ("server/host", "archive bolt client core etcdfile member net storage tls"),

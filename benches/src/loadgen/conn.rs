@@ -13,10 +13,10 @@ use std::time::Duration;
 use holdfast_net::http2::hpack::Decoder;
 use rustls::Connection;
 
+use super::Tls;
 use super::frame::{self, Call, Frame, frame, number, unpadded};
 use super::hpack::{Encoder, Head};
 use super::socket::Socket;
-use super::tls::Tls;
 
 /// The flow-control windows that the client gives the server, for a stream and for the connection.
 const STREAM_WINDOW: u32 = 16 << 20;
@@ -507,7 +507,7 @@ impl Hasher for StreamHasher {
 }
 
 /// The first frames of a client.
-pub(super) fn greeting() -> Vec<u8> {
+fn greeting() -> Vec<u8> {
     let mut output = frame::PREFACE.to_vec();
     frame(&mut output, 12, (frame::SETTINGS, 0), 0);
     output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]); // no push; the window of streams

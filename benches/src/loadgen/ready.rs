@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::conn::{Answers, Conn, Says};
 use super::frame::Call;
-use super::pb;
-use super::tls::Tls;
+use super::{Tls, pb};
 
 /// The pauses between two attempts, and between two reads of a socket.
 const PAUSE: Duration = Duration::from_millis(2);

@@ -17,12 +17,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_jepsen::harness::MemberAccess;
 use prost_reflect::DynamicMessage;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::certificates::Certificates;
-use super::door::MemberAccess;
 use super::names::Names;
 use super::rules::{self, Asked};
 use super::schema::{self, Method, Schema};

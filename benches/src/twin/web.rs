@@ -11,6 +11,7 @@
 //!  2. A successful answer has one head ([`USUAL`]). Every other head is reported.
 
 use bytes::Bytes;
+use holdfast_jepsen::harness::MemberAccess;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -22,7 +23,6 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use super::door::MemberAccess;
 use super::wire::{CallMetadata, Item};
 
 /// The metadata key of a status for the head of its HTTP response.

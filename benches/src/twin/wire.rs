@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use holdfast_jepsen::harness::MemberAccess;
 use holdfast_net::proto::stub::Raw;
 use http::uri::PathAndQuery;
 use tokio::sync::mpsc;
@@ -17,7 +18,6 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::door::MemberAccess;
 use super::schema::Method;
 use super::web::{self, GatewayRequest};
 

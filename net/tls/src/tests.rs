@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use holdfast_jepsen::harness::Authority;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     SigningKey, date_time_ymd,
@@ -18,10 +19,6 @@ use x509_parser::asn1_rs::{Any, Class};
 use x509_parser::prelude::FromDer;
 
 use crate::*;
-use authority::Authority;
-
-#[path = "../../../server/tests/process/authority.rs"]
-mod authority;
 
 /// A temporary directory for certificates, removed on drop.
 struct Folder(PathBuf);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_jepsen::client;
+use holdfast_jepsen::harness::Authority;
 use pb::{KvClient, LeaseClient};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -12,7 +13,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::codegen::tokio_stream;
 
-use crate::authority::Authority;
 use crate::members::requiring;
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;

@@ -3,7 +3,6 @@
 
 mod apisix;
 mod archive;
-mod authority;
 mod bucket;
 mod commands;
 mod discovery;

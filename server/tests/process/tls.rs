@@ -14,13 +14,13 @@ use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_client::secure::{Route, Secure};
 use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::harness::{Authority, Issued};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::authority::{Authority, Issued};
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
 use crate::rig::{Scratch, has_all, http_get, layout_of, put, says, says_after};

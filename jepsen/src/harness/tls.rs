@@ -14,7 +14,8 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
@@ -26,7 +27,8 @@ use rustls::{
     CipherSuite, ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection,
 };
 
-use super::conn::greeting;
+/// The first bytes of an HTTP/2 client: the preface, and a frame of settings without entries.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Clients that connect at the same time in [`Tls::connections_per_second`].
 const CONNECTING: u64 = 4;
@@ -93,13 +95,19 @@ impl Tls {
     }
 
     /// A new session with the server at an address.
-    pub(super) fn connect(&self, address: SocketAddr) -> io::Result<ClientConnection> {
+    ///
+    /// # Errors
+    /// rustls refuses the settings.
+    pub fn connect(&self, address: SocketAddr) -> io::Result<ClientConnection> {
         let name = address.ip().into();
         ClientConnection::new(self.client.clone(), name).map_err(io::Error::other)
     }
 
     /// A new session with a client that has connected.
-    pub(super) fn accept(&self) -> io::Result<ServerConnection> {
+    ///
+    /// # Errors
+    /// rustls refuses the settings.
+    pub fn accept(&self) -> io::Result<ServerConnection> {
         ServerConnection::new(self.server.clone()).map_err(io::Error::other)
     }
 
@@ -136,7 +144,7 @@ impl Tls {
         socket.set_read_timeout(Some(PATIENCE))?;
         let mut session = self.connect(address)?;
         let mut stream = rustls::Stream::new(&mut session, &mut socket);
-        stream.write_all(&greeting())?;
+        stream.write_all(GREETING)?;
         stream.flush()?;
         stream.read_exact(&mut [0; 9])
     }

@@ -22,11 +22,14 @@ pub struct Authority {
 /// The files of a certificate and its key.
 #[derive(Clone)]
 pub struct Issued {
+    /// The certificate, in PEM.
     pub certificate: PathBuf,
+    /// The key, in PEM.
     pub key: PathBuf,
 }
 
 impl Authority {
+    /// Makes an authority with this common name.
     pub fn new(name: &str) -> Authority {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();

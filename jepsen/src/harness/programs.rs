@@ -1,4 +1,4 @@
-//! Builds a real etcd from its Go module, with the small main packages in `benches/etcd-peer`.
+//! Builds a real etcd from its Go module, with the small main packages in `jepsen/etcd-peer`.
 //!
 //! This needs Go, and once the module proxy. The checksums are in `go.sum`. The result lies below
 //! `target`, never in the source tree. Without Go there is no etcd, which is reported and not an
@@ -18,7 +18,7 @@ const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-peer")
 ///
 /// # Errors
 /// Go is installed, and the build has failed.
-pub fn build() -> Result<Option<PathBuf>, String> {
+pub fn build_etcd() -> Result<Option<PathBuf>, String> {
     let made = std::fs::create_dir_all(TARGET).and_then(|()| std::fs::canonicalize(TARGET));
     let folder = made.map_err(|error| format!("{TARGET}: {error}"))?;
     let built = Command::new("go")
