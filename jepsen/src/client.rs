@@ -155,6 +155,10 @@ impl Client {
 /// # Errors
 /// The member does not answer.
 pub async fn channel(url: &str) -> Result<Channel, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(url.to_owned())?;
-    endpoint.connect_timeout(CONNECT).timeout(CALL).tcp_nodelay(true).connect().await
+    endpoint(url.to_owned())?.connect().await
+}
+
+/// The settings of a connection, with the time limits for connecting and for calls.
+pub(crate) fn endpoint(url: String) -> Result<Endpoint, tonic::transport::Error> {
+    Ok(Endpoint::from_shared(url)?.connect_timeout(CONNECT).timeout(CALL).tcp_nodelay(true))
 }

@@ -1,12 +1,55 @@
-//! Runs clusters of real processes on this machine.
+//! Runs clusters of real processes on this machine: Holdfast, or a real etcd.
+//!
+//! The kill test, the twin, the tests of the program `holdfast` and the comparison of costs all use
+//! this harness. It has no workloads, and judges no answers.
+//!
+//! | type | what it owns |
+//! |---|---|
+//! | [`Folder`] | a temporary folder, which stays if a test fails |
+//! | [`Layout`] | the names, ports, data directories, log files and flags of the members |
+//! | [`Process`] | one running program |
+//! | [`Cluster`] | a layout and its processes: it starts them, signals them and waits for them |
+//! | [`Side`] | the settings that etcd and Holdfast share in a comparison |
+//! | [`Authority`], [`Tls`] | certificates |
+//!
+//! Laws:
+//! 1. No process outlives its [`Process`]. [`kill_all`] is for panics that abort, because an abort
+//!    drops nothing.
+//! 2. A member keeps its data directory, its ports and its log file when it is started again.
+//! 3. Every wait ends after [`Cluster::patience`]. The error then has the end of the member's log.
+//!
+//! Worked example:
+//!
+//! ```text
+//! let mut cluster = Cluster::in_folder(binary, Folder::within(parent, "example")?, 3)?;
+//! cluster.start_missing()?;
+//! cluster.wait_until_ready().await?;
+//! let leader = cluster.leader().await?;
+//! cluster.kill(leader)?;
+//! cluster.start(leader)?;
+//! ```
 
 mod authority;
+mod cluster;
 mod connection;
-pub mod process;
+mod error;
+mod folder;
+mod layout;
+mod process;
 mod programs;
+mod side;
 mod tls;
+mod wait;
+
+pub use rustix::process::Signal;
 
 pub use authority::{Authority, Issued};
+pub use cluster::Cluster;
 pub use connection::{MemberAccess, Stream};
-pub use programs::{build_etcd, version};
+pub use error::Error;
+pub use folder::Folder;
+pub use layout::{Layout, Scheme, free_port};
+pub use process::{Process, kill_all};
+pub use programs::{build_etcd, check_built, default_holdfast, version};
+pub use side::Side;
 pub use tls::Tls;

@@ -31,7 +31,7 @@ use tokio::task::LocalSet;
 
 use crate::client::Client;
 use crate::dice::Dice;
-use crate::harness::process::{Layout, Member};
+use crate::harness::{Cluster, Layout};
 use crate::proto::mvccpb::KeyValue;
 use history::{History, Totals};
 use verdict::{compare, judge};
@@ -45,9 +45,6 @@ const CONNECTIONS: usize = 4;
 
 /// The number of registers.
 const REGISTERS: usize = 12;
-
-/// The number of lines of each member's log that a failure shows.
-const LINES: usize = 30;
 
 /// The options of a test.
 #[derive(Clone, Debug)]
@@ -121,8 +118,7 @@ pub async fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Re
 /// A running test.
 struct Test<'a> {
     options: &'a Options,
-    layout: Layout,
-    members: Vec<Option<Member>>,
+    cluster: Cluster,
     shared: Rc<Shared>,
     dice: Dice,
     rounds: u64,
@@ -137,6 +133,8 @@ impl Test<'_> {
         let mut layout = Layout::local(&options.binary, &options.dir, options.members)
             .map_err(|error| format!("cannot lay out {}: {error}", options.dir.display()))?;
         layout.flags.clone_from(&options.flags);
+        let mut cluster = Cluster::new(layout);
+        cluster.patience = RECOVERY_MAX;
         let connections = CONNECTIONS * options.members;
         let shared = Rc::new(Shared {
             history: RefCell::new(History::new(connections, REGISTERS)),
@@ -146,8 +144,7 @@ impl Test<'_> {
         });
         let mut test = Test {
             options,
-            layout,
-            members: (0..options.members).map(|_| None).collect(),
+            cluster,
             shared,
             dice: Dice::new(options.seed),
             rounds: 0,
@@ -165,14 +162,13 @@ impl Test<'_> {
         connections: usize,
         progress: &mut dyn FnMut(&str),
     ) -> Result<Report, String> {
-        self.start_missing()?;
         self.heal().await?;
         self.slowest = Duration::ZERO;
         let mut workers = Vec::new();
         for connection in 0..connections {
             let member = connection % self.options.members;
             let dice = self.dice.fork(connection as u64);
-            let to = (member, self.layout.client_url(member));
+            let to = (member, self.cluster.client_url(member));
             let worker = Worker::new(self.shared.clone(), connection, to, dice);
             workers.push(tokio::task::spawn_local(worker.run()));
         }
@@ -184,7 +180,6 @@ impl Test<'_> {
         }
         is_test(self.rounds, &self.shared.history.borrow().totals)?;
         self.kill(self.options.members);
-        self.start_missing()?;
         self.heal().await?;
         self.judge().await
     }
@@ -247,11 +242,10 @@ impl Test<'_> {
         tokio::time::sleep(self.dice.within(DOWN)).await;
         if let Some(at) = paused {
             tokio::time::sleep(self.dice.within(Duration::from_millis(1_500))).await;
-            if let Some(member) = &self.members[at] {
+            if let Some(member) = self.cluster.process(at) {
                 member.resume();
             }
         }
-        self.start_missing()?;
         self.heal().await?;
         if self.rounds % 25 == 24 {
             self.compact().await;
@@ -261,7 +255,7 @@ impl Test<'_> {
 
     fn pause(&mut self) -> usize {
         let at = self.dice.below(self.options.members as u64) as usize;
-        if let Some(member) = &self.members[at] {
+        if let Some(member) = self.cluster.process(at) {
             member.pause();
             self.pauses += 1;
         }
@@ -271,46 +265,21 @@ impl Test<'_> {
     /// Kills `count` consecutive members, beginning with a random one.
     fn kill(&mut self, count: usize) {
         let first = self.dice.below(self.options.members as u64) as usize;
-        let chosen = (0..count).map(|step| (first + step) % self.options.members);
-        let victims = chosen.filter_map(|at| {
-            let kills = &self.shared.kills[at];
-            kills.set(kills.get() + 1);
-            self.members[at].take()
-        });
-        // All get the signal before the test waits for any of them.
-        let victims: Vec<_> = victims.collect();
-        victims.iter().for_each(Member::signal_kill);
-        self.kills += victims.len() as u64;
-        victims.into_iter().for_each(Member::kill);
-    }
-
-    fn start_missing(&mut self) -> Result<(), String> {
-        for (at, member) in self.members.iter_mut().enumerate() {
-            if member.is_none() {
-                let started = Member::start(&self.layout, at);
-                *member = Some(started.map_err(|error| {
-                    format!("cannot run {}: {error}", self.options.binary.display())
-                })?);
-            }
+        let victims: Vec<usize> =
+            (0..count).map(|step| (first + step) % self.options.members).collect();
+        for at in &victims {
+            self.shared.kills[*at].update(|kills| kills + 1);
         }
-        Ok(())
+        self.kills += self.cluster.kill_together(&victims) as u64;
     }
 
-    /// Waits until every member answers a linearizable read.
+    /// Starts the killed members, and waits until every member answers a linearizable read.
     async fn heal(&mut self) -> Result<(), String> {
-        const ATTEMPT: Duration = Duration::from_secs(2);
+        self.cluster.start_missing().map_err(|error| format!("cannot run {error}"))?;
         let start = Instant::now();
-        for at in 0..self.options.members {
-            let url = self.layout.client_url(at);
-            while !tokio::time::timeout(ATTEMPT, answers(&url)).await.unwrap_or(false) {
-                self.look()?;
-                if start.elapsed() > RECOVERY_MAX {
-                    let name = self.layout.name(at);
-                    return Err(format!("{name} did not answer for {RECOVERY_MAX:?}"));
-                }
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        }
+        let ready = self.cluster.wait_until_ready().await;
+        self.look()?;
+        ready?;
         self.slowest = self.slowest.max(start.elapsed());
         Ok(())
     }
@@ -319,16 +288,19 @@ impl Test<'_> {
     /// ignored.
     async fn compact(&self) {
         let floor = self.shared.history.borrow().floor;
-        if let Ok(mut client) = Client::connect(&self.layout.client_url(0)).await {
+        if let Ok(mut client) = Client::connect(&self.cluster.client_url(0)).await {
             let _ = client.compact(floor).await;
         }
     }
 
     /// Fails if a member has ended by itself, or if a client has got a wrong answer.
     fn look(&mut self) -> Result<(), String> {
-        for (at, member) in self.members.iter_mut().enumerate() {
-            if let Some(status) = member.as_mut().and_then(Member::ended) {
-                return Err(format!("{} has ended by itself: {status}", self.layout.name(at)));
+        for at in 0..self.options.members {
+            if let Some(status) = self.cluster.exit_status(at) {
+                return Err(format!(
+                    "{} has ended by itself: {status}",
+                    self.cluster.layout.name(at)
+                ));
             }
         }
         let broken = &self.shared.history.borrow().broken;
@@ -337,7 +309,7 @@ impl Test<'_> {
 
     async fn judge(&mut self) -> Result<Report, String> {
         self.look()?;
-        let mut client = Client::connect(&self.layout.client_url(0)).await;
+        let mut client = Client::connect(&self.cluster.client_url(0)).await;
         let client = client.as_mut().map_err(|error| error.to_string())?;
         let found = client.get(Bytes::from_static(b"r/00")).await;
         let revision = found.map_err(|status| status.to_string())?.revision;
@@ -348,7 +320,7 @@ impl Test<'_> {
             match &first {
                 None => problems.extend(judge(&self.shared.history.borrow(), &pairs)),
                 Some(first) => {
-                    let names = (self.layout.name(0), self.layout.name(at));
+                    let names = (self.cluster.layout.name(0), self.cluster.layout.name(at));
                     problems.extend(compare((&names.0, first), (&names.1, &pairs)));
                 }
             }
@@ -373,11 +345,14 @@ impl Test<'_> {
     async fn pairs(&mut self, at: usize, revision: i64) -> Result<Vec<KeyValue>, String> {
         let start = Instant::now();
         loop {
-            let read = read_all(&self.layout.client_url(at), revision).await;
+            let read = read_all(&self.cluster.client_url(at), revision).await;
             match read {
                 Ok(pairs) => return Ok(pairs),
                 Err(error) if start.elapsed() > RECOVERY_MAX => {
-                    return Err(format!("{} at r{revision}: {error}", self.layout.name(at)));
+                    return Err(format!(
+                        "{} at r{revision}: {error}",
+                        self.cluster.layout.name(at)
+                    ));
                 }
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
@@ -386,15 +361,9 @@ impl Test<'_> {
     }
 
     fn evidence(&self, what: &str) -> String {
-        let mut text = format!("round {}: {what}\n", self.rounds);
-        for at in 0..self.options.members {
-            let (name, log) = (self.layout.name(at), self.layout.log(at));
-            text.push_str(&format!("--- the last lines of {name} ({})\n", log.display()));
-            text.push_str(&self.layout.last_lines(at, LINES));
-            text.push('\n');
-            text.push_str(&self.layout.panics(at));
-        }
-        text
+        let logs: String =
+            (0..self.options.members).map(|at| self.cluster.log_excerpt(at)).collect();
+        format!("round {}: {what}\n{logs}", self.rounds)
     }
 }
 
@@ -407,13 +376,6 @@ fn is_test(rounds: u64, totals: &Totals) -> Result<(), String> {
         _ => return Ok(()),
     };
     Err(format!("nothing was tested: {missing} in the time that was given"))
-}
-
-async fn answers(url: &str) -> bool {
-    match Client::connect(url).await {
-        Ok(mut client) => client.get(Bytes::from_static(b"r/00")).await.is_ok(),
-        Err(_) => false,
-    }
 }
 
 async fn read_all(url: &str, revision: i64) -> Result<Vec<KeyValue>, String> {

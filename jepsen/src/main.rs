@@ -12,7 +12,7 @@
 use std::process::ExitCode;
 
 use holdfast_jepsen::arguments::{USAGE, parse};
-use holdfast_jepsen::harness::process::kill_all;
+use holdfast_jepsen::harness::kill_all;
 use holdfast_jepsen::kill::{Options, run};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -1,5 +1,7 @@
 //! Makes certificates for tests: the authority that signs them, and the files for flags.
 //!
+//! A method panics if it cannot write its file.
+//!
 //! Worked example: `Authority::new("ca").issue(&dir, "m1", &["127.0.0.1"])` writes `m1.crt` and
 //! `m1.key`. Programs that trust `ca` accept them for the host 127.0.0.1 and for a client named
 //! `m1`.
@@ -8,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
+    date_time_ymd,
 };
 
 /// Signs certificates.
@@ -57,9 +60,24 @@ impl Authority {
 
     /// A certificate with this number, and its key, in PEM.
     pub fn make(&self, name: &str, hosts: &[&str], serial: u64) -> (String, String) {
+        self.sign((DnType::CommonName, name), hosts, serial)
+    }
+
+    /// Like [`Authority::make`], but `name` is the organization, and there is no common name.
+    pub fn make_without_common_name(
+        &self,
+        name: &str,
+        hosts: &[&str],
+        serial: u64,
+    ) -> (String, String) {
+        self.sign((DnType::OrganizationName, name), hosts, serial)
+    }
+
+    fn sign(&self, (kind, name): (DnType, &str), hosts: &[&str], serial: u64) -> (String, String) {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).expect("hosts have names");
-        params.distinguished_name.push(DnType::CommonName, name);
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(kind, name);
         params.serial_number = Some(SerialNumber::from(serial));
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("is signed");

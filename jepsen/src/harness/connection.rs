@@ -9,8 +9,11 @@ use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, ClientConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
+use tower::util::BoxService;
+
+use crate::client;
 
 /// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -31,12 +34,8 @@ impl MemberAccess {
     pub fn new(address: SocketAddr, tls: Option<Arc<ClientConfig>>) -> MemberAccess {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.expect("an address is a URL's host");
-        let way = tls.clone();
-        let connector = service_fn(move |_| {
-            let way = way.clone();
-            async move { connect(address, way, b"h2").await.map(TokioIo::new) }
-        });
-        MemberAccess { address, tls, channel: endpoint.connect_with_connector_lazy(connector) }
+        let channel = endpoint.connect_with_connector_lazy(connector(address, tls.clone()));
+        MemberAccess { address, tls, channel }
     }
 
     /// The member's address.
@@ -51,6 +50,25 @@ impl MemberAccess {
     pub async fn open(&self) -> io::Result<Box<dyn Stream>> {
         connect(self.address, self.tls.clone(), b"http/1.1").await
     }
+}
+
+/// Connects for gRPC at once. Calls on the channel have the time limit of [`client::channel`].
+pub(super) async fn channel(
+    address: SocketAddr,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Channel, tonic::transport::Error> {
+    let endpoint = client::endpoint(format!("http://{address}"))?;
+    endpoint.connect_with_connector(connector(address, tls)).await
+}
+
+fn connector(
+    address: SocketAddr,
+    tls: Option<Arc<ClientConfig>>,
+) -> BoxService<Uri, TokioIo<Box<dyn Stream>>, io::Error> {
+    BoxService::new(service_fn(move |_| {
+        let tls = tls.clone();
+        async move { connect(address, tls, b"h2").await.map(TokioIo::new) }
+    }))
 }
 
 async fn connect(

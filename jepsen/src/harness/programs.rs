@@ -1,5 +1,6 @@
-//! Builds a real etcd from its Go module, with the small main packages in `jepsen/etcd-peer`.
+//! Finds the programs that the harness runs: Holdfast's binary, and a real etcd.
 //!
+//! etcd is built from its Go module, with the small main packages in `jepsen/etcd-peer`.
 //! This needs Go, and once the module proxy. The checksums are in `go.sum`. The result lies below
 //! `target`, never in the source tree. Without Go there is no etcd, which is reported and not an
 //! error.
@@ -13,6 +14,30 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/etcd-peer");
 
 /// The folder for the binaries.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-peer");
+
+/// The binary of Holdfast that a program uses if its user names none. A program of the profile
+/// `dist` uses the binary beside itself. Any other program uses that of the profile `release`.
+pub fn default_holdfast() -> PathBuf {
+    let beside = std::env::current_exe().map(|own| own.with_file_name("holdfast"));
+    beside.ok().filter(|path| is_dist(path)).unwrap_or_else(|| "target/release/holdfast".into())
+}
+
+/// Checks that Holdfast's binary exists.
+///
+/// # Errors
+/// The binary is missing. The text has the command that builds it.
+pub fn check_built(holdfast: &Path) -> Result<(), String> {
+    if holdfast.exists() {
+        return Ok(());
+    }
+    let profile = if is_dist(holdfast) { "--profile dist" } else { "--release" };
+    let holdfast = holdfast.display();
+    Err(format!("{holdfast} is not there; build it: cargo build {profile} -p holdfast-server"))
+}
+
+fn is_dist(program: &Path) -> bool {
+    program.parent().is_some_and(|folder| folder.ends_with("dist"))
+}
 
 /// Builds etcd. `None` without Go.
 ///

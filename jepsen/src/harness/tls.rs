@@ -18,7 +18,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -26,6 +25,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{
     CipherSuite, ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection,
 };
+
+use super::Authority;
 
 /// The first bytes of an HTTP/2 client: the preface, and a frame of settings without entries.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -54,9 +55,20 @@ impl Tls {
         if let Ok(tls) = Tls::read(there) {
             return Ok(tls);
         }
-        let files = make().map_err(|error| format!("making certificates: {error}"))?;
+        Tls::make(folder, &Authority::new("holdfast"))
+    }
+
+    /// Writes new certificates of this authority into a folder.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub fn make(folder: &Path, authority: &Authority) -> Result<Tls, String> {
+        let there = folder.to_str().ok_or("a folder's name is not text")?;
         fs::create_dir_all(folder).map_err(|error| format!("{there}: {error}"))?;
-        for (name, text) in files {
+        let (own, key) = authority.make("own", &["127.0.0.1"], 1);
+        for (name, text) in
+            [("ca.crt", &authority.certificate), ("own.crt", &own), ("own.key", &key)]
+        {
             let path = folder.join(name);
             fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         }
@@ -92,6 +104,10 @@ impl Tls {
             flags.extend([format!("--{flag}"), file(name), format!("--peer-{flag}"), file(name)]);
         }
         flags
+    }
+
+    pub(super) fn client_config(&self) -> Arc<ClientConfig> {
+        self.client.clone()
     }
 
     /// A new session with the server at an address.
@@ -148,22 +164,6 @@ impl Tls {
         stream.flush()?;
         stream.read_exact(&mut [0; 9])
     }
-}
-
-/// Makes the certificates. Returns the names of the files and their text.
-fn make() -> Result<[(&'static str, String); 3], rcgen::Error> {
-    let key = KeyPair::generate()?;
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, "holdfast-benches");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let authority = params.self_signed(&key)?.pem();
-    let issuer = Issuer::new(params, key);
-    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-    params.distinguished_name.push(DnType::CommonName, "own");
-    let key = KeyPair::generate()?;
-    let own = params.signed_by(&key, &issuer)?.pem();
-    Ok([("ca.crt", authority), ("own.crt", own), ("own.key", key.serialize_pem())])
 }
 
 fn configs(

@@ -3,7 +3,7 @@
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_cli::ctl::commands::mirror::Names;
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use rustix::process::Signal;
 
 use crate::world::{Cluster, Ended, Running};

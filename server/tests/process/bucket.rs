@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
 
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use pb::{ClusterClient, KvClient};
 
 use crate::name_server::NameServer;

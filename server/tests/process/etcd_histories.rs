@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::skipped;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use pb::{KvClient, LeaseClient, WatchClient};

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use holdfast_net::gateway::Route;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use holdfast_jepsen::dice::Dice;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 
 use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 
 use crate::rig::{Server, ctl, has_all, run, util};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use pb::KvClient;
 
 use crate::name_server::NameServer;

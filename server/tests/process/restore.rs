@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use serde_json::Value;
 
 use crate::rig::{Scratch, Server, ctl, layout_of, run, util};

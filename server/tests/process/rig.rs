@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use pb::KvClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 
 use crate::bucket::mock;
 use crate::rig::{Server, binary, run};

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::{rename_file, skipped};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use holdfast_etcdfile::wal::Entry;
 use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, Writer};
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::Member;
+use holdfast_jepsen::member::Member;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::metadata::MetadataValue;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::process::{Layout, Member};
+use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::rename_file;
 
 use super::{await_revision, restored};

@@ -1,0 +1,35 @@
+//! The error of the harness: a text for people, often with lines of a member's log.
+
+use std::fmt;
+use std::path::Path;
+
+/// The reason why the harness could not do something.
+pub struct Error(pub(super) String);
+
+impl Error {
+    /// An error of an operation on a file, a folder or a program.
+    pub(super) fn at(path: &Path, cause: impl fmt::Display) -> Error {
+        Error(format!("{}: {cause}", path.display()))
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Writes the text without escapes, so that a failed `expect` shows the log line by line.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<Error> for String {
+    fn from(error: Error) -> String {
+        error.0
+    }
+}

@@ -1,0 +1,47 @@
+//! The two sides of a comparison, and the settings that their clusters share.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::{Cluster, Error, Folder};
+
+/// The two sides of a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    /// A real etcd.
+    Etcd,
+    /// Holdfast.
+    Holdfast,
+}
+
+impl Side {
+    /// The name in tables.
+    pub fn name(self) -> &'static str {
+        match self {
+            Side::Etcd => "etcd",
+            Side::Holdfast => "holdfast",
+        }
+    }
+
+    /// The text of an error in this side's cluster.
+    pub fn blame(self, error: &Error) -> String {
+        format!("{} {error}", self.name())
+    }
+}
+
+impl Cluster {
+    /// Like [`Cluster::in_folder`], for one side of a comparison. The members log only errors, and
+    /// have a quota of 8 GiB. They run in the current directory, because the user's paths may be
+    /// relative.
+    ///
+    /// # Errors
+    /// As [`Cluster::in_folder`].
+    pub fn for_comparison(binary: &Path, folder: Folder, members: usize) -> Result<Cluster, Error> {
+        let mut cluster = Cluster::in_folder(binary, folder, members)?;
+        let flags = ["--log-level", "error", "--quota-backend-bytes", "8589934592"];
+        cluster.layout.flags = flags.map(str::to_owned).to_vec();
+        cluster.working_dir = ".".into();
+        cluster.patience = Duration::from_secs(120);
+        Ok(cluster)
+    }
+}
