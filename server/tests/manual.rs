@@ -12,9 +12,11 @@
 //! output so far.
 
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use holdfast_jepsen::harness::Folder;
 
 /// Commands and their expected output.
 struct Step {
@@ -118,14 +120,14 @@ fn run(name: &str, mut steps: Vec<Step>) {
             return holdfast_storage::disk::skipped(format!("the manual needs {program}"));
         }
     }
-    let folder = Folder::new(name);
+    let folder = prepare(name);
     let here = here();
     let mut script = here(include_str!("manual/terminal.sh"));
     for step in &mut steps {
         step.commands = here(&step.commands);
         script += &format!("echo '{MARK}'\n{}", step.commands);
     }
-    let said = folder.bash(&script);
+    let said = bash(folder.path(), &script);
     let parts: Vec<&str> = said.split(MARK).skip(1).collect();
     assert_eq!(parts.len(), steps.len(), "each step has run: {said}");
     for (Step { commands, printed, .. }, part) in steps.iter().zip(parts) {
@@ -205,42 +207,31 @@ fn write_etcd(folder: &Path) {
     }
 }
 
-/// The reader's folder. It is removed unless the test has failed.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Folder {
-        let name = format!("manual-{name}-{}", std::process::id());
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        for part in ["here", "bin", "logs"] {
-            std::fs::create_dir_all(path.join(part)).expect("the target folder can be written");
-        }
-        write_etcd(&path);
-        let program = env!("CARGO_BIN_EXE_holdfast");
-        std::os::unix::fs::symlink(program, path.join("bin/holdfast")).expect("it is empty");
-        Folder(path)
+/// Makes the reader's folder. It is removed unless the test has failed.
+fn prepare(name: &str) -> Folder {
+    let folder = Folder::within(env!("CARGO_TARGET_TMPDIR").as_ref(), &format!("manual-{name}"));
+    let folder = folder.expect("the target folder can be written");
+    let path = folder.path();
+    for part in ["here", "bin", "logs"] {
+        std::fs::create_dir_all(path.join(part)).expect("the target folder can be written");
     }
-
-    /// Runs a script. Returns its output.
-    fn bash(&self, script: &str) -> String {
-        let file = self.0.join("script");
-        std::fs::write(&file, script).expect("the folder can be written");
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut bash = Command::new("bash");
-        bash.arg(file).current_dir(self.0.join("here"));
-        bash.env("HOLDFAST", self.0.join("bin/holdfast")).env("LOGS", self.0.join("logs"));
-        bash.env("PATH", format!("{}:{path}", self.0.join("bin").display()));
-        let output = bash.output().expect("bash runs");
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "in {}:\n{said}", self.0.display());
-        said
-    }
+    write_etcd(path);
+    let program = env!("CARGO_BIN_EXE_holdfast");
+    std::os::unix::fs::symlink(program, path.join("bin/holdfast")).expect("it is empty");
+    folder
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            drop(std::fs::remove_dir_all(&self.0));
-        }
-    }
+/// Runs a script. Returns its output.
+fn bash(folder: &Path, script: &str) -> String {
+    let file = folder.join("script");
+    std::fs::write(&file, script).expect("the folder can be written");
+    let path = std::env::var("PATH").unwrap_or_default();
+    let mut bash = Command::new("bash");
+    bash.arg(file).current_dir(folder.join("here"));
+    bash.env("HOLDFAST", folder.join("bin/holdfast")).env("LOGS", folder.join("logs"));
+    bash.env("PATH", format!("{}:{path}", folder.join("bin").display()));
+    let output = bash.output().expect("bash runs");
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "in {}:\n{said}", folder.display());
+    said
 }

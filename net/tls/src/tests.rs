@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -15,29 +15,31 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{Connection, NamedGroup};
+use tempfile::TempDir;
 use x509_parser::asn1_rs::{Any, Class};
 use x509_parser::prelude::FromDer;
 
 use crate::*;
 
 /// A temporary directory for certificates, removed on drop.
-struct Folder(PathBuf);
+struct Folder(TempDir);
 
 impl Folder {
     fn new(name: &str) -> Folder {
-        let name = format!("holdfast-tls-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        drop(fs::remove_dir_all(&path));
-        fs::create_dir_all(&path).expect("a temporary folder can be made");
-        Folder(path)
+        let folder = TempDir::with_prefix(format!("holdfast-tls-{name}-"));
+        Folder(folder.expect("a temporary folder can be made"))
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
     }
 
     fn write(&self, name: &str, text: impl AsRef<[u8]>) {
-        fs::write(self.0.join(name), text).expect("is written");
+        fs::write(self.path().join(name), text).expect("is written");
     }
 
     fn options(&self) -> TlsOptions {
-        let path = |name: &str| self.0.join(name);
+        let path = |name: &str| self.path().join(name);
         TlsOptions {
             side: Side::Clients,
             own: Some(KeyFiles { certificate: path("a.crt"), key: path("a.key") }),
@@ -54,13 +56,7 @@ impl Folder {
     }
 
     fn open(&self, options: TlsOptions) -> Result<Arc<Credentials>, String> {
-        Credentials::open(options, &self.0, &["127.0.0.1".to_owned()])
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
+        Credentials::open(options, self.path(), &["127.0.0.1".to_owned()])
     }
 }
 
@@ -77,8 +73,8 @@ fn counts(credentials: &Credentials) -> (u64, u64, bool) {
 #[test]
 fn a_rotation_is_taken_when_it_is_whole() {
     let (folder, authority) = (Folder::new("rotation"), Authority::new("ca"));
-    authority.write(&folder.0.join("ca.crt"));
-    let old = authority.issue(&folder.0, "a", &["a"]);
+    authority.write(&folder.path().join("ca.crt"));
+    let old = authority.issue(folder.path(), "a", &["a"]);
     let (new, new_key) = authority.make("a", &["a"], 8);
     let credentials = folder.open(folder.options()).expect("the files are good");
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 0, false)));
@@ -102,8 +98,8 @@ fn a_rotation_is_taken_when_it_is_whole() {
 #[test]
 fn files_are_read_again_after_an_error_that_passes() {
     let (folder, authority) = (Folder::new("passing"), Authority::new("ca"));
-    authority.write(&folder.0.join("ca.crt"));
-    authority.issue(&folder.0, "a", &["a"]);
+    authority.write(&folder.path().join("ca.crt"));
+    authority.issue(folder.path(), "a", &["a"]);
     let credentials = folder.open(folder.options()).expect("the files are good");
     let (new, new_key) = authority.make("a", &["a"], 8);
     folder.write("a.crt", new);
@@ -139,7 +135,8 @@ fn what_files_hold_is_checked_at_the_start() {
     ] {
         good.iter().for_each(|(name, text)| folder.write(name, text));
         folder.write("list.crl", authority.revoke(9));
-        let options = TlsOptions { revoked: Some(folder.0.join("list.crl")), ..folder.options() };
+        let options =
+            TlsOptions { revoked: Some(folder.path().join("list.crl")), ..folder.options() };
         assert!(folder.open(options.clone()).is_ok());
         folder.write(name, text);
         let error = folder.open(options).err().unwrap_or_default();
@@ -195,10 +192,10 @@ fn a_forged_signature_of_the_curve_p521_is_refused() {
 #[test]
 fn all_lists_of_revoked_certificates_in_a_file_count() {
     let (folder, authority) = (Folder::new("lists"), Authority::new("ca"));
-    authority.write(&folder.0.join("ca.crt"));
-    let files = authority.issue(&folder.0, "a", &["a"]);
+    authority.write(&folder.path().join("ca.crt"));
+    let files = authority.issue(folder.path(), "a", &["a"]);
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
-    let options = TlsOptions { revoked: Some(folder.0.join("list.crl")), ..peers };
+    let options = TlsOptions { revoked: Some(folder.path().join("list.crl")), ..peers };
     let lists = [5, 6].map(|serial| authority.revoke(serial));
     folder.write("list.crl", lists.concat());
     let error = folder.open(options.clone()).err().unwrap_or_default();
@@ -217,8 +214,8 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
 #[test]
 fn a_trusted_certificate_can_be_shown_for_its_purposes_only() {
     let (folder, authority) = (Folder::new("purposes"), Authority::new("ca"));
-    authority.issue(&folder.0, "a", &["a"]);
-    let files = authority.issue(&folder.0, "own", &["own"]);
+    authority.issue(folder.path(), "a", &["a"]);
+    let files = authority.issue(folder.path(), "own", &["own"]);
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let own = Some(KeyFiles { certificate: files.certificate, key: files.key });
     for (usages, for_servers, for_clients) in [
@@ -246,15 +243,15 @@ fn a_trusted_certificate_can_be_shown_for_its_purposes_only() {
 #[test]
 fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
     let (folder, authority) = (Folder::new("nobody"), Authority::new("ca"));
-    authority.issue(&folder.0, "a", &["a"]);
-    authority.write(&folder.0.join("ca.crt"));
+    authority.issue(folder.path(), "a", &["a"]);
+    authority.write(&folder.path().join("ca.crt"));
     let [user, other] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let params = CertificateParams::new(["user".to_owned()]).expect("this is a name");
     let own = params.self_signed(&user).expect("signs itself").pem();
     let forged = params.signed_by(&other, &Issuer::from_params(&params, &user));
     let forged = forged.expect("is signed").pem();
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
-    let path = |name: &str| folder.0.join(name);
+    let path = |name: &str| folder.path().join(name);
     let outgoing = Some(KeyFiles { certificate: path("out.crt"), key: path("out.key") });
     for trusted in [own.clone(), [&authority.certificate[..], &own].concat()] {
         folder.write("trusted.crt", &trusted);
@@ -275,7 +272,7 @@ fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
 #[test]
 fn an_authority_that_has_ended_lets_nobody_in() {
     let (folder, authority) = (Folder::new("ended"), Authority::new("ca"));
-    authority.issue(&folder.0, "a", &["a"]);
+    authority.issue(folder.path(), "a", &["a"]);
     let [signer, own] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -288,7 +285,7 @@ fn an_authority_that_has_ended_lets_nobody_in() {
     folder.write("own.key", own.serialize_pem());
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let server = folder.open(peers.clone()).expect("the files are good");
-    let path = |name: &str| folder.0.join(name);
+    let path = |name: &str| folder.path().join(name);
     let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
     let client = folder.open(TlsOptions { outgoing, ..peers }).expect("the files are good");
     while shake(&client, &server, "a").is_ok() {
@@ -301,7 +298,7 @@ fn an_authority_that_has_ended_lets_nobody_in() {
 #[test]
 fn clients_can_show_certificates_of_forms_that_rustls_refuses() {
     let (folder, authority) = (Folder::new("forms"), Authority::new("ca"));
-    authority.issue(&folder.0, "a", &["a"]);
+    authority.issue(folder.path(), "a", &["a"]);
     let [signer, own, other] = [(); 3].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -313,7 +310,7 @@ fn clients_can_show_certificates_of_forms_that_rustls_refuses() {
     let [old, forged] = [&signer, &own].map(|signer| of_version_1(signed.der(), signer));
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let server = folder.open(peers.clone()).expect("the files are good");
-    let path = |name: &str| folder.0.join(name);
+    let path = |name: &str| folder.path().join(name);
     let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
     for version in ["TLS1.2", "TLS1.3"] {
         let protocol = Protocol::parse(version, version, "", &mut Vec::new()).expect("it is known");
@@ -403,9 +400,9 @@ fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
 #[test]
 fn a_member_connects_only_to_members_with_an_allowed_name() {
     let (folder, authority) = (Folder::new("allowed"), Authority::new("ca"));
-    authority.write(&folder.0.join("ca.crt"));
-    authority.issue(&folder.0, "a", &["a"]);
-    let b = authority.issue(&folder.0, "b", &["host"]);
+    authority.write(&folder.path().join("ca.crt"));
+    authority.issue(folder.path(), "a", &["a"]);
+    let b = authority.issue(folder.path(), "b", &["host"]);
     let a = TlsOptions { side: Side::Peers, ..folder.options() };
     let b = KeyFiles { certificate: b.certificate, key: b.key };
     let b = folder.open(TlsOptions { own: Some(b), ..a.clone() }).expect("the files are good");
@@ -425,7 +422,7 @@ fn a_member_connects_only_to_members_with_an_allowed_name() {
 #[test]
 fn keys_are_exchanged_with_x25519_if_the_client_can() {
     let (folder, authority) = (Folder::new("groups"), Authority::new("ca"));
-    authority.issue(&folder.0, "a", &["a"]);
+    authority.issue(folder.path(), "a", &["a"]);
     let options = TlsOptions { trusted_ca: None, cert_auth: false, ..folder.options() };
     let credentials = folder.open(options).expect("the files are good");
     let mut roots = rustls::RootCertStore::empty();
@@ -473,7 +470,7 @@ fn a_certificate_of_its_own_is_made_once() {
     folder.write("fixtures/client/cert.pem", "");
     let third = folder.open(options).expect("both files are made anew");
     assert_ne!(before, serial(&third));
-    let files = fs::read_dir(folder.0.join("fixtures/client")).expect("it is there");
+    let files = fs::read_dir(folder.path().join("fixtures/client")).expect("it is there");
     let names: BTreeSet<_> = files.map(|file| file.expect("is read").file_name()).collect();
     assert_eq!(names, BTreeSet::from(["cert.pem", "key.pem"].map(OsString::from)));
 }

@@ -7,7 +7,7 @@ use crate::world::{Cluster, Ended, ctl, ctl_with};
 
 /// Runs the client with arguments of any bytes.
 fn on(cluster: &Cluster, args: &[&[u8]], input: &[u8]) -> Ended {
-    let url = cluster.layout.client_url(0);
+    let url = cluster.members.client_url(0);
     ctl(&[&[b"--endpoints".as_slice(), url.as_bytes()], args].concat(), input)
 }
 
@@ -85,7 +85,7 @@ fn mistakes_are_found_before_anybody_is_asked() {
 fn the_environment_is_bytes_too() {
     let cluster = Cluster::start("variables", 1);
     on(&cluster, &[b"put", b"\xff\xfe", b"1"], b"");
-    let url = cluster.layout.client_url(0);
+    let url = cluster.members.client_url(0);
     let args = ["--endpoints", &url, "watch", "--rev=1", "--", "sh", "-c", "exit 3"];
     let ended = ctl_with(("ETCDCTL_WATCH_KEY", b"\xff\xfe"), &args);
     assert_eq!((ended.code, ended.out.as_slice()), (1, b"PUT\n\xff\xfe\n1\n".as_slice()));
@@ -176,7 +176,7 @@ fn it_ends_with_who_reads_its_output() {
     on(&cluster, &[b"put", b"k"], &[b'x'; 500_000]);
     let script = "(\"$0\" ctl --endpoints \"$1\" get k; echo $? >&2) | head -c 3";
     let binary = env!("CARGO_BIN_EXE_holdfast");
-    let url = cluster.layout.client_url(0);
+    let url = cluster.members.client_url(0);
     let piped = Command::new("sh")
         .args(["-c", script, binary, &url])
         .stdin(Stdio::null())

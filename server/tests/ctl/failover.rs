@@ -43,7 +43,7 @@ fn a_watch_goes_on_with_another_member() {
 #[test]
 fn a_lock_outlives_its_holders_member() {
     let mut cluster = Cluster::start("lock", 3);
-    let done = cluster.dir.join("done");
+    let done = cluster.members.layout.dir.join("done");
     let script = "echo held $ETCD_LOCK_KEY; \
                   while [ ! -e $0 ] && kill -0 $PPID; do sleep 0.05; done; echo done";
     let done_path = done.to_str().expect("a path of this test");
@@ -92,7 +92,7 @@ fn a_lease_is_kept_alive_when_its_member_stops_answering() {
     let line = format!("lease {id} keepalived with TTL(6)");
     assert_eq!(keeper.line(), line);
     // The stopped member's connection stays open, and its port accepts new ones.
-    cluster.members[0].as_ref().expect("it runs").pause();
+    cluster.members.process(0).expect("it runs").pause();
     assert_eq!(keeper.lines(4), vec![line; 4]);
     cluster.ctl(&["lease", "revoke", &id], "");
     let ended = keeper.end();
@@ -119,7 +119,7 @@ fn an_endpoint_that_never_answers_holds_up_nothing() {
     // The system accepts connections for this listener, but nobody reads from them.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let silent = silent.local_addr().expect("it is bound").to_string();
-    let endpoints = format!("{silent},{}", cluster.layout.client_url(0));
+    let endpoints = format!("{silent},{}", cluster.members.client_url(0));
     let with = |args: &[&str]| ctl(&[&["--endpoints", &endpoints], args].concat(), b"");
     assert_eq!(with(&["put", "a", "1"]).text(), "OK\n");
     assert_eq!(with(&["get", "a", "--stream"]).text(), "a\n1\n");
@@ -169,7 +169,7 @@ fn read_request(mut stream: TcpStream, count: &AtomicUsize) -> Option<()> {
 fn a_write_whose_fate_is_unknown_is_not_repeated() {
     let cluster = Cluster::start("fate", 1);
     let (address, requests) = hangs_up();
-    let endpoints = format!("{address},{}", cluster.layout.client_url(0));
+    let endpoints = format!("{address},{}", cluster.members.client_url(0));
     let with = |args: &[&str]| ctl(&[&["--endpoints", &endpoints], args].concat(), b"");
     for write in [&["put", "a", "1"][..], &["del", "a"], &["compaction", "1"]] {
         requests.store(0, Ordering::SeqCst);

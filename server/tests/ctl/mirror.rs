@@ -3,20 +3,19 @@
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_cli::ctl::commands::mirror::Names;
-use holdfast_jepsen::member::Member;
 use rustix::process::Signal;
 
 use crate::world::{Cluster, Ended, Running};
 
 /// Starts a mirror from the first cluster to the second one.
 fn start(source: &Cluster, destination: &Cluster, flags: &[&str]) -> Running {
-    let url = destination.layout.client_url(0);
+    let url = destination.members.client_url(0);
     source.start_ctl(0, &[&["make-mirror", &url], flags].concat())
 }
 
 fn restart(cluster: &mut Cluster) {
     cluster.kill(0);
-    cluster.members[0] = Some(Member::start(&cluster.layout, 0).expect("the binary runs"));
+    cluster.members.start(0).expect("the binary runs");
     cluster.wait_for_leader();
 }
 

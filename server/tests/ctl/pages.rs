@@ -1,7 +1,6 @@
 //! Tests of the help pages and completions: they contain each command with its flags.
 
 use std::io::ErrorKind;
-use std::path::Path;
 use std::process::Command;
 
 use holdfast_cli::ctl::command_line;
@@ -74,7 +73,8 @@ fn bash_completes_commands_flags_and_values() {
     let script = script
         + "\nCOMP_WORDS=(\"$@\"); COMP_CWORD=$(($# - 1))\n\
            _etcdctl etcdctl \"${!#}\" \"${COMP_WORDS[COMP_CWORD - 1]}\"; echo \"${COMPREPLY[*]}\"";
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("completion.bash");
+    let folder = crate::world::folder("completion");
+    let file = folder.path().join("completion.bash");
     std::fs::write(&file, script).expect("the folder of tests");
     let completed = |words: &str| -> std::io::Result<String> {
         let output = Command::new("bash").arg(&file).args(words.split(' ')).output()?;

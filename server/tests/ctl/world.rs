@@ -11,53 +11,44 @@ use std::ffi::OsStr;
 use std::fmt::{self, Debug, Formatter};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::{self, Folder};
 use rustix::process::{Pid, Signal, kill_process};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The members of a cluster.
+/// The harness's cluster, with the client as its user.
 pub struct Cluster {
-    pub layout: Layout,
-    pub members: Vec<Option<Member>>,
-    pub dir: PathBuf,
+    pub members: harness::Cluster,
 }
 
 impl Cluster {
     /// Starts the members, and waits until each serves clients.
-    pub fn start(name: &str, members: usize) -> Cluster {
-        let name = format!("ctl-{name}-{}", std::process::id());
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        drop(std::fs::remove_dir_all(&dir));
-        let binary = Path::new(env!("CARGO_BIN_EXE_holdfast"));
-        let mut layout = Layout::local(binary, &dir, members).expect("ports are free");
-        layout.flags =
+    pub fn start(name: &str, size: usize) -> Cluster {
+        let members = harness::Cluster::in_folder(CLIENT[0].as_ref(), folder(name), size);
+        let mut members = members.expect("ports are free");
+        members.layout.flags =
             ["--bcrypt-cost=4", "--experimental-edge-threads=1"].map(String::from).to_vec();
-        let all = 0..members;
-        let all = all.map(|at| Some(Member::start(&layout, at).expect("the binary runs")));
-        let cluster = Cluster { members: all.collect(), layout, dir };
-        let start = Instant::now();
-        while cluster.ctl(&["endpoint", "health"], "").code != 0 {
-            assert!(start.elapsed() < PATIENCE, "{}", cluster.layout.last_lines(0, 50));
-        }
+        members.start_missing().expect("the binary runs");
+        let mut cluster = Cluster { members };
+        let health = ["--endpoints", &cluster.endpoints_from(0), "endpoint", "health"];
+        let is_healthy = || (ctl(&health, b"").code == 0).then_some(());
+        cluster.members.blocking_wait_until(0, is_healthy).expect("they serve");
         cluster
     }
 
     /// All endpoints, this member's first.
     pub fn endpoints_from(&self, first: usize) -> String {
-        let count = self.members.len();
-        let urls = (0..count).map(|step| self.layout.client_url((first + step) % count));
-        urls.collect::<Vec<_>>().join(",")
+        let addresses = self.members.client_addresses(first).into_iter();
+        addresses.map(|address| format!("http://{address}")).collect::<Vec<_>>().join(",")
     }
 
     /// Kills a member, as `kill -9` does.
     pub fn kill(&mut self, at: usize) {
-        self.members[at].take().expect("it runs").kill();
+        self.members.kill(at).expect("it runs");
     }
 
     /// Waits until the remaining members can commit again.
@@ -82,7 +73,7 @@ impl Cluster {
 
     /// Runs the client with all endpoints, the last member's first, and waits for its end.
     pub fn ctl(&self, args: &[&str], input: &str) -> Ended {
-        let endpoints = self.endpoints_from(self.members.len() - 1);
+        let endpoints = self.endpoints_from(self.members.size() - 1);
         let args = [&["--endpoints", &endpoints], args].concat();
         ctl(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), input.as_bytes())
     }
@@ -93,13 +84,10 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.members.clear();
-        if !std::thread::panicking() {
-            drop(std::fs::remove_dir_all(&self.dir));
-        }
-    }
+/// A new folder. It is removed when it is dropped, unless the test has failed.
+pub fn folder(name: &str) -> Folder {
+    let folder = Folder::within(env!("CARGO_TARGET_TMPDIR").as_ref(), &format!("ctl-{name}"));
+    folder.expect("the target folder can be written")
 }
 
 /// The exit code and the output of a client that has ended.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_archive::time::Time;
 use serde_json::Value;
 
-use crate::rig::{Scratch, Server, ctl, has_all, http_get, run, util};
+use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
 
 mod queue;
 
@@ -45,8 +45,8 @@ async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
 
 #[tokio::test]
 async fn every_revision_can_be_restored() {
-    let place = Scratch::new("archive");
-    let url = place.0.join("objects").to_string_lossy().into_owned();
+    let place = scratch("archive");
+    let url = place.path().join("objects").to_string_lossy().into_owned();
     let mut server = Server::start("archive-source", &["--experimental-archive-url", &url]).await;
     ctl(&server, &["lease", "grant", "5000"]);
     let leases = ctl(&server, &["lease", "list"]);
@@ -80,11 +80,17 @@ async fn every_revision_can_be_restored() {
     let newest = restored("archive-newest", &from, &[]).await;
     assert_eq!(keys(&newest, &[]), keys(&server, &[]));
 
-    let proof =
-        util(&["snapshot", "verify", "--from", &url, "--work-dir", &place.0.to_string_lossy()]);
+    let proof = util(&[
+        "snapshot",
+        "verify",
+        "--from",
+        &url,
+        "--work-dir",
+        &place.path().to_string_lossy(),
+    ]);
     assert!(proof.contains("whole, up to revision 6"), "{proof}");
-    assert_eq!(fs::read_dir(&place.0).expect("it is there").count(), 1, "nothing else is left");
-    let unused = format!("--data-dir={}", place.0.join("unused").display());
+    assert_eq!(fs::read_dir(place.path()).expect("it is there").count(), 1, "nothing else is left");
+    let unused = format!("--data-dir={}", place.path().join("unused").display());
     let (succeeded, refused) =
         run("util", &["snapshot", "restore", "--from", &url, "--to-revision=99", &unused]);
     assert!(!succeeded && refused.contains("ends with revision 6"), "{refused}");
@@ -102,8 +108,8 @@ fn moment() -> String {
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "no power fails here")]
 async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
-    let place = Scratch::new("archive-times");
-    let (url, away) = (place.0.join("objects"), place.0.join("away"));
+    let place = scratch("archive-times");
+    let (url, away) = (place.path().join("objects"), place.path().join("away"));
     let from = ["--from", &url.to_string_lossy()];
     let mut server = Server::start("archive-dated", &["--experimental-archive-url", from[1]]).await;
     ctl(&server, &["put", "a", "1"]);
@@ -118,7 +124,7 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
     fs::remove_file(&url).expect("it is ours");
     fs::rename(&away, &url).expect("it is ours");
     let restore = |name: &str, moment: &[&str]| {
-        let folder = place.0.join(name).to_string_lossy().into_owned();
+        let folder = place.path().join(name).to_string_lossy().into_owned();
         run("util", &[&["snapshot", "restore", "--data-dir", &folder], &from[..], moment].concat())
     };
     let (succeeded, refused) = restore("past-the-end", &["--to-time", &after]);
@@ -140,8 +146,8 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
 /// with the old one.
 #[tokio::test]
 async fn a_restored_cluster_goes_on_with_its_archive() {
-    let place = Scratch::new("archive-again");
-    let url = place.0.join("objects").to_string_lossy().into_owned();
+    let place = scratch("archive-again");
+    let url = place.path().join("objects").to_string_lossy().into_owned();
     let mut server = Server::start("archive-restored", &["--experimental-archive-url", &url]).await;
     // An archive begins with the revision at which the member has written its first snapshot.
     await_revision(&["--from", &url], 1);
@@ -179,7 +185,7 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     let members = [&members[..], &["--initial-advertise-peer-urls", "http://127.0.0.1:1"]].concat();
     let (succeeded, refused) = run("util", &[&restore[..], &members].concat());
     assert!(!succeeded && refused.contains("--bump-revision 2000000000"), "{refused}");
-    let work = place.0.to_string_lossy();
+    let work = place.path().to_string_lossy();
     let proof = util(&["snapshot", "verify", "--all", "--from", &url, "--work-dir", &work]);
     has_all(&proof, &["timeline 1:", "whole, up to revision 4\n", "up to revision 1000000003\n"]);
 }
@@ -189,8 +195,8 @@ const SECRET: &str = "AGE-SECRET-KEY-1WDCLEQ4FJ50EGGZYGKDMGKPLJSTKQ7VNNDXU3U2ZMV
 
 #[tokio::test]
 async fn an_encrypted_archive_needs_its_key() {
-    let place = Scratch::new("archive-encrypted");
-    let path = |name: &str| place.0.join(name).to_string_lossy().into_owned();
+    let place = scratch("archive-encrypted");
+    let path = |name: &str| place.path().join(name).to_string_lossy().into_owned();
     let (url, key) = (path("objects"), path("key"));
     fs::write(&key, SECRET).expect("is written");
     let flags = ["--experimental-archive-url", &url, "--experimental-archive-keys", &key];
@@ -223,8 +229,8 @@ async fn an_encrypted_archive_needs_its_key() {
 /// the archive's directory.
 #[tokio::test]
 async fn a_member_serves_while_its_archive_fails() {
-    let place = Scratch::new("archive-failing");
-    let url = place.0.join("objects");
+    let place = scratch("archive-failing");
+    let url = place.path().join("objects");
     let flags = ["--experimental-archive-url", &url.to_string_lossy()];
     let mut server = Server::start("archive-no-place", &flags).await;
     await_revision(&["--from", flags[1]], 1);

@@ -9,12 +9,12 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
 
-use holdfast_jepsen::member::Member;
+use holdfast_jepsen::harness::Folder;
 use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::rig::{Scratch, Server, binary, ctl};
+use crate::rig::{Server, binary, ctl, scratch};
 use mock::{EMPTY, answer, header};
 
 /// The error of a tool that has listed an empty bucket.
@@ -42,9 +42,9 @@ fn empty_bucket() -> String {
 }
 
 /// A server's configuration for TLS, and the path of its certificate in `folder`.
-fn certificate(folder: &Scratch) -> (Arc<ServerConfig>, String) {
+fn certificate(folder: &Folder) -> (Arc<ServerConfig>, String) {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("it signs");
-    let path = folder.0.join("ca.pem");
+    let path = folder.path().join("ca.pem");
     std::fs::write(&path, made.cert.pem()).expect("it is ours");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
     let config = ServerConfig::builder_with_provider(Protocol::default().provider());
@@ -95,7 +95,7 @@ async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
     let mut command = Command::new(binary());
     let variables = mock::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
     command.args(server.layout.arguments(0)).env_clear().envs(variables);
-    server.member = Some(Member::start_as(&server.layout, 0, &mut command).expect("it runs"));
+    server.start_as(0, &mut command);
     server.says("AWS_REGION has a line end").await;
     server.answers().await;
     assert_eq!(ctl(&server, &["put", "a", "1"]), "OK\n");
@@ -103,20 +103,24 @@ async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
 
 #[test]
 fn variables_name_the_trusted_certificates() {
-    let folder = Scratch::new("bucket-tls");
+    let folder = scratch("bucket-tls");
     let (config, file) = certificate(&folder);
     let address = mock::accept(move |stream| answer_with_tls(&config, stream));
     let endpoint = format!("https://{address}");
     assert!(!list(&endpoint, &[]).contains(REACHED), "the certificate is unknown");
     expect(&endpoint, &[("AWS_CA_BUNDLE", &file)], REACHED);
-    expect(&endpoint, &[("SSL_CERT_DIR", &format!("/no/such:{}", folder.0.display()))], REACHED);
+    expect(
+        &endpoint,
+        &[("SSL_CERT_DIR", &format!("/no/such:{}", folder.path().display()))],
+        REACHED,
+    );
     expect(&address, &[("SSL_CERT_FILE", &file)], REACHED);
     expect(&endpoint, &[("AWS_CA_BUNDLE", "/no/such.pem")], "AWS_CA_BUNDLE /no/such.pem");
 }
 
 #[test]
 fn variables_name_a_proxy() {
-    let folder = Scratch::new("bucket-proxy");
+    let folder = scratch("bucket-proxy");
     let (config, file) = certificate(&folder);
     let store = mock::serve(|head, it| answer(head, it, 400, "<Error><Code>Direct</Code></Error>"));
     let (plain, secure) = (format!("http://{store}"), format!("https://{store}"));

@@ -1,18 +1,13 @@
 //! Tests of how the members of a new cluster, and clients, find each other: by SRV records, and by
 //! another cluster that members register with.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
-
 use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
 use pb::{ClusterClient, KvClient};
 
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, has_all, layout_of, put, says};
+use crate::rig::{Cluster, Server, has_all, put};
 
 #[tokio::test]
 async fn a_domain_names_its_clients_endpoints() {
@@ -49,61 +44,26 @@ async fn a_long_answer_comes_by_tcp() {
     assert_eq!(found.map(|found| found.len()), Ok(200));
 }
 
-const PATIENCE: Duration = Duration::from_secs(40);
-
-/// Members whose flags do not list the initial cluster.
-struct Cluster {
-    layout: Layout,
-    members: Vec<Option<Member>>,
-    _scratch: Scratch,
+/// Starts a member whose flags do not list the initial cluster.
+fn start(cluster: &mut Cluster, at: usize, flags: &[&str], name_server: Option<&NameServer>) {
+    let mut command = cluster.command(at);
+    // An empty list counts as none.
+    command.arg("--initial-cluster=").args(flags);
+    if let Some(server) = name_server {
+        command.env(NAME_SERVER, server.address.to_string());
+    }
+    cluster.start_as(at, &mut command);
 }
 
-impl Cluster {
-    fn prepare(name: &str, count: usize) -> Cluster {
-        let scratch = Scratch::new(name);
-        let layout = layout_of(&scratch, count);
-        let members = (0..count).map(|_| None).collect();
-        Cluster { layout, members, _scratch: scratch }
-    }
-
-    fn start(&mut self, at: usize, flags: &[&str], name_server: Option<&NameServer>) {
-        self.members[at] = None;
-        let mut command = Command::new(&self.layout.binary);
-        // An empty list counts as none.
-        command.args(self.layout.arguments(at)).arg("--initial-cluster=").args(flags);
-        if let Some(server) = name_server {
-            command.env(NAME_SERVER, server.address.to_string());
-        }
-        let member = Member::start_as(&self.layout, at, &mut command);
-        self.members[at] = Some(member.expect("the binary runs"));
-    }
-
-    /// The output of a member that refuses to start.
-    fn refuses(&mut self, at: usize) -> String {
-        let status = self.members[at].as_mut().expect("it was started").wait(PATIENCE);
-        let said = self.layout.last_lines(at, 100);
-        assert_eq!(status.and_then(|status| status.code()), Some(1), "{said}");
-        said
-    }
-
-    /// Writes through a member. Returns the names of all members.
-    async fn names(&self, at: usize) -> Vec<String> {
-        let start = Instant::now();
-        let channel = loop {
-            match client::channel(&self.layout.client_url(at)).await {
-                Ok(channel) => break channel,
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-            let said = self.layout.last_lines(at, 20);
-            assert!(start.elapsed() < PATIENCE, "{at} does not listen: {said}");
-        };
-        KvClient::new(channel.clone()).put(put("a", "1")).await.expect("there is a quorum");
-        let list = ClusterClient::new(channel).member_list(pb::MemberListRequest::default()).await;
-        let list = list.expect("it knows its cluster").into_inner().members;
-        let mut names: Vec<String> = list.into_iter().map(|member| member.name).collect();
-        names.sort();
-        names
-    }
+/// Writes through a member. Returns the names of all members.
+async fn names(cluster: &Cluster, at: usize) -> Vec<String> {
+    let channel = cluster.channel(at).await;
+    KvClient::new(channel.clone()).put(put("a", "1")).await.expect("there is a quorum");
+    let list = ClusterClient::new(channel).member_list(pb::MemberListRequest::default()).await;
+    let list = list.expect("it knows its cluster").into_inner().members;
+    let mut names: Vec<String> = list.into_iter().map(|member| member.name).collect();
+    names.sort();
+    names
 }
 
 #[tokio::test]
@@ -116,12 +76,12 @@ async fn members_find_each_other_by_srv_records() {
         (service, 0, 0, ports[1], "localhost"),
     ]);
     let flags = ["--discovery-srv=one.test", "--discovery-srv-name=prod"];
-    cluster.start(0, &flags, Some(&server));
-    cluster.start(1, &flags, Some(&server));
-    assert_eq!(cluster.names(1).await, ["m1", "m2"]);
-    cluster.start(2, &flags, Some(&server));
+    start(&mut cluster, 0, &flags, Some(&server));
+    start(&mut cluster, 1, &flags, Some(&server));
+    assert_eq!(names(&cluster, 1).await, ["m1", "m2"]);
+    start(&mut cluster, 2, &flags, Some(&server));
     has_all(
-        &cluster.refuses(2),
+        &cluster.ends(2, 1),
         &["cannot find local etcd member \\\"m3\\\" in SRV records", "0=http://localhost:"],
     );
 }
@@ -136,21 +96,21 @@ async fn members_find_each_other_through_another_cluster() {
     let endpoints = format!("--discovery-endpoints={url}");
     let flags = ["--discovery-token=abc", &endpoints, "--discovery-request-timeout=500ms"];
     let mut cluster = Cluster::prepare("by-registry", 3);
-    cluster.start(0, &flags, None);
-    says(&cluster.layout, 0, "the discovery service is asked again").await;
+    start(&mut cluster, 0, &flags, None);
+    cluster.says(0, "the discovery service is asked again").await;
     service.restart().await;
-    says(&cluster.layout, 0, "waiting for peers from discovery service").await;
+    cluster.says(0, "waiting for peers from discovery service").await;
     // The member has no data yet, so it registers again.
-    cluster.start(0, &flags, None);
-    cluster.start(1, &flags, None);
-    assert_eq!(cluster.names(0).await, ["m1", "m2"]);
-    cluster.start(2, &flags, None);
-    has_all(&cluster.refuses(2), &["discovery: cluster is full: 2 members have registered"]);
+    start(&mut cluster, 0, &flags, None);
+    start(&mut cluster, 1, &flags, None);
+    assert_eq!(names(&cluster, 0).await, ["m1", "m2"]);
+    start(&mut cluster, 2, &flags, None);
+    has_all(&cluster.ends(2, 1), &["discovery: cluster is full: 2 members have registered"]);
     let unknown = ["--discovery-token=other", &endpoints];
-    cluster.start(2, &unknown, None);
-    has_all(&cluster.refuses(2), &["size key not found", "/_etcd/registry/other/_config/size 3"]);
+    start(&mut cluster, 2, &unknown, None);
+    has_all(&cluster.ends(2, 1), &["size key not found", "/_etcd/registry/other/_config/size 3"]);
     // A member with data does not ask the service.
     service.kill();
-    cluster.start(0, &flags, None);
-    assert_eq!(cluster.names(0).await, ["m1", "m2"]);
+    start(&mut cluster, 0, &flags, None);
+    assert_eq!(names(&cluster, 0).await, ["m1", "m2"]);
 }

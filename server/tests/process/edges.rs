@@ -280,7 +280,7 @@ async fn all_threads_drain_when_the_member_stops() {
     for channel in &channels {
         watching.push(Watching::open(channel.clone(), watch("a", 0)).await.0);
     }
-    server.member.as_ref().expect("it runs").terminate();
+    server.terminate();
     for watching in &mut watching {
         let ended = tokio::time::timeout(PATIENCE, watching.responses.message()).await;
         let status = ended.expect("in time").expect_err("the stream ends with a status");
@@ -290,7 +290,7 @@ async fn all_threads_drain_when_the_member_stops() {
     drop((watching, channels));
     let start = Instant::now();
     let ended = loop {
-        if let Some(status) = server.member.as_mut().expect("it was started").ended() {
+        if let Some(status) = server.exit_status(0) {
             break status;
         }
         assert!(start.elapsed() < PATIENCE, "it does not end");

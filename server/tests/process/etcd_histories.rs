@@ -23,7 +23,6 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::skipped;
 use serde_json::{Value, json};
 
@@ -124,8 +123,8 @@ impl Case {
         self.tells_v2_keys(name, &util(&["snapshot", "restore", from, "--data-dir", to]));
         self.is_served(name, &mut restored);
 
-        server.layout.flags = vec![format!("--name={}", self.name)];
-        server.layout.flags.push(format!("--initial-cluster={}={}", self.name, peer_url(&server)));
+        let alone = format!("--initial-cluster={}={}", self.name, server.peer_url(0));
+        server.layout.flags = vec![format!("--name={}", self.name), alone];
         if self.members.len() > 1 {
             let advice = server.refuses();
             has_all(&advice, &[&format!("an etcd with {} members", self.members.len())]);
@@ -147,15 +146,9 @@ impl Case {
 
     /// Starts a member, and compares its answers with etcd's.
     fn is_served(&self, name: &str, server: &mut Server) -> Gateway {
-        server.member = None;
-        server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
-        let (port, mut member) = (server.layout.ports[0].0, server.member.take());
-        let root = gateway::until("Holdfast serves", || {
-            let ended = member.as_mut().and_then(Member::ended);
-            assert!(ended.is_none(), "{name}: {}", server.said());
-            Gateway::serving(port)
-        });
-        server.member = member;
+        server.launch();
+        let port = server.layout.ports[0].0;
+        let root = server.blocking_wait_until(0, || Gateway::serving(port)).expect(name);
         let found = answers::all(&root);
         for (question, wanted) in self.answers.as_object().expect("answers have names") {
             assert_eq!(&found[question], wanted, "{name}: {question}; etcd is on the right");
@@ -192,8 +185,4 @@ impl Case {
             v2_keys: case["v2_keys"].as_u64().expect("is a number"),
         }
     }
-}
-
-fn peer_url(server: &Server) -> String {
-    format!("http://127.0.0.1:{}", server.layout.ports[0].1)
 }

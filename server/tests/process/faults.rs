@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::Signal;
 use holdfast_storage::disk::skipped;
 use tonic::Code;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, binary, delete, get, has_all, put, range, says};
+use crate::rig::{Cluster, Server, delete, get, has_all, put, range};
 
 /// The size of a block of the log. Batches begin at its multiples.
 const BLOCK: usize = 4096;
@@ -152,19 +152,17 @@ async fn a_torn_last_batch_is_cut_loudly() {
 #[tokio::test]
 async fn a_directory_has_one_user() {
     let mut server = Server::start("one-user", &[]).await;
-    let scratch = Scratch::new("one-user-second");
-    let mut second = Layout::local(binary(), &scratch.0, 1).expect("ports are free");
     let data = server.layout.data_dir(0).display().to_string();
-    second.flags = vec!["--data-dir".to_owned(), data];
-    let mut other = Member::start(&second, 0).expect("the binary runs");
-    let said = says(&second, 0, "waiting for the data directory").await;
-    let data = server.layout.data_dir(0).display().to_string();
+    let mut second = Cluster::with_flags("one-user-second", 1, &["--data-dir", &data]);
+    second.start(0);
+    let said = second.says(0, "waiting for the data directory").await;
     has_all(&said, &[&data, "in use by another process"]);
-    other.terminate();
-    let status = other.wait(Duration::from_secs(20)).expect("whoever waits can be stopped");
-    assert_eq!(status.signal(), Some(15), "{}", second.last_lines(0, 100));
+    second.signal(0, Signal::TERM).expect("it runs");
+    second.patience = Duration::from_secs(20);
+    let status = second.wait_for_end(0).await.expect("whoever waits can be stopped");
+    assert_eq!(status.signal(), Some(15), "{}", second.log_excerpt(0));
     server.kv().await.put(put("a", "1")).await.expect("the first goes on");
-    assert!(server.member.as_mut().is_some_and(|member| member.ended().is_none()));
+    server.assert_running();
 }
 
 #[tokio::test]
@@ -172,11 +170,10 @@ async fn a_killed_member_is_followed_by_the_next_at_once() {
     let mut server = Server::start("at-once", &[]).await;
     for round in 0..10 {
         server.kv().await.put(put("a", &round.to_string())).await.expect("is put");
-        server.member.as_ref().expect("it runs").signal_kill();
+        let killed = server.take(0).expect("it runs");
+        killed.signal_kill();
         // The killed process may still be ending.
-        let next = Member::start(&server.layout, 0).expect("the binary runs");
-        let killed = server.member.replace(next);
-        server.answers().await;
+        server.restart().await;
         drop(killed);
         let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
         assert_eq!(&answer.kvs[0].value[..], round.to_string().as_bytes());
@@ -186,20 +183,18 @@ async fn a_killed_member_is_followed_by_the_next_at_once() {
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "no power fails between two lines of a test")]
 async fn a_directory_of_another_member_is_refused() {
-    let scratch = Scratch::new("swapped");
-    let layout = Layout::local(binary(), &scratch.0, 2).expect("ports are free");
-    let members = [0, 1].map(|at| Member::start(&layout, at).expect("the binary runs"));
+    let mut cluster = Cluster::with_flags("swapped", 2, &[]);
+    cluster.start_missing();
     for at in [0, 1] {
-        says(&layout, at, "ready to serve").await;
+        cluster.says(at, "ready to serve").await;
     }
-    members.into_iter().for_each(Member::kill);
+    cluster.kill_together(&[0, 1]);
+    let layout = cluster.layout.clone();
     fs::remove_dir_all(layout.data_dir(0)).expect("is removed");
     fs::rename(layout.data_dir(1), layout.data_dir(0)).expect("is moved");
     fs::remove_file(layout.log(0)).expect("is removed");
-    let mut member = Member::start(&layout, 0).expect("the binary runs");
-    let status = member.wait(Duration::from_secs(20)).expect("it gives up");
-    let said = layout.last_lines(0, 100);
-    assert_eq!(status.code(), Some(1), "{said}");
+    cluster.start(0);
+    let said = cluster.ends(0, 1);
     let data = layout.data_dir(0).display().to_string();
     let wrong =
         format!("--data-dir {data} holds the data of another member, m2, and this one is m1");

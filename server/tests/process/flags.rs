@@ -8,8 +8,6 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use pb::{KvClient, LeaseClient, WatchClient};
@@ -18,14 +16,10 @@ use tonic::Code;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, binary, get, has_all, http_get, put, refused, says};
+use crate::rig::{Cluster, Server, binary, get, has_all, http_get, put, refused, scratch};
 
 /// Elections and leases at five times their default pace.
 const FAST: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
-
-fn flags(flags: &[&str]) -> Vec<String> {
-    flags.iter().map(|flag| flag.to_string()).collect()
-}
 
 fn puts(count: usize) -> pb::TxnRequest {
     let puts = (0..count).map(|at| Request::RequestPut(put(&format!("k{at}"), "1")));
@@ -62,7 +56,7 @@ async fn one_dash_or_two_an_equals_sign_or_a_space_and_the_last_value_wins() {
 async fn variables_stand_for_flags_and_unknown_ones_are_told_of() {
     let mut server = Server::prepare("variables", &[]);
     let data = server.layout.dir.join("elsewhere");
-    let peer = format!("http://127.0.0.1:{}", server.layout.ports[0].1);
+    let peer = server.peer_url(0);
     let client = server.layout.client_url(0);
     let mut command = Command::new(binary());
     let variables = [
@@ -79,8 +73,7 @@ async fn variables_stand_for_flags_and_unknown_ones_are_told_of() {
         ("ETCD_INITIAL_CLUSTER", ""),
     ];
     command.envs(variables);
-    let member = Member::start_as(&server.layout, 0, &mut command).expect("the binary runs");
-    server.member = Some(member);
+    server.start_as(0, &mut command);
     let said = server.says("ready to serve client requests").await;
     bounds(&server, 1000, 3).await;
     assert!(data.join("member").exists());
@@ -100,11 +93,11 @@ async fn flags_without_effect_are_accepted_with_one_warning_each() {
 }
 
 fn run(args: &[&str], variables: &[(&str, &str)]) -> Output {
-    let scratch = Scratch::new("refused-flags");
+    let scratch = scratch("refused-flags");
     let mut command = Command::new(binary());
-    command.args(args).envs(variables.iter().copied()).current_dir(&scratch.0);
+    command.args(args).envs(variables.iter().copied()).current_dir(scratch.path());
     let output = command.output().expect("the binary runs");
-    let left = fs::read_dir(&scratch.0).expect("is read").count();
+    let left = fs::read_dir(scratch.path()).expect("is read").count();
     assert_eq!(left, 0, "nothing is made before the flags are understood");
     output
 }
@@ -166,11 +159,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Runs the binary under another name, in an empty folder that must stay empty. Returns the exit
 /// code and the output.
 fn called(name: &str, args: &[&str]) -> (Option<i32>, String) {
-    let scratch = Scratch::new("called");
-    let bin = Scratch::new("called-bin");
-    std::os::unix::fs::symlink(binary(), bin.0.join(name)).expect("is linked");
-    let mut command = Command::new(bin.0.join(name));
-    command.args(args).current_dir(&scratch.0).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let (scratch, bin) = (scratch("called"), scratch("called-bin"));
+    std::os::unix::fs::symlink(binary(), bin.path().join(name)).expect("is linked");
+    let mut command = Command::new(bin.path().join(name));
+    command.args(args).current_dir(scratch.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let start = Instant::now();
     while child.try_wait().expect("it is ours").is_none() && start.elapsed() < PATIENCE {
@@ -179,7 +171,7 @@ fn called(name: &str, args: &[&str]) -> (Option<i32>, String) {
     // If it has started a server by mistake, that would run for ever.
     drop(child.kill());
     let output = child.wait_with_output().expect("it has ended");
-    assert_eq!(fs::read_dir(&scratch.0).expect("is read").count(), 0, "{name} {args:?}");
+    assert_eq!(fs::read_dir(scratch.path()).expect("is read").count(), 0, "{name} {args:?}");
     let said = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8_lossy(&said).into_owned())
 }
@@ -323,20 +315,10 @@ async fn a_member_that_never_syncs_says_so() {
 }
 
 /// How often the member's process has gone to sleep so far.
-fn sleeps(layout: &Layout) -> u64 {
-    let data = layout.data_dir(0);
-    let data = data.to_str().expect("is text").as_bytes();
-    let processes = fs::read_dir("/proc").expect("Linux has it");
-    for process in processes.filter_map(Result::ok) {
-        let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
-        if line.split(|byte| *byte == 0).any(|argument| argument == data) {
-            let status = fs::read_to_string(process.path().join("status")).expect("it runs");
-            let line =
-                status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-            return line.expect("Linux tells it").trim().parse().expect("is a number");
-        }
-    }
-    panic!("no process has this directory");
+fn sleeps(server: &Server) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pids()[0])).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    line.expect("Linux tells it").trim().parse().expect("is a number")
 }
 
 #[tokio::test]
@@ -347,35 +329,19 @@ async fn an_idle_member_wakes_for_every_heartbeat() {
         let flags = [flag, "--election-timeout=5000"];
         let server = Server::start(&format!("heartbeat-{name}"), &flags).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
-        let before = sleeps(&server.layout);
+        let before = sleeps(&server);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        woken.push(sleeps(&server.layout) - before);
+        woken.push(sleeps(&server) - before);
     }
     assert!(woken[0] > 3 * woken[1], "{woken:?} times in two seconds");
-}
-
-/// A cluster of three members.
-struct Three {
-    layout: Layout,
-    members: Vec<Member>,
-    _scratch: Scratch,
-}
-
-impl Three {
-    fn start(name: &str, given: &[&str]) -> Three {
-        let scratch = Scratch::new(name);
-        let mut layout = Layout::local(binary(), &scratch.0, 3).expect("ports are free");
-        layout.flags = flags(given);
-        let members = (0..3).map(|at| Member::start(&layout, at).expect("the binary runs"));
-        Three { members: members.collect(), layout, _scratch: scratch }
-    }
 }
 
 /// The time until three new members have a leader.
 async fn elected(name: &str, flags: &[&str]) -> Duration {
     let start = Instant::now();
-    let three = Three::start(name, flags);
-    says(&three.layout, 0, "elected leader").await;
+    let mut three = Cluster::with_flags(name, 3, flags);
+    three.start_missing();
+    three.says(0, "elected leader").await;
     start.elapsed()
 }
 
@@ -390,12 +356,13 @@ async fn elections_wait_for_the_timeout_that_is_set() {
 /// The log of a member that comes back after it has missed 100 entries and several checkpoints.
 async fn caught_up(name: &str, catchup: &str) -> String {
     let given = [&FAST[..], &["--snapshot-count=20", catchup]].concat();
-    let mut three = Three::start(name, &given);
+    let mut three = Cluster::with_flags(name, 3, &given);
+    three.start_missing();
     for at in 0..3 {
-        says(&three.layout, at, "ready to serve").await;
+        three.says(at, "ready to serve").await;
     }
-    three.members.pop().expect("there are three").kill();
-    let channel = client::channel(&three.layout.client_url(0)).await.expect("it listens");
+    three.kill(2);
+    let channel = three.channel(0).await;
     let mut kv = KvClient::new(channel);
     let start = Instant::now();
     let mut acknowledged = 0;
@@ -405,16 +372,10 @@ async fn caught_up(name: &str, catchup: &str) -> String {
         assert!(start.elapsed() < Duration::from_secs(60), "two of three do not go on");
     }
     for at in 0..2 {
-        says(&three.layout, at, "saved snapshot").await;
+        three.says(at, "saved snapshot").await;
     }
-    three.members.push(Member::start(&three.layout, 2).expect("the binary runs"));
-    let channel = loop {
-        if let Ok(channel) = client::channel(&three.layout.client_url(2)).await {
-            break channel;
-        }
-        assert!(start.elapsed() < Duration::from_secs(90), "it does not come back");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    three.start(2);
+    let channel = three.channel(2).await;
     let read = pb::RangeRequest { serializable: false, ..get("a") };
     let answer = KvClient::new(channel).range(read).await.expect("is read").into_inner();
     assert_eq!(&answer.kvs[0].value[..], b"99");

@@ -5,7 +5,6 @@ use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::member::Member;
 use holdfast_net::gateway::Route;
 use serde_json::{Value, json};
 
@@ -125,7 +124,7 @@ async fn answers_and_errors_have_etcds_form() {
 async fn a_new_cluster_has_its_version_when_it_serves() {
     let mut server = Server::prepare("version", &[]);
     let port = server.layout.ports[0].0;
-    server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
+    server.launch();
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(start.elapsed() < PATIENCE, "it does not listen: {}", server.said());

@@ -1,6 +1,5 @@
 //! Tests of `holdfast grpc-proxy` with the binary: keys, watches, leases, users and certificates.
 
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ use tonic::codegen::tokio_stream;
 use crate::members::requiring;
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
-use crate::rig::{Server, get, has_all, http_get, put, says};
+use crate::rig::{Server, get, has_all, http_get, put, run};
 use crate::streams::{Watching, watch};
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -26,17 +25,14 @@ async fn started(name: &str, server: &Server, flags: &[&str]) -> Proxy {
     let mut proxy = Proxy::prepare(name);
     let url = server.layout.client_url(0);
     proxy.start("grpc-proxy", &[&["--endpoints", &url], flags].concat(), None);
-    says(&proxy.layout, 0, "started gRPC proxy").await;
+    proxy.cluster.says(0, "started gRPC proxy").await;
     proxy
 }
 
 /// Runs `holdfast ctl` through a proxy. Returns its output, and whether it succeeded.
 fn ctl(proxy: &Proxy, args: &[&str]) -> (String, bool) {
-    let mut command = Command::new(&proxy.layout.binary);
-    command.arg("ctl").args(args).args(["--endpoints", &proxy.address()]);
-    let output = command.output().expect("the binary runs");
-    let said = [output.stdout, output.stderr].concat();
-    (String::from_utf8_lossy(&said).into_owned(), output.status.success())
+    let (well, said) = run("ctl", &[args, &["--endpoints", &proxy.address()]].concat());
+    (said, well)
 }
 
 /// Repeats that until the output contains `text`.
@@ -47,7 +43,7 @@ fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
         if said.contains(text) {
             return said;
         }
-        let log = proxy.layout.last_lines(0, 20);
+        let log = proxy.cluster.layout.last_lines(0, 20);
         assert!(start.elapsed() < PATIENCE, "{args:?} does not say {text:?}: {said}\n{log}");
     }
 }
@@ -74,7 +70,7 @@ async fn clients_see_their_part_of_the_keys() {
     let found = direct.range(all).await.expect("it serves").into_inner().kvs;
     let keys: Vec<&[u8]> = found.iter().map(|pair| &pair.key[..]).collect();
     assert_eq!(keys, [b"app/a"]);
-    let port = proxy.layout.ports[0].0;
+    let port = proxy.cluster.layout.ports[0].0;
     for path in ["/health", "/proxy/health"] {
         has_all(&http_get(port, path), &["200 OK", "{\"health\":\"true\",\"reason\":\"\"}"]);
     }
@@ -83,7 +79,7 @@ async fn clients_see_their_part_of_the_keys() {
     has_all(&http_get(port, "/version"), &["404 Not Found"]);
     has_all(&http_get(port, "/debug/pprof/"), &["404 Not Found"]);
     let profiled = started("proxy-profile", &server, &["--enable-pprof"]).await;
-    let port = profiled.layout.ports[0].0;
+    let port = profiled.cluster.layout.ports[0].0;
     has_all(&http_get(port, "/debug/pprof/cmdline"), &["200 OK", "grpc-proxy\0start"]);
     has_all(&http_get(port, "/debug/pprof/profile?seconds=0"), &["400 Bad Request"]);
     let said = proxy.refuses("grpc-proxy", &["--resolver-prefix=/p"], None);
@@ -94,7 +90,7 @@ async fn clients_see_their_part_of_the_keys() {
 async fn watches_are_shared_and_outlive_a_member() {
     let mut server = Server::start("proxy-watch", &[]).await;
     let proxy = started("proxy-watch-front", &server, &[]).await;
-    let url = proxy.layout.client_url(0);
+    let url = proxy.cluster.layout.client_url(0);
     let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
     kv.put(put("a", "1")).await.expect("is put");
     let mut all = Vec::new();
@@ -111,7 +107,7 @@ async fn watches_are_shared_and_outlive_a_member() {
         assert_eq!(watching.events(1).await, ["r3 put a=2"]);
     }
     let start = Instant::now();
-    let port = proxy.layout.ports[0].0;
+    let port = proxy.cluster.layout.ports[0].0;
     while !http_get(port, "/proxy/metrics").contains("watchers_coalescing_total 2") {
         assert!(start.elapsed() < PATIENCE, "three watches have more than one source");
         sleep(Duration::from_millis(20)).await;
@@ -168,8 +164,8 @@ async fn a_quiet_watch_does_not_notice_a_new_connection() {
     let relay = Relay::to(server.layout.ports[0].0).await;
     let mut proxy = Proxy::prepare("proxy-quiet-front");
     proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
-    says(&proxy.layout, 0, "started gRPC proxy").await;
-    let channel = client::channel(&proxy.layout.client_url(0)).await.expect("it listens");
+    proxy.cluster.says(0, "started gRPC proxy").await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let (mut watching, _) = Watching::open_as(channel, watch("a", 0), requiring).await;
     // Longer than the proxy waits for a new leader.
     sleep(Duration::from_secs(6)).await;
@@ -187,7 +183,7 @@ async fn clients_that_do_not_read_hold_nobody_up() {
     for key in 0..20 {
         direct.put(put(&format!("large/{key}"), &value)).await.expect("is put");
     }
-    let url = proxy.layout.client_url(0);
+    let url = proxy.cluster.layout.client_url(0);
     let mut unread = Vec::new();
     for _ in 0..6 {
         let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
@@ -208,7 +204,7 @@ async fn clients_that_do_not_read_hold_nobody_up() {
 async fn many_renewals_at_once_are_all_answered() {
     let server = Server::start("proxy-renewals", &[]).await;
     let proxy = started("proxy-renewals-front", &server, &[]).await;
-    let channel = client::channel(&proxy.layout.client_url(0)).await.expect("it listens");
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let mut leases = LeaseClient::new(channel);
     leases.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("is granted");
     let asked = vec![pb::LeaseKeepAliveRequest { id: 7 }; 20_000];
@@ -253,7 +249,7 @@ async fn users_and_leases_are_the_cluster_s() {
 async fn proxies_know_each_other_and_speak_tls() {
     let server = Server::start("proxy-tls", &[]).await;
     let mut first = Proxy::prepare("proxy-tls-first");
-    let dir = first.layout.dir.clone();
+    let dir = first.cluster.layout.dir.clone();
     let authority = Authority::new("ca");
     let ca = dir.join("ca.crt");
     authority.write(&ca);

@@ -7,9 +7,9 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use holdfast_jepsen::dice::Dice;
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::Signal;
 
-use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
+use crate::rig::{Cluster, Server, get, has_all, put};
 
 /// Longer than an incomplete request may keep its connection open.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -94,8 +94,7 @@ async fn garbage_on_either_port_harms_nobody() {
         let answer = fresh.range(get("a")).await.expect("a new one is served").into_inner();
         assert_eq!(answer.kvs[0].value, value);
     }
-    let ended = server.member.as_mut().expect("it runs").ended();
-    assert!(ended.is_none(), "{ended:?}");
+    server.assert_running();
     assert!(!server.said().contains("panicked"), "{}", server.said());
 }
 
@@ -111,22 +110,20 @@ async fn half_a_greeting_does_not_hold_a_connection() {
 #[tokio::test]
 async fn a_peer_of_another_cluster_is_refused_on_both_sides() {
     let mut server = Server::start("cluster", &[]).await;
-    let scratch = Scratch::new("cluster-other");
     // According to its flags, its second member has the server's address. The tokens differ.
-    let mut other = Layout::local(binary(), &scratch.0, 2).expect("ports are free");
-    other.ports[1] = server.layout.ports[0];
-    other.flags = vec!["--initial-cluster-token=other".to_owned()];
-    let mut stranger = Member::start(&other, 0).expect("the binary runs");
+    let mut other = Cluster::with_flags("cluster-other", 2, &["--initial-cluster-token=other"]);
+    other.layout.ports[1] = server.layout.ports[0];
+    other.start(0);
     let remedy = "check --initial-cluster and --initial-cluster-token on both";
     let line = server.line("refused member n").await;
     has_all(&line, &[r#""level":"warn""#, "this member belongs to cluster c", remedy]);
-    let said = says(&other, 0, "the peer refused this member").await;
+    let said = other.says(0, "the peer refused this member").await;
     has_all(&said, &["the peer belongs to cluster c", remedy]);
     assert!(!said.contains("ready to serve") && !said.contains("panicked"), "{said}");
     server.kv().await.put(put("a", "1")).await.expect("the server goes on");
-    let ended = server.member.as_mut().expect("it runs").ended();
-    assert!(ended.is_none(), "{ended:?}");
-    stranger.terminate();
-    let status = stranger.wait(PATIENCE);
-    assert!(status.is_some(), "it waits for its cluster, but not for ever: a signal ends it");
+    server.assert_running();
+    other.signal(0, Signal::TERM).expect("it runs");
+    other.patience = PATIENCE;
+    let ended = other.wait_for_end(0).await;
+    ended.expect("it waits for its cluster, but not for ever: a signal ends it");
 }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 
 use crate::rig::{Server, ctl, has_all, run, util};
@@ -205,7 +204,7 @@ async fn each_restore_of_etcd_counts_once_and_its_files_may_be_deleted() {
 async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
     let mut server = Server::prepare("by-etcd-several", &[]);
     unpack("restored-by-etcd/one-of-three", &server.layout.member_dir(0));
-    server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
+    server.launch();
     server.says("starting a holdfast member").await;
     server.kill();
     has_all(&util(&["snapshot", "status", &text(&server.layout.data_dir(0))]), &[", 2, 1, "]);

@@ -4,73 +4,38 @@
 //! These tests cover what only processes show: joining, leaving, the return of a member that must
 //! not return, and `--force-new-cluster`.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
 use pb::{ClusterClient, KvClient, MaintenanceClient};
-use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::metrics;
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
-use crate::rig::{Scratch, get, has_all, http_get, layout_of, put, says};
+use crate::rig::{Cluster, get, has_all, http_get, put, run};
 use crate::streams::{Watching, watch};
 
 mod histories;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Places for members. The first ones begin the cluster.
-struct Cluster {
-    layout: Layout,
-    members: Vec<Option<Member>>,
-    _scratch: Scratch,
-}
-
+/// The steps of an operator.
 impl Cluster {
-    fn new(name: &str, places: usize, first: usize) -> Cluster {
-        let scratch = Scratch::new(name);
-        let layout = layout_of(&scratch, places);
-        let mut cluster =
-            Cluster { layout, members: (0..places).map(|_| None).collect(), _scratch: scratch };
+    /// Prepares places for members. The `first` ones begin the cluster.
+    fn begin(name: &str, places: usize, first: usize) -> Cluster {
+        let mut cluster = Cluster::prepare(name, places);
         let all: Vec<usize> = (0..first).collect();
-        all.iter().for_each(|at| cluster.start(*at, &all, "new", &[]));
+        all.iter().for_each(|at| cluster.start_in(*at, &all, "new", &[]));
         cluster
     }
 
-    fn peer_url(&self, at: usize) -> String {
-        format!("http://127.0.0.1:{}", self.layout.ports[at].1)
-    }
-
-    fn start(&mut self, at: usize, all: &[usize], state: &str, more: &[&str]) {
-        let pairs =
-            all.iter().map(|of| format!("{}={}", self.layout.name(*of), self.peer_url(*of)));
-        let list = pairs.collect::<Vec<_>>().join(",");
-        let mut arguments = self.layout.arguments(at);
-        // These flags replace the earlier ones.
-        arguments.extend(["--initial-cluster".into(), list, "--initial-cluster-state".into()]);
-        arguments.push(state.into());
-        arguments
-            .extend(["--strict-reconfig-check=false", "--election-timeout=1000"].map(Into::into));
-        arguments.extend(more.iter().map(ToString::to_string));
-        let command = &mut Command::new(&self.layout.binary);
-        let member = Member::start_as(&self.layout, at, command.args(arguments));
-        self.members[at] = Some(member.expect("the binary runs"));
-    }
-
-    async fn channel(&self, at: usize) -> Channel {
-        let start = Instant::now();
-        loop {
-            if let Ok(channel) = client::channel(&self.layout.client_url(at)).await {
-                return channel;
-            }
-            let said = self.layout.last_lines(at, 20);
-            assert!(start.elapsed() < PATIENCE, "{at} does not listen: {said}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    /// Starts a member whose initial cluster has the members `all`, and this state.
+    fn start_in(&mut self, at: usize, all: &[usize], state: &str, more: &[&str]) {
+        let mut command = self.command(at);
+        command.args(["--initial-cluster", &self.initial_cluster(all)]);
+        command.args(["--initial-cluster-state", state]);
+        command.args(["--strict-reconfig-check=false", "--election-timeout=1000"]);
+        self.start_as(at, command.args(more));
     }
 
     async fn put(&self, at: usize, key: &str) {
@@ -100,7 +65,7 @@ impl Cluster {
         status.into_inner().header.expect("a status has a header").member_id
     }
 
-    async fn leader(&self, asked: usize) -> u64 {
+    async fn leader_id(&self, asked: usize) -> u64 {
         let start = Instant::now();
         loop {
             let mut maintenance = MaintenanceClient::new(self.channel(asked).await);
@@ -115,12 +80,9 @@ impl Cluster {
 
     /// Runs `holdfast ctl` at a member. Returns its output, and whether it succeeded.
     fn ctl(&self, at: usize, args: &[&str]) -> (String, bool) {
-        let mut command = Command::new(&self.layout.binary);
-        command.arg("ctl").args(args).args(["--endpoints", &self.layout.client_url(at)]);
-        command.args(["--command-timeout", "20s"]);
-        let output = command.output().expect("the binary runs");
-        let said = [output.stdout, output.stderr].concat();
-        (String::from_utf8_lossy(&said).into_owned(), output.status.success())
+        let more = ["--endpoints", &self.client_url(at), "--command-timeout", "20s"];
+        let (well, said) = run("ctl", &[args, &more].concat());
+        (said, well)
     }
 
     /// Repeats a change until it is made, because a request is lost if its leader fails, and a busy
@@ -136,22 +98,11 @@ impl Cluster {
             assert!(start.elapsed() < PATIENCE, "{args:?}: {said}");
         }
     }
-
-    /// Waits until a process ends by itself, with this exit code. Returns its log.
-    fn ends(&mut self, at: usize, code: i32) -> String {
-        let mut member = self.members[at].take().expect("it was started");
-        let status = member.wait(PATIENCE);
-        let said = self.layout.last_lines(at, 1000);
-        let status = status.unwrap_or_else(|| panic!("it goes on: {said}"));
-        assert_eq!(status.code(), Some(code), "{said}");
-        assert!(!said.contains("panicked"), "{said}");
-        said
-    }
 }
 
 #[tokio::test]
 async fn a_learner_joins_is_promoted_and_the_old_leader_goes_for_good() {
-    let mut cluster = Cluster::new("members", 3, 2);
+    let mut cluster = Cluster::begin("members", 3, 2);
     cluster.put(0, "before").await;
     let url = cluster.peer_url(2);
     let add = ["member", "add", "m3", "--learner", "--peer-urls", &url];
@@ -160,8 +111,8 @@ async fn a_learner_joins_is_promoted_and_the_old_leader_goes_for_good() {
     if !said.contains(taken) {
         has_all(&said, &[" added as learner to cluster ", "ETCD_NAME=\"m3\"", "m3=http://"]);
     }
-    cluster.start(2, &[0, 1, 2], "existing", &[]);
-    says(&cluster.layout, 2, "ready to serve client requests").await;
+    cluster.start_in(2, &[0, 1, 2], "existing", &[]);
+    cluster.says(2, "ready to serve client requests").await;
     assert!(cluster.has(2, "before").await, "a learner serves what it has");
     let mut kv = KvClient::new(cluster.channel(2).await);
     let refused = kv.range(get("before")).await.expect_err("a linearizable read");
@@ -178,7 +129,7 @@ async fn a_learner_joins_is_promoted_and_the_old_leader_goes_for_good() {
     }
 
     // Removes the leader. The request goes to a member that stays.
-    let leader = cluster.leader(0).await;
+    let leader = cluster.leader_id(0).await;
     let old = if cluster.id(0).await == leader { 0 } else { 1 };
     let (old, stays) = if cluster.id(2).await == leader { (2, 0) } else { (old, 1 - old) };
     cluster.change(stays, &["member", "remove", &format!("{leader:x}")], "member not found");
@@ -188,22 +139,22 @@ async fn a_learner_joins_is_promoted_and_the_old_leader_goes_for_good() {
     assert_eq!(cluster.members(stays).await.len(), 2);
 
     // The removed member must not return, whether it has its data or not.
-    cluster.start(old, &[0, 1, 2], "new", &[]);
+    cluster.start_in(old, &[0, 1, 2], "new", &[]);
     has_all(&cluster.ends(old, 0), &["permanently removed"]);
     cluster.put(stays, "still").await;
 }
 
 #[tokio::test]
 async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
-    let mut cluster = Cluster::new("lost-data", 3, 3);
+    let mut cluster = Cluster::begin("lost-data", 3, 3);
     cluster.put(0, "a").await;
     for at in 0..3 {
-        says(&cluster.layout, at, "ready to serve client requests").await;
+        cluster.says(at, "ready to serve client requests").await;
     }
-    cluster.members[2].take().expect("it runs").kill();
+    cluster.kill(2);
     std::fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
     for state in ["new", "existing"] {
-        cluster.start(2, &[0, 1, 2], state, &[]);
+        cluster.start_in(2, &[0, 1, 2], state, &[]);
         // Its peers refuse it before it starts, or when it connects if none has answered in time.
         let said = cluster.ends(2, 1);
         let told = ["has already been bootstrapped", "is not the one the cluster knows it by"];
@@ -222,28 +173,28 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
 /// lacks a write would win the election.
 #[tokio::test]
 async fn a_member_whose_folder_was_deleted_does_not_vote() {
-    let mut cluster = Cluster::new("reset", 3, 3);
+    let mut cluster = Cluster::begin("reset", 3, 3);
     for at in 0..3 {
-        says(&cluster.layout, at, "ready to serve client requests").await;
+        cluster.says(at, "ready to serve client requests").await;
         cluster.put(at, "a").await;
     }
     // Member 1 may lag. It can refuse the reset member only if its log has that member's birth.
     for _ in 0..2 {
         cluster.put(1, "a").await;
     }
-    cluster.members[1].take().expect("it runs").kill();
+    cluster.kill(1);
     cluster.put(0, "b").await;
     for at in [0, 2] {
-        cluster.members[at].take().expect("it runs").kill();
+        cluster.kill(at);
     }
     std::fs::remove_dir_all(cluster.layout.member_dir(2)).expect("its data can be removed");
     std::fs::remove_file(cluster.layout.log(2)).expect("is there");
-    cluster.start(2, &[0, 1, 2], "new", &[]);
-    says(&cluster.layout, 2, "starting a holdfast member").await;
-    cluster.start(1, &[0, 1, 2], "new", &[]);
+    cluster.start_in(2, &[0, 1, 2], "new", &[]);
+    cluster.says(2, "starting a holdfast member").await;
+    cluster.start_in(1, &[0, 1, 2], "new", &[]);
     let put = tokio::time::timeout(Duration::from_secs(3), cluster.put(1, "c"));
     assert!(put.await.is_err(), "the two members have made a majority");
-    cluster.start(0, &[0, 1, 2], "new", &[]);
+    cluster.start_in(0, &[0, 1, 2], "new", &[]);
     has_all(&cluster.ends(2, 1), &["is not the one the cluster knows it by"]);
     cluster.put(1, "c").await;
     assert!(cluster.has(1, "b").await);
@@ -252,19 +203,19 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
 /// The flags of this member name no other member that it could ask.
 #[tokio::test]
 async fn who_founded_a_cluster_alone_does_not_go_on_without_its_data() {
-    let mut cluster = Cluster::new("founder", 3, 1);
+    let mut cluster = Cluster::begin("founder", 3, 1);
     cluster.put(0, "a").await;
     for (at, name) in [(1, "m1"), (2, "m2")] {
         let url = cluster.peer_url(at);
         let add = ["member", "add", name, "--peer-urls", &url];
         cluster.change(0, &add, "Peer URLs already exists");
-        cluster.start(at, &(0..=at).collect::<Vec<_>>(), "existing", &[]);
+        cluster.start_in(at, &(0..=at).collect::<Vec<_>>(), "existing", &[]);
         cluster.put(at, "b").await;
     }
-    cluster.members[0].take().expect("it runs").kill();
+    cluster.kill(0);
     std::fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
     for told in ["is not the one the cluster knows it by", "may not be used again"] {
-        cluster.start(0, &[0], "new", &[]);
+        cluster.start_in(0, &[0], "new", &[]);
         has_all(&cluster.ends(0, 1), &[told]);
     }
     cluster.put(1, "c").await;
@@ -275,42 +226,42 @@ async fn who_founded_a_cluster_alone_does_not_go_on_without_its_data() {
 /// state, which still has the first member's old URL.
 #[tokio::test]
 async fn a_member_that_has_moved_takes_another_in() {
-    let mut cluster = Cluster::new("moved", 3, 1);
+    let mut cluster = Cluster::begin("moved", 3, 1);
     cluster.put(0, "before").await;
     let id = format!("{:x}", cluster.id(0).await);
     // Only the port of the third place is used.
     let url = cluster.peer_url(2);
     cluster.change(0, &["member", "update", &id, "--peer-urls", &url], " updated in cluster ");
-    cluster.members[0].take().expect("it runs").kill();
+    cluster.kill(0);
     cluster.layout.ports[0].1 = cluster.layout.ports[2].1;
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     let url = cluster.peer_url(1);
     cluster.change(0, &["member", "add", "m2", "--peer-urls", &url], "Peer URLs already exists");
-    cluster.start(1, &[0, 1], "existing", &[]);
+    cluster.start_in(1, &[0, 1], "existing", &[]);
     cluster.put(1, "after").await;
     assert!(cluster.has(1, "before").await);
 }
 
 #[tokio::test]
 async fn one_of_three_is_forced_to_go_on_alone() {
-    let mut cluster = Cluster::new("force-new", 3, 3);
+    let mut cluster = Cluster::begin("force-new", 3, 3);
     cluster.put(0, "kept").await;
     let start = Instant::now();
     while !cluster.has(2, "kept").await {
         assert!(start.elapsed() < PATIENCE, "it does not catch up");
     }
     let before = cluster.id(2).await;
-    cluster.members.iter_mut().for_each(|member| member.take().expect("it runs").kill());
-    cluster.start(2, &[0, 1, 2], "new", &["--force-new-cluster"]);
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.start_in(2, &[0, 1, 2], "new", &["--force-new-cluster"]);
     cluster.put(2, "alone").await;
     assert!(cluster.has(2, "kept").await);
     let members = cluster.members(2).await;
     assert_eq!(members.iter().map(|member| member.id).collect::<Vec<_>>(), [before]);
     // The flag is needed only once, and the removed members stay out.
-    cluster.members[2].take().expect("it runs").kill();
-    cluster.start(2, &[0, 1, 2], "new", &[]);
+    cluster.kill(2);
+    cluster.start_in(2, &[0, 1, 2], "new", &[]);
     cluster.put(2, "again").await;
-    cluster.start(0, &[0, 1, 2], "new", &[]);
+    cluster.start_in(0, &[0, 1, 2], "new", &[]);
     has_all(&cluster.ends(0, 0), &["permanently removed"]);
     let (said, well) = cluster.ctl(2, &["member", "list", "-w", "json"]);
     assert!(well && said.contains(r#""members":[{"ID":"#), "{said}");
@@ -320,14 +271,14 @@ async fn one_of_three_is_forced_to_go_on_alone() {
 /// no alarm is raised, and a restarted member serves clients.
 #[tokio::test]
 async fn members_compare_their_hashes_and_find_nothing() {
-    let mut cluster = Cluster::new("hashes", 3, 0);
+    let mut cluster = Cluster::begin("hashes", 3, 0);
     let checks = [
         "--metrics=extensive",
         "--corrupt-check-time=1s",
         "--experimental-compact-hash-check-time=1s",
         "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true",
     ];
-    (0..3).for_each(|at| cluster.start(at, &[0, 1, 2], "new", &checks));
+    (0..3).for_each(|at| cluster.start_in(at, &[0, 1, 2], "new", &checks));
     for key in ["a", "b", "a", "c"] {
         cluster.put(0, key).await;
     }
@@ -338,8 +289,8 @@ async fn members_compare_their_hashes_and_find_nothing() {
     for at in 0..3 {
         assert_eq!(cluster.hash_kv(at, 3, -1).await, before, "of member {at}");
     }
-    cluster.members[2].take().expect("it runs").kill();
-    cluster.start(2, &[0, 1, 2], "new", &checks);
+    cluster.kill(2);
+    cluster.start_in(2, &[0, 1, 2], "new", &checks);
     cluster.put(2, "d").await;
     // Time for some rounds of both checks.
     let ports: Vec<u16> = cluster.layout.ports.iter().map(|(client, _)| *client).collect();
@@ -377,9 +328,9 @@ async fn end<T: prost::Message + Default>(mut stream: Streaming<T>) -> (Code, St
 /// This holds for every thread. Streams that do not require a leader go on.
 #[tokio::test]
 async fn streams_that_require_a_leader_end_when_there_is_none() {
-    let mut cluster = Cluster::new("leaderless", 2, 0);
+    let mut cluster = Cluster::begin("leaderless", 2, 0);
     let flags = ["--experimental-edge-threads=1"];
-    (0..2).for_each(|at| cluster.start(at, &[0, 1], "new", &flags));
+    (0..2).for_each(|at| cluster.start_in(at, &[0, 1], "new", &flags));
     cluster.put(0, "door/1").await;
     let mut streams = Vec::new();
     for _ in 0..3 {
@@ -394,7 +345,7 @@ async fn streams_that_require_a_leader_end_when_there_is_none() {
         let health = health.watch(request).await.expect("it serves").into_inner();
         streams.push((watching, required, observed, health));
     }
-    cluster.members[1].take().expect("it runs").kill();
+    cluster.kill(1);
     let no_leader = (Code::Unavailable, "etcdserver: no leader".to_owned());
     for (mut watching, required, observed, health) in streams {
         assert_eq!(end(required.responses).await, no_leader);

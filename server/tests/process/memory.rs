@@ -137,7 +137,7 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
 
 /// The most memory that the process has had, in bytes.
 fn peak(server: &Server) -> u64 {
-    let process = server.member.as_ref().expect("it runs").pid();
+    let process = server.pids()[0];
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it exists");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
     line.and_then(|kib| kib.trim().parse::<u64>().ok()).expect("Linux measures it") << 10

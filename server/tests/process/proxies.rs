@@ -5,42 +5,36 @@ use std::time::{Duration, Instant};
 
 use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
 use pb::KvClient;
 
 use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
+use crate::rig::{Cluster, Server, binary, get, has_all, put};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A proxy with a port and a directory of its own.
 pub struct Proxy {
-    pub layout: Layout,
-    process: Option<Member>,
-    _scratch: Scratch,
+    /// A cluster of one place, in which the proxy runs instead of a member.
+    pub cluster: Cluster,
 }
 
 impl Proxy {
     pub fn prepare(name: &str) -> Proxy {
-        let scratch = Scratch::new(name);
-        let layout = Layout::local(binary(), &scratch.0, 1).expect("ports are free");
-        Proxy { layout, process: None, _scratch: scratch }
+        Proxy { cluster: Cluster::with_flags(name, 1, &[]) }
     }
 
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.layout.ports[0].0)
+        self.cluster.layout.client_address(0).to_string()
     }
 
     pub fn start(&mut self, kind: &str, flags: &[&str], name_server: Option<&NameServer>) {
-        self.process = None;
-        let mut command = Command::new(&self.layout.binary);
+        let mut command = Command::new(binary());
         command.args([kind, "start", "--listen-addr", &self.address()]).args(flags);
         if let Some(server) = name_server {
             command.env(NAME_SERVER, server.address.to_string());
         }
-        let process = Member::start_as(&self.layout, 0, &mut command);
-        self.process = Some(process.expect("the binary runs"));
+        self.cluster.start_as(0, &mut command);
     }
 
     /// The output of a proxy that refuses to start.
@@ -51,15 +45,12 @@ impl Proxy {
         name_server: Option<&NameServer>,
     ) -> String {
         self.start(kind, flags, name_server);
-        let status = self.process.as_mut().expect("it was started").wait(PATIENCE);
-        let said = self.layout.last_lines(0, 100);
-        assert_eq!(status.and_then(|status| status.code()), Some(1), "{said}");
-        said
+        self.cluster.ends(0, 1)
     }
 
     /// A client that has reached a member through the proxy.
     pub async fn try_kv(&self) -> Option<KvClient> {
-        let channel = client::channel(&self.layout.client_url(0)).await.ok()?;
+        let channel = client::channel(&self.cluster.layout.client_url(0)).await.ok()?;
         let mut kv = KvClient::new(channel);
         kv.range(get("ready")).await.ok().map(|_| kv)
     }
@@ -71,7 +62,7 @@ impl Proxy {
             if let Some(kv) = self.try_kv().await {
                 return kv;
             }
-            let said = self.layout.last_lines(0, 20);
+            let said = self.cluster.layout.last_lines(0, 20);
             assert!(start.elapsed() < PATIENCE, "nobody can be reached through it: {said}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -85,11 +76,11 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
     // Nobody listens at the second address.
     let endpoints = format!("{},127.0.0.1:1", server.layout.client_url(0));
     gateway.start("gateway", &["--endpoints", &endpoints, "--retry-delay=1h"], None);
-    says(&gateway.layout, 0, "ready to proxy client requests").await;
+    gateway.cluster.says(0, "ready to proxy client requests").await;
     for value in ["1", "2", "3"] {
         gateway.kv().await.put(put("a", value)).await.expect("it is forwarded");
     }
-    says(&gateway.layout, 0, "deactivated endpoint").await;
+    gateway.cluster.says(0, "deactivated endpoint").await;
     server.kill();
     assert!(gateway.try_kv().await.is_none(), "all are down");
     server.restart().await;

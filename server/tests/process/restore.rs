@@ -6,10 +6,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::member::Member;
 use serde_json::Value;
 
-use crate::rig::{Scratch, Server, ctl, layout_of, run, util};
+use crate::rig::{Cluster, Server, ctl, run, util};
 
 /// A member's answer about its keys, without the member's id.
 fn keys(server: &Server, args: &[&str]) -> Value {
@@ -125,15 +124,6 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     refused(&["--skip-hash-check"]);
 }
 
-/// Flags that `snapshot restore` has in common with the server.
-const SHARED: [&str; 5] = [
-    "--data-dir",
-    "--name",
-    "--initial-cluster",
-    "--initial-cluster-token",
-    "--initial-advertise-peer-urls",
-];
-
 #[tokio::test]
 async fn three_restored_members_form_a_cluster() {
     let source = Server::start("restore-three-source", &[]).await;
@@ -144,24 +134,20 @@ async fn three_restored_members_form_a_cluster() {
     let snapshot = file.to_string_lossy().into_owned();
     ctl(&source, &["snapshot", "save", &snapshot]);
 
-    let scratch = Scratch::new("restore-three");
-    let layout = layout_of(&scratch, 3);
-    let mut members = Vec::new();
+    let mut cluster = Cluster::prepare("restore-three", 3);
     for at in 0..3 {
-        let arguments = layout.arguments(at);
+        let identity = cluster.identity(at);
         let mut flags = vec!["snapshot", "restore", &snapshot, "--bump-revision=1000"];
         flags.push("--mark-compacted");
-        for pair in arguments.chunks(2).filter(|pair| SHARED.contains(&pair[0].as_str())) {
-            flags.extend(pair.iter().map(String::as_str));
-        }
+        flags.extend(identity.iter().map(String::as_str));
         util(&flags);
-        members.push(Member::start(&layout, at).expect("the binary runs"));
+        cluster.start(at);
     }
-    let urls = [0, 1, 2].map(|at| layout.client_url(at)).join(",");
+    let urls = [0, 1, 2].map(|at| cluster.client_url(at)).join(",");
     let ask = |args: &[&str]| run("ctl", &[&["--endpoints", &urls], args].concat());
     let start = Instant::now();
     while !ask(&["put", "d", "1"]).0 {
-        let said = layout.last_lines(0, 20);
+        let said = cluster.log_excerpt(0);
         assert!(start.elapsed() < Duration::from_secs(30), "no member leads: {said}");
     }
     let hashes = ask(&["endpoint", "hashkv", "-w", "json"]).1;
@@ -182,7 +168,7 @@ async fn snapshots_of_all_versions_are_restored() {
     let place = Server::prepare("restore-dump", &[]);
     let file = unpacked(&place, "server/tests/fixtures/dump1.db.gz");
     let (mut new, _) = restored("restore-dump-1", &file, &[]);
-    new.member = Some(Member::start(&new.layout, 0).expect("the binary runs"));
+    new.launch();
     new.says("ready to serve").await;
     let user = ["--user", "root:secret"];
     assert_eq!(hash(&new, &user), 3_717_378_749_u64);
@@ -198,7 +184,7 @@ async fn snapshots_of_etcd_have_the_hashes_that_etcd_gives_them() {
         let place = Server::prepare("restore-etcd", &[]);
         let file = unpacked(&place, &format!("storage/etcdfile/tests/fixtures/{version}.db.gz"));
         let (mut new, _) = restored("restore-etcd-new", &file, &[]);
-        new.member = Some(Member::start(&new.layout, 0).expect("the binary runs"));
+        new.launch();
         new.says("ready to serve").await;
         for (revision, wanted) in HASHES {
             let found = hash(&new, &["--user", "root:secret", "--rev", revision]);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use holdfast_jepsen::member::Member;
+use holdfast_jepsen::harness::Process;
 
 use crate::bucket::mock;
 use crate::rig::{Server, binary, run};
@@ -102,7 +102,7 @@ impl Trial {
         drop(fs::remove_file(layout.log(0)));
         drop(fs::remove_dir_all(layout.data_dir(0)));
         let has_wanted = |said: &str| wanted.split('|').any(|one| said.contains(one));
-        let mut program = Member::start_as(layout, 0, &mut command).expect("the binary runs");
+        let mut program = Process::start_as(layout, 0, &mut command).expect("the binary runs");
         let start = Instant::now();
         while program.ended().is_none()
             && !has_wanted(&self.server.said())

@@ -8,8 +8,6 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
 use holdfast_storage::disk::{rename_file, skipped};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
@@ -17,7 +15,7 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Scratch, Server, binary, get, has_all, put, says};
+use crate::rig::{Cluster, Server, binary, get, has_all, put};
 
 /// The file lies in the data directory, as with RKE2. The directory contains nothing else.
 #[tokio::test]
@@ -38,8 +36,7 @@ async fn a_file_in_the_data_directory_starts_a_member() {
     for value in ["first", "second"] {
         let mut command = Command::new(binary());
         command.arg("--config-file").arg(&file).env("ETCD_NAME", "another");
-        let member = Member::start_as(&server.layout, 0, &mut command).expect("the binary runs");
-        server.member = Some(member);
+        server.start_as(0, &mut command);
         server.answers().await;
         server.kv().await.put(put("a", value)).await.expect("is put");
         server.stop().await;
@@ -124,32 +121,26 @@ async fn clients_may_come_by_a_unix_socket() {
 /// The first member is reached only by its socket, also by the member that joins.
 #[tokio::test]
 async fn members_may_meet_at_unix_sockets() {
-    let scratch = Scratch::new("unix-peers");
-    let layout = Layout::local(binary(), &scratch.0, 2).expect("ports are free");
-    let start = |at: usize, state: &str, members: usize| {
-        let url = |at: usize| format!("unix://{}", layout.dir.join(format!("{at}.sock")).display());
-        let cluster = (0..members).map(|at| format!("{}={}", layout.name(at), url(at)));
-        let mut command = Command::new(binary());
-        command.args(["--name", &layout.name(at), "--initial-cluster-state", state]);
-        command.arg("--initial-cluster").arg(cluster.collect::<Vec<_>>().join(","));
-        command.arg("--data-dir").arg(layout.data_dir(at));
-        for flag in ["--listen-client-urls", "--advertise-client-urls"] {
-            command.args([flag, &layout.client_url(at)]);
-        }
+    let mut cluster = Cluster::with_flags("unix-peers", 2, &[]);
+    let dir = cluster.layout.dir.clone();
+    let url = |at: usize| format!("unix://{}", dir.join(format!("{at}.sock")).display());
+    let start = |cluster: &mut Cluster, at: usize, state: &str| {
+        let all = (0..=at).map(|at| format!("{}={}", cluster.layout.name(at), url(at)));
+        let mut command = cluster.command(at);
+        command.args(["--initial-cluster-state", state]);
+        command.arg("--initial-cluster").arg(all.collect::<Vec<_>>().join(","));
         for flag in ["--listen-peer-urls", "--initial-advertise-peer-urls"] {
             command.args([flag, &url(at)]);
         }
-        Member::start_as(&layout, at, &mut command).expect("the binary runs")
+        cluster.start_as(at, &mut command);
     };
-    let _first = start(0, "new", 1);
-    says(&layout, 0, "ready to serve client requests").await;
-    let channel = client::channel(&layout.client_url(0)).await.expect("it listens");
-    let url = format!("unix://{}", layout.dir.join("1.sock").display());
-    let add = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner: false };
-    pb::ClusterClient::new(channel).member_add(add).await.expect("is added");
-    let _second = start(1, "existing", 2);
-    says(&layout, 1, "ready to serve client requests").await;
-    let channel = client::channel(&layout.client_url(1)).await.expect("it listens");
+    start(&mut cluster, 0, "new");
+    cluster.says(0, "ready to serve client requests").await;
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![url(1)], is_learner: false };
+    pb::ClusterClient::new(cluster.channel(0).await).member_add(add).await.expect("is added");
+    start(&mut cluster, 1, "existing");
+    cluster.says(1, "ready to serve client requests").await;
+    let channel = cluster.channel(1).await;
     KvClient::new(channel).put(put("a", "1")).await.expect("both have it");
 }
 
@@ -172,11 +163,10 @@ async fn a_log_for_people_goes_to_a_file_that_rotates() {
 #[tokio::test]
 async fn memory_can_be_locked() {
     let mut server = Server::prepare("mlock", &["--memory-mlock"]);
-    let mut probe = Command::new(binary());
-    probe.args(server.layout.arguments(0)).arg("--memory-mlock");
-    let mut member = Member::start_as(&server.layout, 0, &mut probe).expect("the binary runs");
+    server.launch();
     let decided = async {
-        while !server.said().contains("ready to serve client requests") && member.ended().is_none()
+        while !server.said().contains("ready to serve client requests")
+            && server.exit_status(0).is_none()
         {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -186,20 +176,8 @@ async fn memory_can_be_locked() {
     if said.contains("let this process lock memory") {
         return skipped("this user may not lock memory");
     }
-    server.member = Some(member);
-    let processes = fs::read_dir("/proc").expect("Linux has it").filter_map(Result::ok);
-    let data = server.layout.data_dir(0);
-    let data = data.to_str().expect("is text").as_bytes();
-    let own = processes.filter(|process| {
-        let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
-        line.split(|byte| *byte == 0).any(|argument| argument == data)
-    });
-    let locked: Vec<u64> = own
-        .filter_map(|process| fs::read_to_string(process.path().join("status")).ok())
-        .filter_map(|status| {
-            let line = status.lines().find_map(|line| line.strip_prefix("VmLck:"))?;
-            line.trim().trim_end_matches(" kB").parse().ok()
-        })
-        .collect();
-    assert!(locked.iter().any(|kibibytes| *kibibytes > 1000), "{locked:?}: {said}");
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pids()[0])).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("Linux tells it");
+    let locked: u64 = line.trim().trim_end_matches(" kB").parse().expect("is a number");
+    assert!(locked > 1000, "{locked} KiB: {said}");
 }

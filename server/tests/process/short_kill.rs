@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use holdfast_jepsen::kill::{Options, Report, run};
 
-use crate::rig::{Scratch, binary};
+use crate::rig::{binary, scratch};
 
 async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Report {
-    let scratch = Scratch::new(name);
+    let scratch = scratch(name);
     let edges = format!("--experimental-edge-threads={edges}");
     let options = Options {
         rounds,
@@ -22,7 +22,7 @@ async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Repor
         ]
         .map(str::to_owned)
         .to_vec(),
-        ..Options::new(binary().to_owned(), scratch.0.clone(), members)
+        ..Options::new(binary().to_owned(), scratch.path().to_owned(), members)
     };
     let report = run(&options, &mut |line| println!("{line}")).await;
     let report = report.unwrap_or_else(|evidence| panic!("{evidence}"));

@@ -2,18 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use pb::watch_request::RequestUnion;
+use pb::{ClusterClient, LeaseClient, MaintenanceClient, WatchClient};
 use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::proto::etcdserverpb as pb;
-use crate::proto::health as hpb;
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::stub::Streaming;
+use crate::proto::{etcdserverpb as pb, health as hpb};
 use crate::rig::{Server, delete, get, put, range, refused};
-use pb::watch_request::RequestUnion;
-use pb::{ClusterClient, LeaseClient, MaintenanceClient, WatchClient};
 
 /// The longest wait for a message.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -262,7 +261,7 @@ async fn operators_learn_how_a_member_is() {
     assert_eq!(members.len(), 1, "{members:?}");
     assert_eq!((members[0].id, &*members[0].name), (me, "m1"));
     assert_eq!(members[0].client_ur_ls, [server.layout.client_url(0)]);
-    let peer = format!("http://127.0.0.1:{}", server.layout.ports[0].1);
+    let peer = server.peer_url(0);
     assert_eq!(members[0].peer_ur_ls, [peer]);
 
     let mut health = hpb::HealthClient::new(channel.clone());
@@ -286,7 +285,7 @@ async fn a_member_that_stops_says_so_to_those_who_watch() {
         let mut stream = health.watch(request).await.expect("opens").into_inner();
         told.push((stream.message().await.expect("goes on").expect("says something"), stream));
     }
-    server.member.as_ref().expect("it runs").terminate();
+    server.terminate();
     use hpb::health_check_response::ServingStatus::{NotServing, ServiceUnknown, Serving};
     for ((first, mut stream), expected) in told.into_iter().zip([Serving, ServiceUnknown]) {
         assert_eq!(first.status(), expected);
@@ -305,7 +304,7 @@ async fn a_member_that_stops_says_so_to_those_who_watch() {
     );
     drop(watching);
     let start = Instant::now();
-    while server.member.as_mut().expect("it was started").ended().is_none() {
+    while server.exit_status(0).is_none() {
         assert!(start.elapsed() < PATIENCE, "it does not end");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

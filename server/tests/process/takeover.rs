@@ -10,7 +10,6 @@ use std::process::Command;
 
 use holdfast_etcdfile::wal::Entry;
 use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, Writer};
-use holdfast_jepsen::member::Member;
 use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};
@@ -46,9 +45,9 @@ fn etcd(name: &str, version: &str) -> (Server, PathBuf) {
 
 /// Starts the member. Users must log in, so the test waits for a log line instead of an answer.
 async fn start(server: &mut Server) {
-    server.member = None;
+    drop(server.take(0));
     drop(fs::remove_file(server.layout.log(0)));
-    server.member = Some(Member::start(&server.layout, 0).expect("the binary runs"));
+    server.launch();
     server.says("ready to serve").await;
 }
 

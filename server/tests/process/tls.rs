@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_client::secure::{Route, Secure};
-use holdfast_jepsen::harness::{Authority, Issued};
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::{Authority, Issued, Scheme};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,34 +22,31 @@ use tower::service_fn;
 
 use crate::proto::etcdserverpb as pb;
 use crate::proxies::Proxy;
-use crate::rig::{Scratch, has_all, http_get, layout_of, put, says, says_after};
+use crate::rig::{Cluster, has_all, http_get, put, run};
 use crate::streams::Watching;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
 const HERE: &[&str] = &["127.0.0.1", "localhost"];
 
-/// Members whose URLs all use https.
-struct Cluster {
-    layout: Layout,
-    members: Vec<Option<Member>>,
+/// A cluster whose URLs all use https, and its certificates.
+struct Secured {
+    members: Cluster,
     authority: Authority,
     server: Issued,
     client: Issued,
-    _scratch: Scratch,
 }
 
-impl Cluster {
+impl Secured {
     /// Makes certificates for `count` members. Starts none of them.
-    fn prepare(name: &str, count: usize) -> Cluster {
-        let scratch = Scratch::new(name);
-        let layout = layout_of(&scratch, count);
-        let authority = Authority::new("ca");
-        authority.write(&layout.dir.join("ca.crt"));
-        let server = authority.issue(&layout.dir, "server", HERE);
-        let client = authority.issue(&layout.dir, "root", &[]);
-        let members = (0..count).map(|_| None).collect();
-        Cluster { layout, members, authority, server, client, _scratch: scratch }
+    fn prepare(name: &str, count: usize) -> Secured {
+        let mut members = Cluster::prepare(name, count);
+        members.scheme = Scheme::Https;
+        let (authority, dir) = (Authority::new("ca"), &members.layout.dir);
+        authority.write(&dir.join("ca.crt"));
+        let server = authority.issue(dir, "server", HERE);
+        let client = authority.issue(dir, "root", &[]);
+        Secured { members, authority, server, client }
     }
 
     /// Flags for certificates on both sides of both kinds of connections, as kubeadm sets them.
@@ -68,30 +64,22 @@ impl Cluster {
     }
 
     fn path(&self, name: &str) -> String {
-        self.layout.dir.join(name).display().to_string()
+        self.members.layout.dir.join(name).display().to_string()
     }
 
     fn start(&mut self, at: usize, flags: &[String]) {
-        let secure = |argument: String| argument.replace("http://", "https://");
-        let mut arguments: Vec<String> =
-            self.layout.arguments(at).into_iter().map(secure).collect();
-        arguments.extend(flags.iter().cloned());
-        let command = &mut Command::new(&self.layout.binary);
-        let member = Member::start_as(&self.layout, at, command.args(arguments));
-        self.members[at] = Some(member.expect("the binary runs"));
+        let mut command = self.members.command(at);
+        self.members.start_as(at, command.args(flags));
     }
 
     fn url(&self, at: usize) -> String {
-        self.layout.client_url(at).replace("http://", "https://")
+        self.members.client_url(at)
     }
 
     /// Runs `holdfast ctl` with these TLS flags. Returns its output, and whether it succeeded.
     fn ctl_as(&self, at: usize, tls: &[&str], args: &[&str]) -> (String, bool) {
-        let mut command = Command::new(&self.layout.binary);
-        command.arg("ctl").args(args).args(["--endpoints", &self.url(at)]).args(tls);
-        let output = command.output().expect("the binary runs");
-        let said = [output.stdout, output.stderr].concat();
-        (String::from_utf8_lossy(&said).into_owned(), output.status.success())
+        let (well, said) = run("ctl", &[args, &["--endpoints", &self.url(at)], tls].concat());
+        (said, well)
     }
 
     /// The flags of a client that trusts `ca` and shows a certificate.
@@ -114,7 +102,7 @@ impl Cluster {
             if well {
                 return said;
             }
-            let log = self.layout.last_lines(at, 30);
+            let log = self.members.layout.last_lines(at, 30);
             assert!(start.elapsed() < PATIENCE, "{args:?}: {said}\n{log}");
         }
     }
@@ -122,22 +110,22 @@ impl Cluster {
 
 #[tokio::test]
 async fn three_members_go_on_over_tls_when_one_is_killed() {
-    let mut cluster = Cluster::prepare("tls-three", 3);
+    let mut cluster = Secured::prepare("tls-three", 3);
     let flags = cluster.mutual();
     (0..3).for_each(|at| cluster.start(at, &flags));
     assert_eq!(cluster.ctl(0, &["put", "a", "1"]), "OK\n");
-    cluster.members[2].take().expect("it runs").kill();
+    cluster.members.kill(2);
     assert_eq!(cluster.ctl(1, &["put", "a", "2"]), "OK\n");
     cluster.start(2, &flags);
     assert_eq!(cluster.ctl(2, &["get", "a"]), "a\n2\n");
-    let said = says(&cluster.layout, 0, "serving client traffic securely").await;
+    let said = cluster.members.says(0, "serving client traffic securely").await;
     assert!(!said.contains("insecurely"), "{said}");
 }
 
 #[tokio::test]
 async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
-    let mut cluster = Cluster::prepare("tls-proxy", 1);
-    let dir = cluster.layout.dir.clone();
+    let mut cluster = Secured::prepare("tls-proxy", 1);
+    let dir = cluster.members.layout.dir.clone();
     let mut proxy = Proxy::prepare("tls-proxy-front");
     let (mut flags, mut last) = (vec![format!("--endpoints={}", cluster.url(0))], None);
     for serial in ["first", "second"] {
@@ -147,7 +135,6 @@ async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
         let shown = authority.issue(&dir, "", &[]);
         let mut own = cluster.mutual();
         own.push(format!("--trusted-ca-file={}", cluster.path("clients.crt")));
-        cluster.members[0] = None;
         cluster.start(0, &own);
         if serial == "first" {
             flags.extend(cluster.shown("ca.crt", &shown));
@@ -161,22 +148,21 @@ async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
     let (certificate, key) = authority.make("bob", &[], 2);
     fs::write(dir.join(".crt"), certificate).expect("is written");
     fs::write(dir.join(".key"), key).expect("is written");
-    cluster.members[0] = None;
     cluster.start(0, &own);
     proxy.kv().await.put(put("a", "third")).await.expect("it shows the second one again");
-    says(&proxy.layout, 0, "it has the common name bob").await;
+    proxy.cluster.says(0, "it has the common name bob").await;
 }
 
 /// The mirror copies from one prefix to another one. Source and destination are the same cluster.
 #[test]
 fn a_mirror_has_certificates_of_its_own_for_the_destination() {
-    let mut cluster = Cluster::prepare("tls-mirror", 1);
+    let mut cluster = Secured::prepare("tls-mirror", 1);
     let flags = cluster.mutual();
     cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a/1", "one"]);
     let shown = cluster.shown("ca.crt", &cluster.client);
     let there = shown.iter().map(|flag| flag.replacen("--", "--dest-", 1));
-    let mut mirror = Command::new(&cluster.layout.binary)
+    let mut mirror = Command::new(&cluster.members.layout.binary)
         .args(["ctl", "make-mirror", "--prefix=a/", "--dest-prefix=b/", &cluster.url(0)])
         .args(["--endpoints", &cluster.url(0)])
         .args(shown.iter().cloned().chain(there))
@@ -191,14 +177,14 @@ fn a_mirror_has_certificates_of_its_own_for_the_destination() {
 
 #[tokio::test]
 async fn a_client_without_a_good_certificate_is_refused_and_told_of() {
-    let mut cluster = Cluster::prepare("tls-refused", 1);
+    let mut cluster = Secured::prepare("tls-refused", 1);
     let crl = cluster.path("revoked.crl");
     fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
     let flags = [cluster.mutual(), vec![format!("--client-crl-file={crl}")]].concat();
     cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a", "1"]);
     let ca = format!("--cacert={}", cluster.path("ca.crt"));
-    let dir = cluster.layout.dir.clone();
+    let dir = cluster.members.layout.dir.clone();
     let stranger = Authority::new("stranger").issue(&dir, "eve", &[]);
     let (certificate, key) = cluster.authority.make("mallory", &[], 77);
     let revoked = Issued { certificate: dir.join("mallory.crt"), key: dir.join("mallory.key") };
@@ -212,7 +198,7 @@ async fn a_client_without_a_good_certificate_is_refused_and_told_of() {
         let shown: Vec<&str> = shown.iter().map(String::as_str).collect();
         let (said, well) = cluster.ctl_as(0, &shown, &["get", "a", "--command-timeout=1s"]);
         assert!(!well, "{why}: {said}");
-        let said = says(&cluster.layout, 0, why).await;
+        let said = cluster.members.says(0, why).await;
         let line = said.lines().find(|line| line.contains(why)).unwrap_or_default();
         let parts =
             ["\"msg\":\"rejected connection on client endpoint\"", "\"remote-addr\":\"127.0.0.1:"];
@@ -226,7 +212,7 @@ async fn a_client_without_a_good_certificate_is_refused_and_told_of() {
 /// nothing.
 #[tokio::test]
 async fn certificates_change_under_an_open_watch() {
-    let mut cluster = Cluster::prepare("tls-rotation", 1);
+    let mut cluster = Secured::prepare("tls-rotation", 1);
     let flags = cluster.mutual();
     cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a", "1"]);
@@ -234,17 +220,17 @@ async fn certificates_change_under_an_open_watch() {
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
     let (mut watching, _) = Watching::open(cluster.channel(0, &usual).await, create).await;
     let next = Authority::new("next");
-    next.write(&cluster.layout.dir.join("next.crt"));
+    next.write(&cluster.members.layout.dir.join("next.crt"));
     let (certificate, key) = next.make("server", HERE, 2);
     fs::write(&cluster.server.certificate, certificate).expect("is written");
     // Clients with the old certificates are still served, and the log gives the reason.
     cluster.ctl(0, &["put", "a", "2"]);
-    let said = says(&cluster.layout, 0, "the key is not that of the certificate").await;
+    let said = cluster.members.says(0, "the key is not that of the certificate").await;
     assert!(said.contains("those from before stay in use"), "{said}");
     fs::write(&cluster.server.key, key).expect("is written");
     let both = [&cluster.authority.certificate[..], &next.certificate].concat();
     fs::write(cluster.path("ca.crt"), both).expect("is written");
-    let renewed = next.issue(&cluster.layout.dir, "renewed", &[]);
+    let renewed = next.issue(&cluster.members.layout.dir, "renewed", &[]);
     let renewed = cluster.shown("next.crt", &renewed);
     let mut kv = KvClient::new(cluster.channel(0, &renewed).await);
     kv.put(put("a", "3")).await.expect("the new certificates are good");
@@ -256,8 +242,8 @@ async fn certificates_change_under_an_open_watch() {
 
 #[tokio::test]
 async fn a_port_serves_what_its_urls_say() {
-    let mut cluster = Cluster::prepare("tls-plain", 1);
-    let port = cluster.layout.ports[0].0;
+    let mut cluster = Secured::prepare("tls-plain", 1);
+    let port = cluster.members.layout.ports[0].0;
     let flags = cluster.mutual();
     cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a", "1"]);
@@ -271,11 +257,11 @@ async fn a_port_serves_what_its_urls_say() {
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"", NOT_TLS),
         (&hello.concat(), &[0x15, 3], "rejected connection on client endpoint"),
     ] {
-        let seen = cluster.layout.last_lines(0, 10_000).len();
+        let seen = cluster.members.layout.log_text(0).len();
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
         stream.write_all(bytes).expect("it reads");
         assert!(read_to_end(&mut stream).starts_with(answer), "{}", String::from_utf8_lossy(bytes));
-        says_after(&cluster.layout, 0, seen, log).await;
+        cluster.members.wait_for_log(0, seen, log).await.expect("it is logged");
     }
     let usual = cluster.shown("ca.crt", &cluster.client);
     let (head, page) = cluster.page(0, &usual, "/health").await;
@@ -286,7 +272,7 @@ async fn a_port_serves_what_its_urls_say() {
     assert!(read_to_end(&mut slow).is_empty(), "it is closed, not left");
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
     // Both schemes on the same port.
-    cluster.members[0].take().expect("it runs").kill();
+    cluster.members.kill(0);
     let urls = format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}");
     cluster.start(0, &[flags, vec![urls]].concat());
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
@@ -295,7 +281,7 @@ async fn a_port_serves_what_its_urls_say() {
 
 #[tokio::test]
 async fn a_certificate_s_name_is_its_user() {
-    let mut cluster = Cluster::prepare("tls-users", 1);
+    let mut cluster = Secured::prepare("tls-users", 1);
     let flags = cluster.mutual();
     cluster.start(0, &flags);
     for args in [
@@ -309,7 +295,7 @@ async fn a_certificate_s_name_is_its_user() {
     ] {
         cluster.ctl(0, args);
     }
-    let bob = cluster.authority.issue(&cluster.layout.dir, "bob", &[]);
+    let bob = cluster.authority.issue(&cluster.members.layout.dir, "bob", &[]);
     let bob = cluster.shown("ca.crt", &bob);
     let bob: Vec<&str> = bob.iter().map(String::as_str).collect();
     assert_eq!(cluster.ctl_as(0, &bob, &["put", "a", "1"]), ("OK\n".to_owned(), true));
@@ -317,7 +303,7 @@ async fn a_certificate_s_name_is_its_user() {
     assert!(!well && said.contains("etcdserver: permission denied"), "{said}");
     // As in etcd, a certificate without a name counts as a user without permissions, not as a
     // missing user.
-    let nameless = cluster.authority.issue(&cluster.layout.dir, "", &[]);
+    let nameless = cluster.authority.issue(&cluster.members.layout.dir, "", &[]);
     let nameless = cluster.shown("ca.crt", &nameless);
     let nameless: Vec<&str> = nameless.iter().map(String::as_str).collect();
     let (said, well) = cluster.ctl_as(0, &nameless, &["get", "a"]);
@@ -334,15 +320,16 @@ async fn a_certificate_s_name_is_its_user() {
 /// gRPC without TLS, and HTTP with TLS on a separate port.
 #[tokio::test]
 async fn http_can_have_tls_where_grpc_has_none() {
-    let mut cluster = Cluster::prepare("tls-http", 1);
-    let http = Cluster::prepare("tls-http-port", 1);
-    let (grpc_port, http_port) = (cluster.layout.ports[0].0, http.layout.ports[0].0);
+    let mut cluster = Secured::prepare("tls-http", 1);
+    let http = Secured::prepare("tls-http-port", 1);
+    let (grpc_port, http_port) =
+        (cluster.members.layout.ports[0].0, http.members.layout.ports[0].0);
     let urls = [
         format!("--listen-client-urls=http://127.0.0.1:{grpc_port}"),
         format!("--listen-client-http-urls=https://127.0.0.1:{http_port}"),
     ];
     cluster.start(0, &[cluster.mutual(), urls.to_vec()].concat());
-    says(&cluster.layout, 0, &format!("127.0.0.1:{http_port}")).await;
+    cluster.members.says(0, &format!("127.0.0.1:{http_port}")).await;
     let shown = cluster.shown("ca.crt", &cluster.client);
     let (head, _) = http.page(0, &shown, "/version").await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
@@ -354,20 +341,20 @@ async fn http_can_have_tls_where_grpc_has_none() {
 /// Members and clients have no certificate files. Each member makes its own certificate.
 #[tokio::test]
 async fn members_make_certificates_of_their_own() {
-    let mut cluster = Cluster::prepare("tls-auto", 2);
+    let mut cluster = Secured::prepare("tls-auto", 2);
     let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
     (0..2).for_each(|at| cluster.start(at, &flags));
     let anybody = ["--insecure-skip-tls-verify"];
     let start = Instant::now();
     while !cluster.ctl_as(0, &anybody, &["put", "a", "1"]).1 {
-        assert!(start.elapsed() < PATIENCE, "{}", cluster.layout.last_lines(0, 30));
+        assert!(start.elapsed() < PATIENCE, "{}", cluster.members.layout.last_lines(0, 30));
     }
-    let made = cluster.layout.data_dir(0).join("fixtures/peer/cert.pem");
+    let made = cluster.members.layout.data_dir(0).join("fixtures/peer/cert.pem");
     let before = fs::read(&made).expect("it is where etcd has it");
-    cluster.members[0].take().expect("it runs").kill();
+    cluster.members.kill(0);
     cluster.start(0, &flags);
     while cluster.ctl_as(0, &anybody, &["get", "a"]) != ("a\n1\n".to_owned(), true) {
-        assert!(start.elapsed() < PATIENCE, "{}", cluster.layout.last_lines(0, 30));
+        assert!(start.elapsed() < PATIENCE, "{}", cluster.members.layout.last_lines(0, 30));
     }
     assert_eq!(fs::read(&made).expect("it is still there"), before);
 }
@@ -384,7 +371,7 @@ fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     all
 }
 
-impl Cluster {
+impl Secured {
     fn target(&self, at: usize, tls: &[String], page: bool) -> Route {
         let mut args: Vec<Vec<u8>> = vec![b"get".to_vec(), b"a".to_vec()];
         args.extend(tls.iter().map(|flag| flag.clone().into_bytes()));

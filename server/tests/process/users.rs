@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::Member;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::metadata::MetadataValue;
@@ -11,7 +9,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::proto::{authpb, etcdserverpb as pb};
-use crate::rig::{Scratch, Server, get, http_get, layout_of, put, refused};
+use crate::rig::{Cluster, Server, get, http_get, put, refused};
 
 /// The cheapest password hashes.
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
@@ -209,17 +207,13 @@ where
 
 #[tokio::test]
 async fn a_token_holds_on_every_member_and_ends_with_the_process() {
-    let scratch = Scratch::new("users_three");
-    let mut layout = layout_of(&scratch, 3);
-    layout.flags.extend(CHEAP.iter().map(|flag| flag.to_string()));
-    let mut members = Vec::new();
-    for at in 0..3 {
-        members.push(Some(Member::start(&layout, at).expect("the binary runs")));
-    }
+    let mut cluster = Cluster::prepare("users_three", 3);
+    cluster.layout.flags.extend(CHEAP.iter().map(|flag| flag.to_string()));
+    cluster.start_missing();
     let mut channels = Vec::new();
     for at in 0..3 {
-        crate::rig::says(&layout, at, "ready to serve client requests").await;
-        channels.push(client::channel(&layout.client_url(at)).await.expect("it listens"));
+        cluster.says(at, "ready to serve client requests").await;
+        channels.push(cluster.channel(at).await);
     }
     populate(&channels[0]).await;
     // A token from one member is valid on all members at once.
@@ -231,16 +225,9 @@ async fn a_token_holds_on_every_member_and_ends_with_the_process() {
         kv.range(with(&bob, local)).await.expect("bob may");
         refused(kv.range(with(&bob, get("z"))).await, Code::PermissionDenied, DENIED);
     }
-    members[2].take().expect("it runs").kill();
-    members[2] = Some(Member::start(&layout, 2).expect("the binary runs"));
-    let patience = std::time::Instant::now();
-    let channel = loop {
-        if let Ok(channel) = client::channel(&layout.client_url(2)).await {
-            break channel;
-        }
-        assert!(patience.elapsed() < Duration::from_secs(30), "it does not come back");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    cluster.kill(2);
+    cluster.start(2);
+    let channel = cluster.channel(2).await;
     let mut kv = KvClient::new(channel.clone());
     let text = "etcdserver: invalid auth token";
     let answer = loop {
@@ -316,13 +303,7 @@ async fn no_password_and_no_token_is_written_down() {
     assert!(!has(&log, "horse-battery"), "the write-ahead log has the password");
     assert!(has(&log, "$2a$04$"), "it has its hash");
     // Users survive a restart of the process.
-    let mut server_again = server;
-    server_again.member = Some(Member::start(&server_again.layout, 0).expect("the binary runs"));
-    let channel = loop {
-        if let Ok(channel) = client::channel(&server_again.layout.client_url(0)).await {
-            break channel;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    server.launch();
+    let channel = server.cluster.channel(0).await;
     log_in(&channel, "root", password).await.expect("the right password");
 }

@@ -6,24 +6,23 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::client;
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::{Folder, Signal};
 use holdfast_storage::disk::rename_file;
 
 use super::{await_revision, restored};
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Scratch, Server, binary, ctl, has_all, http_get, put, run, util};
+use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, run, scratch, util};
 
 /// The directory of an archive.
 struct Place {
     url: String,
-    scratch: Scratch,
+    scratch: Folder,
 }
 
 impl Place {
     fn new(name: &str) -> Place {
-        let scratch = Scratch::new(name);
-        Place { url: scratch.0.join("objects").to_string_lossy().into_owned(), scratch }
+        let scratch = scratch(name);
+        Place { url: scratch.path().join("objects").to_string_lossy().into_owned(), scratch }
     }
 
     /// Starts a member, and waits for its first snapshot.
@@ -59,13 +58,13 @@ impl Place {
 
     /// Puts a file in the place of the directory.
     fn leave(&self) {
-        rename_file(self.url.as_ref(), &self.scratch.0.join("away")).expect("it is ours");
+        rename_file(self.url.as_ref(), &self.scratch.path().join("away")).expect("it is ours");
         fs::write(&self.url, "no directory").expect("is written");
     }
 
     fn come_back(&self) {
         fs::remove_file(&self.url).expect("it is ours");
-        rename_file(&self.scratch.0.join("away"), self.url.as_ref()).expect("it is ours");
+        rename_file(&self.scratch.path().join("away"), self.url.as_ref()).expect("it is ours");
     }
 
     /// A folder of the first timeline.
@@ -99,28 +98,20 @@ async fn the_log_keeps_what_the_archive_lacks_across_a_restart() {
 }
 
 /// Stops three members at once while a client writes. Returns the last acknowledged revision.
-async fn stop_under_load(layout: &Layout, members: &mut [Member]) -> i64 {
-    let began = Instant::now();
-    let mut kv = loop {
-        match client::channel(&layout.client_url(0)).await {
-            Ok(channel) => break KvClient::new(channel),
-            Err(_) => assert!(began.elapsed() < Duration::from_secs(60), "it does not listen"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+async fn stop_under_load(cluster: &mut Cluster) -> i64 {
+    let mut kv = KvClient::new(cluster.channel(0).await);
     // With this much log, a member makes a checkpoint when it stops.
     let (value, mut revisions) = ("1".repeat(50_000), Vec::new());
     while let Ok(answer) = kv.put(put("a", &value)).await {
         revisions.push(answer.into_inner().header.expect("it has one").revision);
         if revisions.len() == 30 {
-            members.iter().for_each(Member::terminate);
+            cluster.signal_all(Signal::TERM).expect("they run");
         }
     }
     drop(kv);
-    assert!(revisions.len() >= 30, "a put has failed: {}", layout.last_lines(0, 20));
-    while !members.iter_mut().all(|member| member.ended().is_some()) {
-        assert!(began.elapsed() < Duration::from_secs(90), "they do not stop");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    assert!(revisions.len() >= 30, "a put has failed: {}", cluster.log_excerpt(0));
+    for at in 0..3 {
+        cluster.wait_for_end(at).await.expect("it stops");
     }
     revisions[revisions.len() - 1]
 }
@@ -130,21 +121,20 @@ async fn stop_under_load(layout: &Layout, members: &mut [Member]) -> i64 {
 async fn members_that_stop_together_leave_no_gap() {
     for is_away in [false, true] {
         let place = Place::new("archive-all-stop");
-        let mut layout = Layout::local(binary(), &place.scratch.0, 3).expect("ports are free");
-        layout.flags = vec!["--experimental-archive-url".to_owned(), place.url.clone()];
-        let start = |at| Member::start(&layout, at).expect("the binary runs");
-        let mut members: Vec<Member> = (0..3).map(start).collect();
+        let flags = ["--experimental-archive-url", &place.url];
+        let mut cluster = Cluster::with_flags("archive-all-stop-members", 3, &flags);
+        cluster.patience = Duration::from_secs(60);
+        cluster.start_missing();
         place.awaits(1);
         if is_away {
             place.leave();
         }
-        let acknowledged = stop_under_load(&layout, &mut members).await;
+        let acknowledged = stop_under_load(&mut cluster).await;
         if is_away {
             place.come_back();
-            members = (0..3).map(start).collect();
+            cluster.start_missing();
         }
         place.awaits_all(acknowledged);
-        drop(members);
     }
 }
 
@@ -154,7 +144,7 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     let place = Place::new("archive-forced");
     let mut server = place.member("archive-forcing").await;
     server.stop().await;
-    let (data, copy) = (server.layout.data_dir(0), place.scratch.0.join("copy"));
+    let (data, copy) = (server.layout.data_dir(0), place.scratch.path().join("copy"));
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("runs").success());
     server.restart().await;
     put_all(&server, (0..10).map(|_| "lost".to_owned())).await;

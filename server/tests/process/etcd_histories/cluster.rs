@@ -1,26 +1,24 @@
 //! A cluster of real etcd processes, whose members join, leave and are killed.
 //!
-//! Members are named by their place in a [`Layout`]. Between two calls, all voters run.
+//! Members are named by their place in the harness's cluster. Between two calls, all voters run.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::member::{Layout, Member};
+use holdfast_jepsen::harness::{self, Cluster};
 use serde_json::{Value, json};
 
 use super::files::{DATABASE, Files};
 use super::gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
-use crate::rig::Scratch;
+use crate::rig::scratch;
 
 /// The most members that a history can name.
 const PLACES: usize = 40;
 
-pub struct Cluster {
-    running: BTreeMap<usize, Member>,
-    layout: Layout,
+pub struct Etcd {
+    members: Cluster,
     /// The number of places that were used.
     used: usize,
     /// Whether this version of etcd has the v2 API.
@@ -30,58 +28,48 @@ pub struct Cluster {
     pub has_known_rules: bool,
     /// The program that restores a snapshot, if the folder has one.
     restorer: Option<PathBuf>,
-    _scratch: Scratch,
 }
 
 /// The version of the etcd in a folder, such as `3.5.16`.
 pub fn version(folder: &Path) -> String {
-    let output = Command::new(folder.join("etcd")).arg("--version").output();
-    let output = output.unwrap_or_else(|error| panic!("{}/etcd: {error}", folder.display()));
-    let text = String::from_utf8_lossy(&output.stdout);
-    text.split_whitespace().nth(2).expect("etcd prints its version").to_owned()
+    let text = harness::version(&folder.join("etcd"));
+    let number = text.split([' ', ';']).nth(2);
+    number.unwrap_or_else(|| panic!("{}/etcd does not run", folder.display())).to_owned()
 }
 
-impl Cluster {
+impl Etcd {
     /// Starts a cluster of one member. All members get `flags`.
-    pub fn start(folder: &Path, name: &str, flags: &[String]) -> Cluster {
-        let scratch = Scratch::new(&format!("{name}-etcd"));
-        let mut layout = Layout::local(&folder.join("etcd"), &scratch.0, PLACES).expect("is made");
+    pub fn start(folder: &Path, name: &str, flags: &[String]) -> Etcd {
+        let binary = fs::canonicalize(folder.join("etcd")).expect("the folder has etcd");
+        let members = Cluster::in_folder(&binary, scratch(&format!("{name}-etcd")), PLACES);
+        let mut members = members.expect("ports are free");
         let version = version(folder);
         let has_v2 = version.starts_with("3.4.") || version.starts_with("3.5.");
         let quick = ["--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4"];
         let more = quick.into_iter().chain(["--strict-reconfig-check=false"]);
         let more = more.chain(has_v2.then_some("--enable-v2")).map(str::to_owned);
-        layout.flags = more.chain(flags.iter().cloned()).collect();
+        members.layout.flags = more.chain(flags.iter().cloned()).collect();
         let restorer = folder.join(if version.starts_with("3.4.") { "etcdctl" } else { "etcdutl" });
         let restorer = restorer.exists().then_some(restorer);
-        let running = BTreeMap::new();
         let patch = version.rsplit('.').next().and_then(|patch| patch.parse::<u32>().ok());
         let has_known_rules = version.starts_with("3.7.") || (has_v2 && patch < Some(20));
-        let mut cluster = Cluster {
-            running,
-            layout,
-            used: 1,
-            has_v2,
-            has_known_rules,
-            restorer,
-            _scratch: scratch,
-        };
-        cluster.launch(0, &[]);
-        cluster
+        let mut etcd = Etcd { members, used: 1, has_v2, has_known_rules, restorer };
+        etcd.launch(0, &[]);
+        etcd
     }
 
     pub fn voters(&self) -> Vec<usize> {
-        self.running.keys().copied().collect()
+        self.members.started()
     }
 
     pub fn name(&self, at: usize) -> String {
-        self.layout.name(at)
+        self.members.layout.name(at)
     }
 
     /// Waits until a member serves. Returns the client of the user root.
     pub fn root(&self, at: usize) -> Gateway {
-        let what = format!("etcd serves, see {}", self.layout.log(at).display());
-        until(&what, || Gateway::serving(self.layout.ports[at].0))
+        let what = format!("etcd serves, see {}", self.members.layout.log(at).display());
+        until(&what, || Gateway::serving(self.members.layout.ports[at].0))
     }
 
     /// Makes each voter write an entry that changes nothing. Its log then has all earlier entries,
@@ -95,31 +83,28 @@ impl Cluster {
 
     /// Starts a member, and does not wait for it. Later flags win.
     pub fn launch(&mut self, at: usize, flags: &[String]) {
-        let client = self.layout.client_url(at);
-        let mut command = Command::new(&self.layout.binary);
-        command.args(self.identity(at)).arg(format!("--listen-peer-urls={}", self.peer_url(at)));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(&self.layout.flags).args(flags);
-        let member = Member::start_as(&self.layout, at, &mut command).expect("etcd runs");
-        self.running.insert(at, member);
+        let mut command = self.members.command(at);
+        command.arg(self.alone(at)).args(flags);
+        self.members.start_as(at, &mut command).expect("etcd runs");
     }
 
     /// Ends a member as `kill -9` does. Returns a copy of its files.
     pub fn kill(&mut self, at: usize) -> Files {
-        self.running.remove(&at).expect("it runs").kill();
-        Files::read(&self.layout.data_dir(at))
+        self.members.kill(at).expect("it runs");
+        Files::read(&self.members.layout.data_dir(at))
     }
 
     /// Stops a member in the orderly way.
     pub fn stop(&mut self, at: usize) -> Files {
-        let member = self.running.get_mut(&at).expect("it runs");
-        member.terminate();
-        member.wait(Duration::from_secs(20));
-        self.kill(at)
+        let mut process = self.members.take(at).expect("it runs");
+        process.terminate();
+        process.wait(Duration::from_secs(20));
+        process.kill();
+        Files::read(&self.members.layout.data_dir(at))
     }
 
     pub fn launch_from(&mut self, at: usize, files: &Files) {
-        files.write(&self.layout.data_dir(at));
+        files.write(&self.members.layout.data_dir(at));
         self.launch(at, &[]);
     }
 
@@ -127,17 +112,14 @@ impl Cluster {
     pub fn join(&mut self, as_learner: bool) {
         self.remove_learners();
         let (at, root) = (self.next_place(), self.root(self.voters()[0]));
-        let url = self.peer_url(at);
+        let url = self.members.peer_url(at);
         let (id, peers) = until("the member is added", || {
             let _ = root
                 .call("cluster/member/add", json!({ "peerURLs": [url], "isLearner": as_learner }));
             self.id_of(&root, at).map(|id| (id, self.voters()))
         });
-        let all = peers
-            .iter()
-            .chain([&at])
-            .map(|at| format!("{}={}", self.name(*at), self.peer_url(*at)));
-        let all = format!("--initial-cluster={}", all.collect::<Vec<String>>().join(","));
+        let all = self.members.initial_cluster(&[&peers[..], &[at]].concat());
+        let all = format!("--initial-cluster={all}");
         // The new member compares its list with that of any other member.
         for peer in peers.iter().filter(|_| as_learner || peers.len() > 1) {
             until("all know the member", || self.id_of(&self.root(*peer), at));
@@ -150,7 +132,7 @@ impl Cluster {
             }
             learners(&self.root(peers[0])).is_empty().then_some(())
         });
-        let port = self.layout.ports[at].0;
+        let port = self.members.layout.ports[at].0;
         until("the member answers", || Gateway::log_in(port, "root", ROOT_PASSWORD).ok());
         if Gateway::serving(port).is_none() {
             // etcd 3.4.16 accepts no token until a restart, if a snapshot has enabled authentication.
@@ -175,7 +157,7 @@ impl Cluster {
     /// Adds a learner that never starts. etcd refuses a second one.
     pub fn add_idle_learner(&mut self) {
         let at = self.next_place();
-        let request = json!({ "peerURLs": [self.peer_url(at)], "isLearner": true });
+        let request = json!({ "peerURLs": [self.members.peer_url(at)], "isLearner": true });
         let _ = self.root(self.voters()[0]).call("cluster/member/add", request);
     }
 
@@ -200,12 +182,13 @@ impl Cluster {
     pub fn restore(&mut self, from: usize) -> bool {
         let Some(restorer) = self.restorer.clone() else { return false };
         self.stop_all();
-        let (at, database) = (self.next_place(), self.layout.data_dir(from).join(DATABASE));
+        let (at, database) = (self.next_place(), self.members.layout.data_dir(from).join(DATABASE));
         let mut command = Command::new(restorer);
         command.args(["snapshot", "restore", "--skip-hash-check"]).arg(database);
-        let output = command.args(self.identity(at)).output().expect("the program runs");
+        command.args(self.members.identity(at)).arg(self.alone(at));
+        let output = command.output().expect("the program runs");
         assert!(output.status.success(), "{output:?}");
-        fs::remove_dir_all(self.layout.data_dir(from)).expect("is removed");
+        fs::remove_dir_all(self.members.layout.data_dir(from)).expect("is removed");
         self.launch(at, &[]);
         true
     }
@@ -220,22 +203,13 @@ impl Cluster {
         self.used - 1
     }
 
-    fn identity(&self, at: usize) -> [String; 4] {
-        let (name, url) = (self.name(at), self.peer_url(at));
-        [
-            format!("--name={name}"),
-            format!("--data-dir={}", self.layout.data_dir(at).display()),
-            format!("--initial-advertise-peer-urls={url}"),
-            format!("--initial-cluster={name}={url}"),
-        ]
-    }
-
-    fn peer_url(&self, at: usize) -> String {
-        format!("http://127.0.0.1:{}", self.layout.ports[at].1)
+    /// The flag of a member that begins a cluster alone.
+    fn alone(&self, at: usize) -> String {
+        format!("--initial-cluster={}", self.members.initial_cluster(&[at]))
     }
 
     fn id_of(&self, root: &Gateway, at: usize) -> Option<Value> {
-        let url = self.peer_url(at);
+        let url = self.members.peer_url(at);
         let found = listed(root).into_iter().find(|member| member["peerURLs"][0] == url.as_str());
         found.map(|member| member["ID"].clone())
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::Case;
 use super::answers::{self, KEYS, PASSWORDS, RANGES, USERS};
-use super::cluster::Cluster;
+use super::cluster::Etcd;
 use super::files::{DATABASE, Files};
 use super::gateway::{Gateway, ROOT_PASSWORD, base64};
 
@@ -23,7 +23,7 @@ const ROUNDS: usize = 6;
 
 struct History {
     dice: Dice,
-    cluster: Cluster,
+    cluster: Etcd,
     /// A database from the cluster's beginning.
     early_database: Vec<u8>,
 }
@@ -37,7 +37,7 @@ pub fn run(folder: &Path, seed: u64, name: &str) -> Case {
         format!("--backend-batch-interval={}", pick(&mut dice, &["100ms", "1h", "1h"])),
     ];
     println!("  {}", flags.join(" "));
-    let cluster = Cluster::start(folder, name, &flags);
+    let cluster = Etcd::start(folder, name, &flags);
     let mut history = History { dice, cluster, early_database: Vec::new() };
     history.keep_database();
     history.add_users();

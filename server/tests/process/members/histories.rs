@@ -8,93 +8,79 @@ use std::process::Command;
 
 use holdfast_storage::disk::rename_file;
 
-use super::Cluster;
-use crate::rig::{has_all, says, util};
+use crate::rig::{Cluster, has_all, util};
 
 impl Cluster {
-    fn kill(&mut self, at: usize) {
-        self.members[at].take().expect("it runs").kill();
-    }
-
     /// Adds the voter `new` through the first of `all`, and waits until it serves.
     async fn grow(&mut self, new: usize, all: &[usize]) {
         let (name, url) = (self.layout.name(new), self.peer_url(new));
         let add = ["member", "add", &name, "--peer-urls", &url];
         self.change(all[0], &add, "Peer URLs already exists");
-        self.start(new, all, "existing", &[]);
+        self.start_in(new, all, "existing", &[]);
         self.put(new, "grown").await;
     }
 
     /// Replaces the data of one of three members by a snapshot, with the old flags.
     fn restore(&mut self, at: usize, snapshot: &str) {
-        let pair = |of| format!("{}={}", self.layout.name(of), self.peer_url(of));
-        let (data, list) = (self.layout.data_dir(at), [0, 1, 2].map(pair).join(","));
-        fs::remove_dir_all(&data).expect("its data can be removed");
-        let mut flags = vec![
-            format!("--data-dir={}", data.display()),
-            format!("--name={}", self.layout.name(at)),
-            format!("--initial-cluster={list}"),
-            format!("--initial-advertise-peer-urls={}", self.peer_url(at)),
-        ];
-        let token = self.layout.arguments(at).into_iter();
-        flags.extend(token.skip_while(|flag| flag != "--initial-cluster-token").take(2));
+        fs::remove_dir_all(self.layout.data_dir(at)).expect("its data can be removed");
+        let flags = self.identity(at);
         let flags = flags.iter().map(String::as_str);
         util(&["snapshot", "restore", snapshot].into_iter().chain(flags).collect::<Vec<_>>());
-        self.start(at, &[0, 1, 2], "new", &[]);
+        self.start_in(at, &[0, 1, 2], "new", &[]);
     }
 }
 
 #[tokio::test]
 async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
-    let mut cluster = Cluster::new("old-copy", 2, 1);
+    let mut cluster = Cluster::begin("old-copy", 2, 1);
     cluster.put(0, "first").await;
     cluster.kill(0);
     let data = cluster.layout.data_dir(0);
     let copy = data.with_extension("copy");
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("runs").success());
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     cluster.grow(1, &[0, 1]).await;
     (0..2).for_each(|at| cluster.kill(at));
     fs::remove_dir_all(&data).and_then(|()| rename_file(&copy, &data)).expect("they are ours");
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     cluster.put(0, "alone").await;
     cluster.put(0, "still alone").await;
-    cluster.start(1, &[0, 1], "existing", &[]);
+    cluster.start_in(1, &[0, 1], "existing", &[]);
     has_all(&cluster.ends(0, 1), &["is an old copy", "has written revisions 3 to 4 alone"]);
     cluster.kill(1);
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     has_all(&cluster.ends(0, 1), &["an earlier start has found"]);
 
     // The operator chooses the copy. The other member does not stop it again.
-    cluster.start(0, &[0], "new", &["--force-new-cluster"]);
+    cluster.start_in(0, &[0], "new", &["--force-new-cluster"]);
     cluster.put(0, "forced").await;
     cluster.kill(0);
-    cluster.start(0, &[0], "new", &[]);
-    cluster.start(1, &[0, 1], "existing", &[]);
-    says(&cluster.layout, 1, "has another history than the other").await;
+    cluster.start_in(0, &[0], "new", &[]);
+    cluster.start_in(1, &[0, 1], "existing", &[]);
+    cluster.says(1, "has another history than the other").await;
     cluster.put(0, "last").await;
     assert!(cluster.has(0, "alone").await && !cluster.has(0, "grown").await);
 }
 
 #[tokio::test]
 async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns() {
-    let mut cluster = Cluster::new("founded-twice", 2, 1);
+    let mut cluster = Cluster::begin("founded-twice", 2, 1);
     cluster.put(0, "first").await;
     cluster.grow(1, &[0, 1]).await;
     (0..2).for_each(|at| cluster.kill(at));
     fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     cluster.put(0, "anew").await;
-    cluster.start(1, &[0, 1], "existing", &[]);
+    cluster.start_in(1, &[0, 1], "existing", &[]);
     has_all(&cluster.ends(0, 1), &["stop the members of the earlier one"]);
     cluster.kill(1);
-    cluster.start(0, &[0], "new", &[]);
+    cluster.start_in(0, &[0], "new", &[]);
     assert!(cluster.has(0, "anew").await);
 }
 
 #[tokio::test]
 async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
-    let mut cluster = Cluster::new("stale", 3, 3);
+    let mut cluster = Cluster::begin("stale", 3, 3);
     cluster.put(2, "good").await;
     let snapshot = cluster.layout.data_dir(0).with_extension("db");
     let snapshot = snapshot.to_str().expect("the path is text");
@@ -104,7 +90,7 @@ async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
     // The third member keeps running while the others are restored, one after the other.
     (0..2).for_each(|at| cluster.kill(at));
     cluster.restore(0, snapshot);
-    says(&cluster.layout, 0, "only one of the two was restored").await;
+    cluster.says(0, "only one of the two was restored").await;
     cluster.restore(1, snapshot);
     has_all(&cluster.ends(2, 1), &["have another history", "restore the same snapshot here"]);
     cluster.put(0, "after").await;
@@ -118,16 +104,16 @@ async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
 
 #[tokio::test]
 async fn a_forced_cluster_that_has_grown_refuses_a_later_member_of_the_old_one() {
-    let mut cluster = Cluster::new("forced-grown", 5, 3);
+    let mut cluster = Cluster::begin("forced-grown", 5, 3);
     cluster.put(0, "first").await;
     cluster.kill(0);
     cluster.grow(3, &[1, 2, 3, 0]).await;
     (1..4).for_each(|at| cluster.kill(at));
-    cluster.start(0, &[0, 1, 2], "new", &["--force-new-cluster"]);
+    cluster.start_in(0, &[0, 1, 2], "new", &["--force-new-cluster"]);
     cluster.put(0, "forced").await;
     cluster.grow(4, &[0, 4]).await;
-    cluster.start(3, &[0, 1, 2, 3], "existing", &[]);
-    says(&cluster.layout, 3, "has another history than the other").await;
+    cluster.start_in(3, &[0, 1, 2, 3], "existing", &[]);
+    cluster.says(3, "has another history than the other").await;
     cluster.put(4, "last").await;
     assert_eq!(cluster.members(0).await.len(), 2);
 }

@@ -1,0 +1,137 @@
+//! A cluster of one member, which is what most tests need.
+//!
+//! The member has further edges, as on every machine with more than two cores, unless a test gives
+//! other flags. A [`Server`] keeps a connection to its first edge open, so that a test's first
+//! connection goes to another thread.
+
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+
+use holdfast_jepsen::client;
+use holdfast_jepsen::harness::Signal;
+use tonic::transport::Channel;
+
+use super::{Cluster, START_MAX};
+use crate::proto::etcdserverpb::KvClient;
+
+/// A member and its directory.
+pub struct Server {
+    pub cluster: Cluster,
+    /// The member's first connection.
+    occupant: Option<Channel>,
+}
+
+impl Server {
+    /// Starts a member, and waits until it answers.
+    pub async fn start(name: &str, flags: &[&str]) -> Server {
+        let mut server = Server::prepare(name, flags);
+        server.restart().await;
+        server
+    }
+
+    /// A member that has not been started.
+    pub fn prepare(name: &str, flags: &[&str]) -> Server {
+        let mut cluster = Cluster::prepare(name, 1);
+        cluster.layout.flags.extend(flags.iter().map(ToString::to_string));
+        cluster.patience = START_MAX;
+        Server { cluster, occupant: None }
+    }
+
+    /// Starts the member, and does not wait for it.
+    pub fn launch(&mut self) {
+        self.cluster.start(0);
+    }
+
+    /// Starts the member again, and waits until it answers.
+    pub async fn restart(&mut self) {
+        self.launch();
+        self.answers().await;
+    }
+
+    /// Waits until the member answers.
+    pub async fn answers(&mut self) {
+        self.occupant = self.wait_until_ready().await.expect("it answers").pop();
+        assert!(self.occupant.is_some(), "it was not started");
+    }
+
+    /// Kills the member, as `kill -9` does.
+    pub fn kill(&mut self) {
+        self.cluster.kill(0);
+    }
+
+    /// Asks the member to stop, and does not wait.
+    pub fn terminate(&self) {
+        self.signal(0, Signal::TERM).expect("it runs");
+    }
+
+    /// Asks the member to stop, and waits for its end. Its clients must be able to run meanwhile,
+    /// because it waits for them.
+    pub async fn stop(&mut self) {
+        self.occupant = None;
+        self.terminate();
+        self.wait_for_end(0).await.expect("it stops");
+    }
+
+    /// Asserts that the member runs.
+    pub fn assert_running(&mut self) {
+        assert!(self.process(0).is_some(), "it was not started");
+        self.check_alive().expect("it goes on");
+    }
+
+    /// Starts the member, which must refuse to start. Returns its log.
+    pub fn refuses(&mut self) -> String {
+        drop(self.take(0));
+        drop(std::fs::remove_file(self.layout.log(0)));
+        self.launch();
+        self.ends(0, 1)
+    }
+
+    /// The member's log so far.
+    pub fn said(&self) -> String {
+        self.layout.last_lines(0, 10_000)
+    }
+
+    /// Waits until the log contains `text`, which may come later than the first answers. Returns
+    /// the whole log.
+    pub async fn says(&self, text: &str) -> String {
+        self.cluster.says(0, text).await
+    }
+
+    /// Waits for a log line that contains `text`, and returns it.
+    pub async fn line(&self, text: &str) -> String {
+        let said = self.says(text).await;
+        said.lines().find(|line| line.contains(text)).unwrap_or_default().to_owned()
+    }
+
+    /// The paths of the log's segments, in the order of their names.
+    pub fn segments(&self) -> Vec<PathBuf> {
+        let folder = self.layout.member_dir(0).join("wal");
+        let files = std::fs::read_dir(folder).expect("a member has a log");
+        let mut files: Vec<PathBuf> = files.map(|file| file.expect("is read").path()).collect();
+        files.retain(|file| file.extension().is_some_and(|extension| extension == "seg"));
+        files.sort();
+        files
+    }
+
+    pub async fn channel(&self) -> Channel {
+        client::channel(&self.layout.client_url(0)).await.expect("it listens")
+    }
+
+    pub async fn kv(&self) -> KvClient {
+        KvClient::new(self.channel().await)
+    }
+}
+
+impl Deref for Server {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+}
