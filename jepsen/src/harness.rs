@@ -12,6 +12,8 @@
 //! | [`Side`] | the settings that etcd and Holdfast share in a comparison |
 //! | [`Authority`], [`Tls`] | certificates |
 //!
+//! [`mock_s3`] stands in for the bucket of an archive.
+//!
 //! Laws:
 //! 1. No process outlives its [`Process`]. [`kill_all`] is for panics that abort, because an abort
 //!    drops nothing.
@@ -35,6 +37,7 @@ mod connection;
 mod error;
 mod folder;
 mod layout;
+pub mod mock_s3;
 mod process;
 mod programs;
 mod side;

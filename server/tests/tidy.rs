@@ -25,7 +25,7 @@ const EDGES: [(&str, &str); 18] = [
     ("net/tls", "core jepsen net storage"),
     ("net/client", "core net tls"),
     ("server/member", "archive bolt core etcdfile net storage tls"),
-    ("server/host", "archive bolt client core etcdfile member net storage tls"),
+    ("server/host", "archive bolt client core etcdfile jepsen member net storage tls"),
     ("server/cli", "archive bolt client core etcdfile host member net storage tls"),
     ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
     ("sim", "archive core member model net storage tls"),

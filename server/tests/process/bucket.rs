@@ -1,21 +1,18 @@
 //! Tests the environment variables for an archive in a bucket, with servers that stand in for S3
 //! and for a proxy.
 
-#[path = "../../host/src/archive/bucket/mock.rs"]
-pub mod mock;
-
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
 
 use holdfast_jepsen::harness::Folder;
+use holdfast_jepsen::harness::mock_s3::{self, EMPTY, answer, header};
 use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::rig::{Server, binary, ctl, scratch};
-use mock::{EMPTY, answer, header};
 
 /// The error of a tool that has listed an empty bucket.
 const REACHED: &str = "no archive found";
@@ -24,7 +21,7 @@ const REACHED: &str = "no archive found";
 fn list(endpoint: &str, changes: &[(&str, &str)]) -> String {
     let mut command = Command::new(binary());
     command.args(["util", "snapshot", "list", "--from", "s3://bucket/a"]);
-    let output = command.env_clear().envs(mock::variables(endpoint, changes)).output();
+    let output = command.env_clear().envs(mock_s3::variables(endpoint, changes)).output();
     let output = output.expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{changes:?}: {said}");
@@ -38,7 +35,7 @@ fn expect(endpoint: &str, changes: &[(&str, &str)], wanted: &str) {
 }
 
 fn empty_bucket() -> String {
-    format!("http://{}", mock::serve(|head, stream| answer(head, stream, 200, EMPTY)))
+    format!("http://{}", mock_s3::serve(|head, stream| answer(head, stream, 200, EMPTY)))
 }
 
 /// A server's configuration for TLS, and the path of its certificate in `folder`.
@@ -57,7 +54,7 @@ fn certificate(folder: &Folder) -> (Arc<ServerConfig>, String) {
 fn answer_with_tls(config: &Arc<ServerConfig>, stream: TcpStream) -> io::Result<()> {
     let session = ServerConnection::new(config.clone()).expect("a session");
     let mut stream = StreamOwned::new(session, stream);
-    let head = mock::head(&mut stream)?;
+    let head = mock_s3::head(&mut stream)?;
     assert_eq!(header(&head, "proxy-authorization"), None, "that is for the proxy alone");
     answer(&head, &mut stream, 200, EMPTY)
 }
@@ -93,7 +90,7 @@ fn a_slip_in_a_variable_is_mended_or_named() {
 async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
     let mut server = Server::prepare("bucket", &["--experimental-archive-url=s3://bucket/a"]);
     let mut command = Command::new(binary());
-    let variables = mock::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
+    let variables = mock_s3::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
     command.args(server.layout.arguments(0)).env_clear().envs(variables);
     server.start_as(0, &mut command);
     server.says("AWS_REGION has a line end").await;
@@ -105,7 +102,7 @@ async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
 fn variables_name_the_trusted_certificates() {
     let folder = scratch("bucket-tls");
     let (config, file) = certificate(&folder);
-    let address = mock::accept(move |stream| answer_with_tls(&config, stream));
+    let address = mock_s3::accept(move |stream| answer_with_tls(&config, stream));
     let endpoint = format!("https://{address}");
     assert!(!list(&endpoint, &[]).contains(REACHED), "the certificate is unknown");
     expect(&endpoint, &[("AWS_CA_BUNDLE", &file)], REACHED);
@@ -122,11 +119,12 @@ fn variables_name_the_trusted_certificates() {
 fn variables_name_a_proxy() {
     let folder = scratch("bucket-proxy");
     let (config, file) = certificate(&folder);
-    let store = mock::serve(|head, it| answer(head, it, 400, "<Error><Code>Direct</Code></Error>"));
+    let store =
+        mock_s3::serve(|head, it| answer(head, it, 400, "<Error><Code>Direct</Code></Error>"));
     let (plain, secure) = (format!("http://{store}"), format!("https://{store}"));
     let (tunnel, forward) = (format!("CONNECT {store} "), format!("GET {plain}/bucket?"));
     // The proxy also plays the store behind it.
-    let proxy = mock::serve(move |head, stream| {
+    let proxy = mock_s3::serve(move |head, stream| {
         if header(head, "proxy-authorization") != Some("Basic YW5uOmFAYg==") {
             return answer(head, stream, 407, "");
         }

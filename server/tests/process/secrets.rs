@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use holdfast_jepsen::harness::Process;
+use holdfast_jepsen::harness::{Process, mock_s3};
 
-use crate::bucket::mock;
 use crate::rig::{Server, binary, run};
 
 const PASSWORD: &str = "Zq7vKx93WmTbRf2LpY8c";
@@ -47,11 +46,11 @@ impl Trial {
         let secrets =
             [body.as_bytes(), &der, PASSWORD.as_ref(), &AGE.as_bytes()[16..], TOKEN.as_ref()];
         let parts = secrets.iter().flat_map(|it| it.windows(LEAK_BYTES)).map(Vec::from).collect();
-        let address = mock::serve(|head, stream| {
-            let token = mock::header(head, "x-amz-security-token").unwrap_or_default();
+        let address = mock_s3::serve(|head, stream| {
+            let token = mock_s3::header(head, "x-amz-security-token").unwrap_or_default();
             let error =
                 format!("<Error><Code>InvalidToken</Code><Token-0>{token}</Token-0></Error>");
-            mock::answer(head, stream, 400, &error)
+            mock_s3::answer(head, stream, 400, &error)
         });
         let trial = Trial {
             server,
@@ -75,7 +74,7 @@ impl Trial {
     fn run(&self, line: &str, secret: &str, wanted: &str) {
         let layout = &self.server.layout;
         let mut command = Command::new(binary());
-        command.env_clear().envs(mock::variables(&self.endpoint, &[]));
+        command.env_clear().envs(mock_s3::variables(&self.endpoint, &[]));
         let words = line.split(' ').map(|word| word.replace('§', secret));
         let is_variable =
             |word: &String| ["AWS_", "ETCD", "HTTP"].iter().any(|it| word.starts_with(it));

@@ -34,8 +34,6 @@ pub use settings::Settings;
 
 mod credentials;
 mod download;
-#[cfg(test)]
-mod mock;
 mod settings;
 #[cfg(test)]
 mod tests;

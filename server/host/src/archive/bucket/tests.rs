@@ -6,17 +6,18 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
 
+use holdfast_jepsen::harness::mock_s3::{self, EMPTY, answer, header, serve};
 use object_store::ObjectStoreExt;
 use object_store::client::HttpService;
 
-use super::mock::{self, EMPTY, answer, header, serve};
 use super::*;
 use crate::scratch::Scratch;
 
 const TOKEN: &str = "FwoGZXIvYXdzEBYaDHSessionToken";
 
 fn open(address: &str, stall: Duration) -> Bucket {
-    let variables = mock::variables(&format!("http://{address}"), &[("AWS_SESSION_TOKEN", TOKEN)]);
+    let variables =
+        mock_s3::variables(&format!("http://{address}"), &[("AWS_SESSION_TOKEN", TOKEN)]);
     Bucket::open("bucket", &Settings::new(variables.into_iter()), stall).expect("they are valid")
 }
 
