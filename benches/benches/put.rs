@@ -2,7 +2,7 @@
 //! engine, and the new state is published. The engine uses a real folder. It writes checkpoints
 //! there between the measurements, and their time does not count.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use tempfile::TempDir;
 
 /// The number of keys that are written again and again.
 const KEYS: u64 = 100_000;
@@ -104,10 +105,9 @@ fn meta(at: Position) -> SnapshotMeta {
 }
 
 fn puts(criterion: &mut Criterion) {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("bench-put");
-    // An interrupted run may have left the folder.
-    let _ = std::fs::remove_dir_all(&folder);
-    let mut rig = Rig::new(&folder);
+    let folder = TempDir::with_prefix_in("bench-put-", env!("CARGO_TARGET_TMPDIR"));
+    let folder = folder.expect("the target folder can be written");
+    let mut rig = Rig::new(folder.path());
     let mut group = criterion.benchmark_group("put/encode_apply_publish");
     group.sample_size(20).measurement_time(Duration::from_secs(2));
     for puts in [1, 64, 1024] {
@@ -117,8 +117,6 @@ fn puts(criterion: &mut Criterion) {
         });
     }
     group.finish();
-    drop(rig);
-    std::fs::remove_dir_all(&folder).expect("the folder is ours");
 }
 
 criterion_group!(benches, puts);

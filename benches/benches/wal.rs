@@ -5,7 +5,7 @@
 //! besides the flush. `wal/durable_block` is one entry that fills a block, which is the smallest
 //! write.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, Term, WalSeq};
 use holdfast_storage::disk::{Disk, DiskOp, DiskQueue, FileDisk, Pool, Token};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
+use tempfile::TempDir;
 
 /// Entries that stay in the log. Older ones are purged, so that the disk does not fill.
 const KEPT: u64 = 50_000;
@@ -92,10 +93,9 @@ fn bytes(length: usize) -> bytes::Bytes {
 }
 
 fn durable_batches(criterion: &mut Criterion) {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("bench-wal");
-    // An interrupted run may have left the folder.
-    let _ = std::fs::remove_dir_all(&folder);
-    let mut rig = Rig::new(&folder);
+    let folder = TempDir::with_prefix_in("bench-wal-", env!("CARGO_TARGET_TMPDIR"));
+    let folder = folder.expect("the target folder can be written");
+    let mut rig = Rig::new(folder.path());
     assert_eq!(rig.wal.next_seq(), WalSeq(1));
     let mut group = criterion.benchmark_group("wal/durable_batch");
     group.sample_size(30).measurement_time(Duration::from_secs(3));
@@ -114,8 +114,6 @@ fn durable_batches(criterion: &mut Criterion) {
     group.sample_size(50).measurement_time(Duration::from_secs(5));
     group.bench_function("1", |bencher| bencher.iter(|| rig.durable(1, BLOCK_BYTES)));
     group.finish();
-    drop(rig);
-    std::fs::remove_dir_all(&folder).expect("the folder is ours");
 }
 
 criterion_group!(benches, durable_batches);

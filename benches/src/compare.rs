@@ -100,7 +100,7 @@ pub struct Options {
     #[arg(long)]
     pub data: Option<PathBuf>,
     /// Holdfast's binary.
-    #[arg(long, default_value = "target/release/holdfast")]
+    #[arg(long, default_value_os_t = harness::default_holdfast())]
     pub holdfast: PathBuf,
     /// A binary of etcd, instead of building one.
     #[arg(long)]
@@ -159,13 +159,7 @@ impl Options {
                 return Err(format!("no row is called {name}; there are: {}", ids.join(" ")));
             }
         }
-        if !self.holdfast.exists() {
-            let holdfast = self.holdfast.display();
-            return Err(format!(
-                "{holdfast} is not there; build it: cargo build --release -p holdfast-server"
-            ));
-        }
-        Ok(())
+        harness::check_built(&self.holdfast)
     }
 }
 

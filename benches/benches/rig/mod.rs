@@ -6,7 +6,6 @@
 //! load on the machine.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +27,7 @@ use holdfast_net::call::StreamId;
 use holdfast_storage::disk::{Completion, Disk, FileDisk};
 use holdfast_storage::engine::EngineOptions;
 use holdfast_storage::wal::WalOptions;
+use tempfile::TempDir;
 
 /// The durations of one kind of work.
 #[derive(Default)]
@@ -99,7 +99,7 @@ pub struct Rig {
     facts: Vec<Fact>,
     pub edge: Edge,
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    _folder: TempDir,
     inbox: Vec<DriverInput>,
     calls: u64,
     /// Answers that the benchmark has not taken yet.
@@ -112,10 +112,10 @@ pub struct Rig {
 impl Rig {
     /// A new member that leads.
     pub fn new(name: &str, limits: Limits) -> Rig {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-        // An interrupted run may have left the folder.
-        let _ = std::fs::remove_dir_all(&folder);
-        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(&folder).expect("a folder of our own"));
+        let folder = TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR"));
+        let folder = folder.expect("the target folder can be written");
+        let disk: Arc<dyn Disk> =
+            Arc::new(FileDisk::open(folder.path()).expect("a folder of our own"));
         let config = BootConfig {
             cluster: ClusterId(1),
             member: MemberId(1),
@@ -152,7 +152,7 @@ impl Rig {
             facts: Vec::new(),
             edge,
             disk,
-            folder,
+            _folder: folder,
             inbox: Vec::new(),
             calls: 0,
             answers: BTreeMap::new(),
@@ -242,11 +242,5 @@ impl Rig {
     pub fn open(&mut self, stream: WatchStreamId) {
         let now = self.now();
         self.edge.watches().0.open(stream, now);
-    }
-}
-
-impl Drop for Rig {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }

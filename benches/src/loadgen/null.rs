@@ -16,7 +16,8 @@ use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 
 use rustix::event::epoll;
@@ -187,8 +188,8 @@ mod tests {
 
     #[test]
     fn runs_over_tls_are_answered_too() {
-        let folder = std::env::temp_dir().join(format!("holdfast-null-{}", std::process::id()));
-        let tls = Tls::provide(&folder).expect("certificates");
+        let folder = tempfile::tempdir().expect("a folder");
+        let tls = Tls::provide(folder.path()).expect("certificates");
         for op in [Op::Put, Op::Kubernetes] {
             let config = Config { tls: Some(tls.clone()), val_max: 4096, ..Config::new(op, &[]) };
             let report = drive(config);
@@ -197,9 +198,8 @@ mod tests {
         }
         let null = Null::start(&Config { tls: Some(tls), ..Config::new(Op::Put, &[]) });
         let null = null.expect("a null server");
-        let again = Tls::provide(&folder).expect("the same certificates");
+        let again = Tls::provide(folder.path()).expect("the same certificates");
         assert!(again.connections_per_second(null.address(), 0.1).expect("is accepted") > 0.0);
-        std::fs::remove_dir_all(&folder).expect("is there");
     }
 
     #[test]
