@@ -30,12 +30,12 @@ mod web;
 mod wire;
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use holdfast_jepsen::harness::build_etcd;
+use holdfast_jepsen::harness::{self, Cluster, Folder, Side};
 
-use crate::compare::cluster::{Cluster, Side as Who};
 use certificates::Certificates;
 use generate::{Area, Generator};
 use restored::Target;
@@ -88,7 +88,7 @@ pub struct Options {
     #[arg(long, default_value = "target/twin")]
     pub out: PathBuf,
     /// Holdfast's binary.
-    #[arg(long, default_value = "target/release/holdfast")]
+    #[arg(long, default_value_os_t = harness::default_holdfast())]
     pub holdfast: PathBuf,
     /// A binary of etcd, instead of building one.
     #[arg(long)]
@@ -108,11 +108,8 @@ pub fn run(options: &Options) -> Result<bool, String> {
         eprintln!("no Go on this machine, so no etcd to compare with: nothing was done");
         return Ok(true);
     };
-    if !options.record && !options.holdfast.exists() {
-        let holdfast = options.holdfast.display();
-        return Err(format!(
-            "{holdfast} is not there; build it: cargo build --release -p holdfast-server"
-        ));
+    if !options.record {
+        harness::check_built(&options.holdfast)?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| format!("the event loop: {cause}"))?;
@@ -131,7 +128,7 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
         Some(etcd) => Ok(Some(etcd.clone())),
         None => {
             eprintln!("building etcd from its Go module (the first time takes minutes)");
-            build_etcd()
+            harness::build_etcd()
         }
     }
 }
@@ -175,7 +172,7 @@ impl Twins<'_> {
     async fn script(&self, path: &Path) -> Result<bool, String> {
         let mut table = Table::load(path)?;
         if self.options.record {
-            let (_cluster, mut side) = self.start(Who::Etcd, &table.setting).await?;
+            let (_cluster, mut side) = self.start(Side::Etcd, &table.setting).await?;
             let recorded = run::record(&mut side, &table).await?;
             fs::write(path, recorded.text()).map_err(|cause| in_file(path, &cause))?;
             println!("recorded {} steps in {}", recorded.entries.len(), path.display());
@@ -209,60 +206,84 @@ impl Twins<'_> {
         source: Source<'_>,
         most: usize,
     ) -> Result<Outcome, String> {
-        let (mut theirs, mut reference) = self.start(Who::Etcd, setting).await?;
-        let (mut own, mut ours) = self.start(Who::Holdfast, setting).await?;
+        let (mut theirs, mut reference) = self.start(Side::Etcd, setting).await?;
+        let (mut own, mut ours) = self.start(Side::Holdfast, setting).await?;
         let mut outcome = run::compare((&mut reference, &mut ours), source, most).await?;
         if self.options.restore {
-            outcome.restored = self.restore((&theirs, &mut reference), (&own, &mut ours)).await?;
+            outcome.restored = self.restore(&mut reference, &mut ours).await?;
         }
-        let alive = theirs.check_alive().and_then(|()| own.check_alive());
-        outcome.died = alive.err();
+        let died = |side: Side, cluster: &mut Cluster| {
+            cluster.check_alive().err().map(|error| side.blame(&error))
+        };
+        outcome.died = died(Side::Etcd, &mut theirs).or_else(|| died(Side::Holdfast, &mut own));
         Ok(outcome)
     }
 
     /// Restores etcd's snapshot for Holdfast, and Holdfast's for etcd.
     async fn restore(
         &self,
-        theirs: (&Cluster, &mut ClusterClient),
-        ours: (&Cluster, &mut ClusterClient),
+        theirs: &mut ClusterClient,
+        ours: &mut ClusterClient,
     ) -> Result<Vec<String>, String> {
-        if !restored::open(theirs.1).await || !restored::open(ours.1).await {
+        if !restored::open(theirs).await || !restored::open(ours).await {
             println!("  skipped: nobody can log in to save a snapshot");
             return Ok(Vec::new());
         }
         let holdfast = &self.options.holdfast;
-        let data = self.options.out.join(format!("restored-{}", std::process::id()));
-        fs::create_dir_all(&data).map_err(|cause| in_file(&data, &cause))?;
+        let out = &self.options.out;
         let to_ours = Target {
-            side: Who::Holdfast,
+            side: Side::Holdfast,
             server: holdfast.clone(),
             util: vec![holdfast.clone(), "util".into()],
         };
         let util = vec![self.etcd.with_file_name("etcdutl")];
-        let to_theirs = Target { side: Who::Etcd, server: self.etcd.clone(), util };
-        let (mut differences, one) = restored::compare(holdfast, theirs, &to_ours, &data).await?;
-        let (more, other) = restored::compare(holdfast, ours, &to_theirs, &data).await?;
+        let to_theirs = Target { side: Side::Etcd, server: self.etcd.clone(), util };
+        let (mut differences, one) = restored::compare(holdfast, theirs, &to_ours, out).await?;
+        let (more, other) = restored::compare(holdfast, ours, &to_theirs, out).await?;
         println!("  restored for the other server: {one} and {other} revisions compared");
         differences.extend(more);
-        fs::remove_dir_all(&data).map_err(|cause| in_file(&data, &cause))?;
         Ok(differences)
     }
 
-    async fn start(&self, who: Who, setting: &Setting) -> Result<(Cluster, ClusterClient), String> {
-        let binary = match who {
-            Who::Etcd => &self.etcd,
-            Who::Holdfast => &self.options.holdfast,
+    async fn start(
+        &self,
+        side: Side,
+        setting: &Setting,
+    ) -> Result<(Cluster, ClusterClient), String> {
+        let binary = match side {
+            Side::Etcd => &self.etcd,
+            Side::Holdfast => &self.options.holdfast,
         };
-        let data = self.options.out.join(format!("data-{}", std::process::id()));
-        let flags = FLAGS.iter().map(|flag| (*flag).to_owned()).chain(setting.flags.clone());
-        let certificates = setting.tls.then(|| self.certificates.clone());
-        let tls = certificates.as_ref().map(|known| known.members.clone());
-        let place = (&*data, setting.members);
-        let cluster = Cluster::start_with(who, binary, place, (flags.collect(), tls))?;
-        let access = Access { json: setting.json, certificates };
-        let side = ClusterClient::connect(who.name(), cluster.endpoints(), access).await?;
-        Ok((cluster, side))
+        let folder = Folder::within(&self.options.out, side.name())?;
+        let (mut cluster, access) = prepare(binary, folder, setting, &self.certificates)?;
+        let addresses = start(side, &mut cluster).await?;
+        Ok((cluster, ClusterClient::connect(side.name(), &addresses, access).await?))
     }
+}
+
+/// The cluster for a setting, in which no member runs yet, and the way in which clients reach it.
+fn prepare(
+    binary: &Path,
+    folder: Folder,
+    setting: &Setting,
+    certificates: &Certificates,
+) -> Result<(Cluster, Access), String> {
+    let mut cluster = Cluster::for_comparison(binary, folder, setting.members)?;
+    cluster.layout.flags.extend(FLAGS.map(str::to_owned));
+    cluster.layout.flags.extend_from_slice(&setting.flags);
+    let certificates = setting.tls.then(|| certificates.clone());
+    if let Some(certificates) = &certificates {
+        cluster.use_tls(certificates.members.clone());
+    }
+    Ok((cluster, Access { json: setting.json, certificates }))
+}
+
+/// Starts all members, and waits until they serve. Returns their addresses, the leader's first.
+async fn start(side: Side, cluster: &mut Cluster) -> Result<Vec<SocketAddr>, String> {
+    cluster.start_missing()?;
+    cluster.wait_until_ready().await.map_err(|error| side.blame(&error))?;
+    let leader = cluster.leader().await.map_err(|error| side.blame(&error))?;
+    Ok(cluster.client_addresses(leader))
 }
 
 fn say(what: &str, outcome: &Outcome, path: &Path) {

@@ -1,6 +1,6 @@
 //! Certificates for a comparison over TLS: both servers show the same one, and each user has one.
 //!
-//! The folder has the files of the load generator ([`Tls`]), and `NAME.crt` with `NAME.key` for
+//! The folder has the members' files ([`Tls`]), and `NAME.crt` with `NAME.key` for
 //! each of [`CLIENTS`]. The common name is the client's user. `plain` has none, because the JSON
 //! gateway refuses clients that have one.
 
@@ -8,16 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use holdfast_jepsen::harness::{Authority, Tls};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-
-use crate::loadgen::Tls;
 
 /// The names of the client certificates. No user is called `stranger`.
 pub const CLIENTS: [&str; 6] = ["plain", "root", "alice", "bob", "carol", "stranger"];
@@ -36,10 +31,19 @@ impl Certificates {
     /// # Errors
     /// The folder cannot be written.
     pub fn make(folder: &Path) -> Result<Certificates, String> {
-        fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        write_all(folder).map_err(|error| format!("making certificates: {error}"))?;
-        let there = folder.to_str().ok_or("a folder's name is not text")?;
-        Ok(Certificates { folder: folder.to_owned(), members: Tls::read(there)? })
+        let (authority, hosts) = (Authority::new("holdfast"), ["127.0.0.1"]);
+        let members = Tls::make(folder, &authority)?;
+        for (serial, name) in (2..).zip(CLIENTS) {
+            let (certificate, key) = match name {
+                "plain" => authority.make_without_common_name(name, &hosts, serial),
+                _ => authority.make(name, &hosts, serial),
+            };
+            for (end, text) in [("crt", certificate), ("key", key)] {
+                let path = folder.join(format!("{name}.{end}"));
+                fs::write(&path, text).map_err(|error| super::in_file(&path, &error))?;
+            }
+        }
+        Ok(Certificates { folder: folder.to_owned(), members })
     }
 
     /// The TLS settings of a client that shows the certificate of this name. If the name is `none`,
@@ -71,23 +75,4 @@ impl Certificates {
 #[expect(deprecated, reason = "as the server, which says why")]
 fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
-}
-
-fn write_all(folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let key = KeyPair::generate()?;
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    fs::write(folder.join("ca.crt"), params.self_signed(&key)?.pem())?;
-    let issuer = Issuer::new(params, key);
-    for name in CLIENTS.into_iter().chain(["own"]) {
-        let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-        params.distinguished_name = DistinguishedName::new();
-        let kind = if name == "plain" { DnType::OrganizationName } else { DnType::CommonName };
-        params.distinguished_name.push(kind, name);
-        fs::write(folder.join(format!("{name}.crt")), params.signed_by(&key, &issuer)?.pem())?;
-        fs::write(folder.join(format!("{name}.key")), key.serialize_pem())?;
-    }
-    Ok(())
 }

@@ -9,17 +9,17 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use holdfast_jepsen::harness::{Cluster, Folder, Side};
 use prost_reflect::{DynamicMessage, Value};
 
 use super::side::ClusterClient;
 use super::wire::CallMetadata;
 use super::{FLAGS, rules, schema};
-use crate::compare::cluster::{self, Cluster};
 
 /// A server, and the program that restores snapshots for it.
 pub struct Target {
     /// The kind of server.
-    pub side: cluster::Side,
+    pub side: Side,
     /// The server's program.
     pub server: PathBuf,
     /// The program and its first arguments, before `snapshot restore`.
@@ -33,27 +33,24 @@ pub struct Target {
 /// The snapshot cannot be taken or restored, or a server does not answer.
 pub async fn compare(
     holdfast: &Path,
-    (from, source): (&Cluster, &mut ClusterClient),
+    source: &mut ClusterClient,
     target: &Target,
-    data: &Path,
+    out: &Path,
 ) -> Result<(Vec<String>, u64), String> {
-    let file = data.join(format!("for-{}.db", target.side.name()));
-    let endpoint = from.endpoints()[0].to_string();
+    let folder = Folder::within(out, "restored")?;
+    let file = folder.path().join("snapshot.db");
+    let endpoint = source.first_address().to_string();
     let save = ["ctl", "--endpoints", &endpoint, "snapshot", "save"];
     run(Command::new(holdfast).args(save).arg(&file))?;
-    let restore = |flags: &[String]| {
-        let (program, arguments) = target.util.split_first().expect("there is a program");
-        run(Command::new(program)
-            .args(arguments)
-            .args(["snapshot", "restore"])
-            .arg(&file)
-            .args(flags))
-    };
-    let flags = FLAGS.map(str::to_owned).to_vec();
-    let restored = Cluster::restored(target.side, &target.server, (data, flags), &restore)?;
+    let mut restored = Cluster::for_comparison(&target.server, folder, 1)?;
+    restored.layout.flags.extend(FLAGS.map(str::to_owned));
+    let (program, arguments) = target.util.split_first().expect("there is a program");
+    let mut restore = Command::new(program);
+    restore.args(arguments).args(["snapshot", "restore"]).arg(&file);
+    run(restore.args(restored.identity(0)))?;
+    let addresses = super::start(target.side, &mut restored).await?;
     let name = format!("{} with the snapshot of {}", target.side.name(), source.name);
-    let mut copy =
-        ClusterClient::connect(&name, restored.endpoints(), super::Access::default()).await?;
+    let mut copy = ClusterClient::connect(&name, &addresses, super::Access::default()).await?;
     let (before, after) = (state(source).await, state(&mut copy).await);
     let (revisions, before) = before?;
     let (_, after) = after?;

@@ -105,6 +105,11 @@ impl ClusterClient {
         Ok(side)
     }
 
+    /// The address of the member that gets a request which names no member.
+    pub(super) fn first_address(&self) -> SocketAddr {
+        self.addresses[0]
+    }
+
     /// Waits until all members have published their names and the cluster has a version. Then names
     /// the members' values.
     async fn meet(&mut self, addresses: &[SocketAddr]) -> Result<(), String> {
