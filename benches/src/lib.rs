@@ -1,8 +1,9 @@
-//! A load generator for etcd's API, and two programs that compare Holdfast with a real etcd: one
-//! compares costs, the other one answers.
+//! A load generator for etcd's API, and a program that compares the costs of Holdfast and of a real
+//! etcd.
 
 pub mod compare;
 pub mod loadgen;
-pub mod twin;
 
 mod old_paths;
+#[doc(hidden)]
+pub use old_paths::*;

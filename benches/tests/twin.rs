@@ -1,5 +1,5 @@
 //! Tests that Holdfast gives the same answers as a real etcd. etcd's answers were recorded in
-//! `benches/twin/*.txt`, so the tests need neither etcd nor Go. The members run within this
+//! `jepsen/twin/*.txt`, so the tests need neither etcd nor Go. The members run within this
 //! process, with the same flags, listeners and disks as in a process of their own.
 //!
 //! `twin --record --script FILE` asks a real etcd again.
@@ -8,17 +8,17 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_benches::twin::FLAGS;
-use holdfast_benches::twin::certificates::Certificates;
-use holdfast_benches::twin::run::replay;
-use holdfast_benches::twin::schema::Schema;
-use holdfast_benches::twin::side::{Access, ClusterClient};
-use holdfast_benches::twin::table::{Setting, Table};
 use holdfast_host::config::{Command, Config};
 use holdfast_host::start;
+use holdfast_jepsen::twin::FLAGS;
+use holdfast_jepsen::twin::certificates::Certificates;
+use holdfast_jepsen::twin::client::schema::Schema;
+use holdfast_jepsen::twin::client::{Access, ClusterClient};
+use holdfast_jepsen::twin::run::replay;
+use holdfast_jepsen::twin::script::{Setting, Table};
 
 fn tables() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("twin");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/twin");
     let files = std::fs::read_dir(folder).expect("there are tables");
     let files = files.map(|file| file.expect("the folder can be listed").path());
     let mut files: Vec<_> =
@@ -101,5 +101,5 @@ fn every_call_is_recorded() {
     }
     let schema = Schema::new(false);
     let missing: Vec<_> = schema.names().filter(|name| !called.contains(*name)).collect();
-    assert!(missing.is_empty(), "not in benches/twin: {missing:?}");
+    assert!(missing.is_empty(), "not in jepsen/twin: {missing:?}");
 }

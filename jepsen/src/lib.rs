@@ -1,14 +1,19 @@
-//! Tests that kill real processes while clients write, and check that no acknowledged write is
-//! lost.
+//! Tests of real processes from the outside.
 //!
-//! The program `holdfast-jepsen` runs the long tests. `cargo test` runs short ones with the same
-//! modules (`server/tests/process`, because the path of the binary is known there).
+//! The [`harness`] runs clusters of Holdfast or of etcd. The [`kill`] test kills members while
+//! clients write, and checks that no acknowledged write is lost. The [`twin`] compares Holdfast's
+//! answers with those of a real etcd.
+//!
+//! The program `holdfast-jepsen` runs the long tests. `cargo test` runs short ones from
+//! `server/tests/process` and `benches/tests/twin.rs`. This crate does not depend on the server, so
+//! a change of the server does not rebuild it.
 
 pub mod arguments;
 pub mod client;
 pub mod dice;
 pub mod harness;
 pub mod kill;
+pub mod twin;
 
 pub use holdfast_net::proto;
 

@@ -11,7 +11,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use holdfast_benches::twin::{Options, run};
+use holdfast_jepsen::twin::{Options, run};
 
 fn main() -> ExitCode {
     match run(&Options::parse()) {

@@ -1,0 +1,9 @@
+//! Decides which differences between two answers count, and shows them.
+//!
+//! Values that each server chooses get [`names`]. The [`rules`] remove the other values that differ
+//! between any two servers. The intended differences are [`known`]. The rest is in the [`report`].
+
+pub mod known;
+pub mod names;
+pub mod report;
+pub mod rules;

@@ -1,0 +1,401 @@
+//! Rules for the values that differ between any two servers. Each rule has a name and a reason, and
+//! nothing else is ignored here.
+//!
+//! Ids and addresses have no rule. They get names ([`super::names`]), which also show a wrong
+//! value.
+//!
+//! Law: a rule removes only correct values. A header with another member's id, a term of 0, or a
+//! remaining time beyond the granted one stays visible.
+
+use prost_reflect::{DynamicMessage, ReflectMessage, Value};
+
+use super::names::Names;
+use crate::twin::client::schema;
+use crate::twin::client::schema::Method;
+
+/// The request that an answer belongs to.
+pub struct Asked<'a> {
+    /// The method's short name.
+    pub method: &'a str,
+    /// The cluster's id.
+    pub cluster: u64,
+    /// The id of the member that was asked.
+    pub member: u64,
+    /// The names of the server's values.
+    pub names: &'a Names,
+}
+
+/// One rule about answers.
+pub struct Rule {
+    /// The name of the rule.
+    pub name: &'static str,
+    /// The reason for the rule.
+    pub reason: &'static str,
+    apply: fn(&Asked<'_>, &mut DynamicMessage),
+}
+
+/// The rules for single messages. [`order`] and [`stream`] handle several messages.
+pub const RULES: &[Rule] = &[
+    Rule {
+        name: "header-origin",
+        reason: "cluster and member are told apart by ids of their own; the cluster's and the asked member's go",
+        apply: header_origin,
+    },
+    Rule {
+        name: "raft-term",
+        reason: "elections are not counted alike; any term but 0 goes",
+        apply: raft_term,
+    },
+    Rule {
+        name: "raft-index",
+        reason: "what is put into the log is each one's own matter",
+        apply: raft_index,
+    },
+    Rule {
+        name: "sizes",
+        reason: "files are laid out differently; any size but 0 goes",
+        apply: |asked, message| {
+            if asked.method == "Maintenance.Status" {
+                clear_where(message, "dbSize", |size| size != 0);
+                clear_where(message, "dbSizeInUse", |size| size != 0);
+            }
+        },
+    },
+    Rule {
+        name: "hash",
+        reason: "Hash covers the layout of the files; any but 0 goes. HashKV is compared",
+        apply: |asked, message| {
+            if asked.method == "Maintenance.Hash" {
+                clear_where(message, "hash", |hash| hash != 0);
+            }
+        },
+    },
+    Rule {
+        name: "remaining-ttl",
+        reason: "time passes while one asks; a remaining time in the last half minute of the granted one is the granted",
+        apply: remaining_ttl,
+    },
+    Rule {
+        name: "lease-keys",
+        reason: "etcd lists a lease's keys in the order of a Go map",
+        apply: |asked, message| unordered(asked, message, ("Lease.LeaseTimeToLive", "keys")),
+    },
+    Rule {
+        name: "lease-order",
+        reason: "etcd lists leases in no order where another member than the leader is asked, and those that end at the \
+                 same time everywhere",
+        apply: |asked, message| unordered(asked, message, ("Lease.LeaseLeases", "leases")),
+    },
+    Rule {
+        name: "member-order",
+        reason: "members are in the order of their ids, which differ",
+        apply: |asked, message| unordered(asked, message, ("Cluster.", "members")),
+    },
+    Rule {
+        name: "alarm-order",
+        reason: "etcd lists alarms in the order of a Go map",
+        apply: |asked, message| unordered(asked, message, ("Maintenance.Alarm", "alarms")),
+    },
+    Rule {
+        name: "alarm-text",
+        reason: "Go's text format puts one or two spaces between fields, by a number that differs between builds, so that \
+                 nobody relies on it; and alarms come in the order of a Go map",
+        apply: |asked, message| {
+            if asked.method == "Maintenance.Status" && message.has_field_by_name("errors") {
+                let errors = texts_at(message, "errors").into_iter();
+                let mut errors: Vec<_> = errors.map(|error| error.replace("  ", " ")).collect();
+                errors.sort_by_key(|error| asked.names.hide(error));
+                let errors = errors.into_iter().map(Value::String).collect();
+                message.set_field_by_name("errors", Value::List(errors));
+            }
+        },
+    },
+    Rule {
+        name: "permission-order",
+        reason: "etcd sorts a role's permissions by key alone, and not in a stable way",
+        apply: |asked, message| {
+            if asked.method == "Auth.RoleGet" {
+                sort_list(message, "perm", |value| match value {
+                    Value::Message(perm) => {
+                        format!("{:?} {:?}", perm.get_field_by_name("key"), schema::print(perm))
+                    }
+                    _ => String::new(),
+                });
+            }
+        },
+    },
+];
+
+/// Applies all rules.
+pub fn normalise(asked: &Asked<'_>, message: &mut DynamicMessage) {
+    for rule in RULES {
+        (rule.apply)(asked, message);
+    }
+}
+
+fn header_origin(asked: &Asked<'_>, message: &mut DynamicMessage) {
+    with_header(message, &mut |header| {
+        clear_where(header, "cluster_id", |id| id == asked.cluster);
+        clear_where(header, "member_id", |id| id == asked.member);
+    });
+}
+
+fn raft_term(asked: &Asked<'_>, message: &mut DynamicMessage) {
+    with_header(message, &mut |header| clear_where(header, "raft_term", |term| term != 0));
+    if asked.method == "Maintenance.Status" {
+        clear_where(message, "raftTerm", |term| term != 0);
+    }
+}
+
+fn raft_index(asked: &Asked<'_>, message: &mut DynamicMessage) {
+    if asked.method != "Maintenance.Status" {
+        return;
+    }
+    let (index, applied) =
+        (number_at(message, "raftIndex"), number_at(message, "raftAppliedIndex"));
+    clear_where(message, "raftAppliedIndex", |applied| applied != 0 && applied <= index);
+    clear_where(message, "raftIndex", |index| index != 0 && applied <= index);
+}
+
+fn remaining_ttl(asked: &Asked<'_>, message: &mut DynamicMessage) {
+    if asked.method != "Lease.LeaseTimeToLive" {
+        return;
+    }
+    let (left, granted) = (signed_at(message, "TTL"), signed_at(message, "grantedTTL"));
+    if left > 0 && left <= granted && granted - left <= 30 {
+        message.set_field_by_name("TTL", Value::I64(granted));
+    }
+}
+
+/// The text of a status, in a form that can be compared. After `proto:`, Go's protobuf writes a
+/// space or a no-break space (U+00A0). Which one differs between builds, so that nobody relies on
+/// it.
+///
+/// For invalid JSON, the gateway returns the errors of two JSON parsers of Go. Only the field and
+/// its type are compared, because each parser describes the place and the cause in its own words.
+pub fn status_text(text: &str) -> String {
+    let text = text.replace('\u{a0}', " ");
+    let is_about_json =
+        ["proto: (line ", "proto: syntax error (line ", "invalid character ", "unexpected EOF"]
+            .iter()
+            .any(|start| text.starts_with(start));
+    if !is_about_json {
+        return text;
+    }
+    let field = text.split_once("): invalid value for ").and_then(|(_, rest)| rest.split_once(':'));
+    field.map_or("malformed JSON".to_owned(), |(field, _)| format!("invalid value for {field}"))
+}
+
+/// Names the values that servers choose and that later steps use.
+pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Names) {
+    match method {
+        "Lease.LeaseGrant" if !request.contains("ID:") => {
+            names.bind_next("lease", &signed_at(answer, "ID").to_string());
+        }
+        "Cluster.MemberAdd" => {
+            let id = number_at(answer, "member.ID").to_string();
+            names.bind_next("added", &id);
+            names.alias("$added", &id);
+        }
+        "Auth.Authenticate" => names.bind_next("token", &texts_at(answer, "token").join("")),
+        "Lock.Lock" if !request.contains("lease:") => {
+            names.bind_next("key", &texts_at(answer, "key").join(""));
+        }
+        "Election.Campaign" if !request.contains("lease:") => {
+            names.bind_next("lease", &signed_at(answer, "leader.lease").to_string());
+        }
+        _ => {}
+    }
+}
+
+/// Sorts the lines of one call, so that they can be compared. The watches of a stream have no order
+/// among each other, so their messages are sorted by watch. The messages of one watch keep their
+/// order. A watch that catches up gets its events in any number of messages. Messages with the same
+/// header are joined, except in two cases: they split the events of a revision without a `fragment`
+/// mark, or the mark promises a message that does not come.
+pub fn order(mut lines: Vec<String>) -> Vec<String> {
+    let end = lines.iter().position(|line| line.starts_with("end ")).unwrap_or(lines.len());
+    // Messages of other streams have no watch_id, and keep their order.
+    lines[..end].sort_by_key(|line| number_behind(line, "watch_id:").unwrap_or_default());
+    let mut whole: Vec<String> = Vec::new();
+    for line in lines {
+        match whole.last_mut() {
+            Some(last) if continues(last, &line) => {
+                let events = line.split_once(EVENTS).map_or("", |(_, events)| events);
+                let fragment = if line.contains(FRAGMENT) { FRAGMENT } else { "" };
+                let head = last.trim_end_matches(']').replacen(FRAGMENT, "", 1);
+                *last = head.replacen(EVENTS, &format!("{fragment}{EVENTS}"), 1) + "," + events;
+            }
+            _ => whole.push(line),
+        }
+    }
+    whole
+}
+
+const EVENTS: &str = "events:[";
+const FRAGMENT: &str = "fragment:true,";
+
+fn continues(last: &str, next: &str) -> bool {
+    let parts = |line: &str| {
+        let (head, events) = line.split_once(EVENTS)?;
+        Some((head.replacen(FRAGMENT, "", 1), events.to_owned()))
+    };
+    let (Some((head, before)), Some((next_head, after))) = (parts(last), parts(next)) else {
+        return false;
+    };
+    let first = number_behind(&after, "mod_revision:");
+    let parted = first.is_some() && revision_of_last(&before) == first;
+    head == next_head && (!parted || last.contains(FRAGMENT))
+}
+
+/// The revision of the last event. An event's own revision comes before that of its prev_kv.
+fn revision_of_last(events: &str) -> Option<i64> {
+    let at = events.rfind("},{").map_or(0, |at| at + 1);
+    number_behind(&events[at..], "mod_revision:")
+}
+
+/// The number after a name in a text.
+pub fn number_behind(text: &str, name: &str) -> Option<i64> {
+    let rest = &text[text.find(name)? + name.len()..];
+    let end = rest.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(rest.len());
+    rest[..end].parse().ok()
+}
+
+/// The lines of a stream that has ended, in a form that can be compared. Of a snapshot, only the
+/// last line stays, which says how the stream ended: its messages differ between any two servers.
+pub fn stream(method: &Method, lines: Vec<String>) -> Vec<String> {
+    if method.name != "Maintenance.Snapshot" {
+        return lines;
+    }
+    lines.into_iter().rev().take(1).collect()
+}
+
+/// The number at a path of fields, or 0.
+pub fn number_at(message: &DynamicMessage, path: &str) -> u64 {
+    match value_at(message, path) {
+        Some(Value::U64(number)) => number,
+        Some(Value::U32(number)) => number.into(),
+        Some(Value::I64(number)) => number.cast_unsigned(),
+        _ => 0,
+    }
+}
+
+fn signed_at(message: &DynamicMessage, path: &str) -> i64 {
+    number_at(message, path).cast_signed()
+}
+
+/// The texts at a path of fields.
+pub fn texts_at(message: &DynamicMessage, path: &str) -> Vec<String> {
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        _ => String::new(),
+    };
+    match value_at(message, path) {
+        Some(Value::List(list)) => list.iter().map(text).collect(),
+        Some(value) => vec![text(&value)],
+        None => Vec::new(),
+    }
+}
+
+/// The messages of a repeated field.
+pub fn messages_at(message: &DynamicMessage, path: &str) -> Vec<DynamicMessage> {
+    let Some(Value::List(list)) = value_at(message, path) else { return Vec::new() };
+    list.into_iter().filter_map(|value| value.as_message().cloned()).collect()
+}
+
+fn value_at(message: &DynamicMessage, path: &str) -> Option<Value> {
+    match path.split_once('.') {
+        None => message.get_field_by_name(path).map(|value| value.into_owned()),
+        Some((field, rest)) => value_at(message.get_field_by_name(field)?.as_message()?, rest),
+    }
+}
+
+/// Changes the header of an answer. In RangeStream, it is one level deeper.
+fn with_header(message: &mut DynamicMessage, act: &mut dyn FnMut(&mut DynamicMessage)) {
+    with_message(message, "header", act);
+    with_message(message, "range_response", &mut |inner| with_message(inner, "header", act));
+}
+
+fn with_message(
+    message: &mut DynamicMessage,
+    field: &str,
+    act: &mut dyn FnMut(&mut DynamicMessage),
+) {
+    if message.has_field_by_name(field)
+        && let Some(Value::Message(inner)) = message.get_field_by_name_mut(field)
+    {
+        act(inner);
+    }
+}
+
+fn clear_where(message: &mut DynamicMessage, field: &str, is_right: impl Fn(u64) -> bool) {
+    if message.descriptor().get_field_by_name(field).is_some()
+        && is_right(number_at(message, field))
+    {
+        message.clear_field_by_name(field);
+    }
+}
+
+/// Sorts a list whose order has no meaning, for a method or for all methods with the same
+/// beginning. Ids are sorted by their names.
+fn unordered(asked: &Asked<'_>, message: &mut DynamicMessage, (method, field): (&str, &str)) {
+    if asked.method.starts_with(method) {
+        sort_list(message, field, |value| asked.names.hide(&format!("{value}")));
+    }
+}
+
+fn sort_list(message: &mut DynamicMessage, field: &str, key: impl Fn(&Value) -> String) {
+    if message.has_field_by_name(field)
+        && let Some(Value::List(list)) = message.get_field_by_name_mut(field)
+    {
+        list.sort_by_cached_key(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(lines: &[&str]) -> Vec<String> {
+        order(lines.iter().map(|line| (*line).to_owned()).collect())
+    }
+
+    #[test]
+    fn refused_json_is_told_by_its_field() {
+        let of = |text| status_text(text);
+        let field = "invalid value for bytes field key";
+        assert_eq!(of("proto:\u{a0}(line 1:8): invalid value for bytes field key: \" : \""), field);
+        assert_eq!(of("proto: (line 2:9): invalid value for bytes field key: 5"), field);
+        assert_eq!(of("proto: syntax error (line 1:1): unexpected token 5"), "malformed JSON");
+        assert_eq!(of("etcdserver: key is not provided"), "etcdserver: key is not provided");
+    }
+
+    #[test]
+    fn pieces_of_catching_up_are_put_together() {
+        let one = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:3}}]";
+        let two = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:4},prev_kv{mod_revision:3}}]";
+        let whole = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:3}},\
+                     {kv{key:\"a\",mod_revision:4},prev_kv{mod_revision:3}}]";
+        assert_eq!(lines(&[one, two]), [whole]);
+        let more = one.replace("events", "fragment:true,events");
+        assert_eq!(lines(&[&more, two]), [whole]);
+        // A message that promises a further one which does not come stays visible.
+        assert_eq!(lines(&[one, &more.replace(":3}", ":4}")])[0].matches("fragment").count(), 1);
+    }
+
+    #[test]
+    fn what_parts_a_revision_silently_stays_in_pieces() {
+        let one = "header{revision:9},events:[{kv{key:\"a\",mod_revision:3}}]";
+        let two = "header{revision:9},events:[{kv{key:\"b\",mod_revision:3}}]";
+        assert_eq!(lines(&[one, two]), [one, two]);
+        let said = one.replace("events", "fragment:true,events");
+        assert_eq!(lines(&[&said, two]).len(), 1);
+    }
+
+    #[test]
+    fn watchers_have_no_order_among_each_other() {
+        let (one, two) = ("header{revision:3},watch_id:1", "header{revision:2},watch_id:2");
+        assert_eq!(lines(&[two, one, "end ok"]), [one, two, "end ok"]);
+    }
+}

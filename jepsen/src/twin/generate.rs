@@ -1,0 +1,279 @@
+//! Generates steps from a seed: valid ones, invalid ones, and some at the limits.
+//!
+//! A generator sees etcd's answers. So it can ask for revisions that exist, that have just been
+//! compacted, or that are one too high. For the same seed and the same answers it gives the same
+//! steps.
+//!
+//! There are only a few keys, so that many requests use the same ones. Their ranges overlap, and
+//! end exactly at keys.
+
+use std::collections::VecDeque;
+
+use clap::ValueEnum;
+use holdfast_core::support::rng::Rng;
+
+use super::client::schema::Schema;
+use super::differences::rules::number_behind as field;
+use super::script::Setting;
+use super::script::step::Step;
+
+mod auth;
+mod cluster;
+mod health;
+mod json;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+mod txn;
+mod watch;
+
+/// The topics of steps. Each area runs on its own cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Area {
+    /// Range, RangeStream, Put, DeleteRange, Compact.
+    Kv,
+    /// Transactions, nested ones too.
+    Txn,
+    /// Watch streams, and changes of keys.
+    Watch,
+    /// Leases, and keys with leases.
+    Lease,
+    /// Users, roles, and other calls that need permissions.
+    Auth,
+    /// Members, mostly with bad arguments.
+    Cluster,
+    /// Status, alarms, hashes, leadership, downgrades.
+    Maintenance,
+    /// Lock and Election.
+    Lock,
+    /// gRPC's health service, messages that cannot be decoded, methods that do not exist.
+    Health,
+    /// The JSON gateway with good and bad JSON.
+    Json,
+    /// Keys, transactions, watches and leases together.
+    Mixed,
+}
+
+impl Area {
+    /// All areas.
+    pub const ALL: &[Area] = &[
+        Area::Kv,
+        Area::Txn,
+        Area::Watch,
+        Area::Lease,
+        Area::Auth,
+        Area::Cluster,
+        Area::Maintenance,
+        Area::Lock,
+        Area::Health,
+        Area::Json,
+        Area::Mixed,
+    ];
+
+    /// The name in files and reports.
+    pub fn name(self) -> String {
+        self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+}
+
+/// The facts that etcd's answers have shown so far.
+#[derive(Clone, Debug, Default)]
+pub struct Known {
+    /// etcd's newest revision.
+    pub revision: i64,
+    /// The revision of the last compaction.
+    pub compacted: i64,
+    /// The number of leases whose ids etcd has chosen.
+    pub leases: usize,
+}
+
+/// Generates the steps of an area.
+pub struct Generator {
+    area: Area,
+    /// The number of members.
+    pub members: usize,
+    /// Makes the random choices.
+    pub draw: Draw,
+    /// Steps that come before new ones are generated.
+    queue: VecDeque<Step>,
+    users: auth::Users,
+    contest: lock::Contest,
+    watching: watch::Watching,
+    /// The methods, with their paths in the gateway.
+    schema: Schema,
+}
+
+impl Generator {
+    /// Creates the generator for an area and a seed.
+    pub fn new(seed: u64, area: Area, setting: &Setting) -> Generator {
+        let rng = Rng::new(seed).fork(area as u64);
+        let draw = Draw { rng, known: Known { revision: 1, ..Known::default() } };
+        Generator {
+            area,
+            members: setting.members,
+            draw,
+            queue: VecDeque::new(),
+            users: auth::Users::new(setting.tls),
+            contest: lock::Contest::default(),
+            watching: watch::Watching::default(),
+            schema: Schema::new(true),
+        }
+    }
+
+    /// The next step.
+    pub fn next_step(&mut self) -> Step {
+        if let Some(step) = self.queue.pop_front() {
+            return step;
+        }
+        let mut steps = self.steps(self.area);
+        let first = steps.remove(0);
+        self.queue.extend(steps);
+        self.elsewhere(first)
+    }
+
+    /// At least one step of an area.
+    fn steps(&mut self, area: Area) -> Vec<Step> {
+        let Generator { draw, members, schema, .. } = self;
+        match area {
+            Area::Kv => vec![kv::step(draw)],
+            Area::Txn => vec![txn::step(draw)],
+            Area::Watch => self.watching.steps(draw),
+            Area::Lease => lease::steps(draw),
+            Area::Auth => self.users.steps(draw),
+            Area::Cluster => cluster::steps(draw, *members),
+            Area::Maintenance => maintenance::steps(draw, *members),
+            Area::Lock => self.contest.steps(draw),
+            Area::Health => health::steps(draw),
+            Area::Json => json::steps(draw, schema),
+            Area::Mixed => {
+                let mixed = [Area::Kv, Area::Txn, Area::Lease, Area::Watch];
+                let area = self.draw.pick(&mixed);
+                self.steps(area)
+            }
+        }
+    }
+
+    /// Sends some steps to another member, if there are several. Serializable reads stay with the
+    /// first member, because another one may lag.
+    fn elsewhere(&mut self, step: Step) -> Step {
+        if self.members > 1 && !step.message().contains("serializable") && self.draw.chance(40) {
+            let member = self.draw.below(self.members);
+            return step.at(member);
+        }
+        step
+    }
+
+    /// Learns from etcd's answer.
+    pub fn learn(&mut self, step: &Step, lines: &[String]) {
+        let known = &mut self.draw.known;
+        for line in lines {
+            if let Some(revision) = field(line, "header{revision:") {
+                known.revision = known.revision.max(revision);
+            }
+        }
+        if step.method() == Some("KV.Compact")
+            && lines.first().is_some_and(|line| line.starts_with("ok"))
+            && let Some(revision) = field(step.message(), "revision:")
+        {
+            known.compacted = known.compacted.max(revision);
+        }
+        self.users.learn(step, lines);
+        self.contest.learn(step, lines);
+        lease::learn(&mut self.draw, step, lines);
+    }
+}
+
+/// Makes the random choices for requests.
+#[derive(Clone, Debug)]
+pub struct Draw {
+    rng: Rng,
+    /// The facts that etcd's answers have shown.
+    pub known: Known,
+}
+
+/// The keys. They are few, so that many requests use the same ones. Some are neighbours in byte
+/// order, or prefixes of others. There are at most twelve, because Go's sort is stable only for so
+/// few elements.
+const KEYS: [&str; 12] =
+    ["a", "a/1", "a/2", "a\\000", "b", "b/1", "c", "ca", "cb", "d", "\\000", "\\377"];
+
+/// Ranges by their first key and their end. Most of them match several keys.
+const RANGES: [(&str, &str); 12] = [
+    ("a", "b"),
+    ("a/", "a0"),
+    ("a", "a\\000"),
+    ("b", "d"),
+    ("a", "\\000"),
+    ("\\000", "\\000"),
+    ("\\000", "c"),
+    ("b", "a"),
+    ("c", "c"),
+    ("\\377", "\\000"),
+    ("zz", "zzz"),
+    ("a/2", "ca"),
+];
+
+impl Draw {
+    /// True with this probability.
+    pub fn chance(&mut self, percent: u64) -> bool {
+        self.rng.chance(percent)
+    }
+
+    /// Uniform in `0..bound`.
+    pub fn below(&mut self, bound: usize) -> usize {
+        self.rng.below(bound as u64) as usize
+    }
+
+    /// Picks one of several values.
+    pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.below(from.len())]
+    }
+
+    /// A key, sometimes an empty one.
+    pub fn key(&mut self) -> &'static str {
+        if self.chance(2) { "" } else { self.pick(&KEYS) }
+    }
+
+    /// The fields of a range, or of a single key.
+    pub fn range(&mut self) -> String {
+        if self.chance(40) {
+            return format!("key:\"{}\"", self.key());
+        }
+        let (key, end) = self.pick(&RANGES);
+        let key = if self.chance(2) { "" } else { key };
+        format!("key:\"{key}\",range_end:\"{end}\"")
+    }
+
+    /// A value: short, sometimes empty, seldom long.
+    pub fn value(&mut self) -> String {
+        match self.below(20) {
+            0 => String::new(),
+            1 => format!("$fill({})", self.pick(&[66, 1000, 4096, 70_000])),
+            2 => "\\000\\377\\200".to_owned(),
+            _ => format!("v{}", self.below(6)),
+        }
+    }
+
+    /// A revision. Mostly one that can be read, sometimes one at a limit.
+    pub fn revision(&mut self) -> i64 {
+        let Known { revision, compacted, .. } = self.known;
+        match self.below(10) {
+            0 => revision + 1,
+            1 => revision,
+            2 => compacted,
+            3 => compacted - 1,
+            4 => compacted + 1,
+            5 => self.pick(&[-1, i64::MIN, i64::MAX, 1, 2, 0]),
+            _ => {
+                let span = (revision - compacted).max(1) as usize;
+                compacted + self.below(span) as i64 + 1
+            }
+        }
+    }
+
+    /// A field with this probability, otherwise nothing.
+    pub fn maybe(&mut self, percent: u64, field: impl FnOnce(&mut Draw) -> String) -> String {
+        if self.chance(percent) { format!(",{}", field(self)) } else { String::new() }
+    }
+}

@@ -1,0 +1,131 @@
+//! Runs steps on both sides, one after the other, and compares their answers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::client::{ClusterClient, Quiet};
+use super::differences::known;
+use super::differences::report::Difference;
+use super::generate::Generator;
+use super::script::step::{Act, Step};
+use super::script::{Entry, Table};
+
+/// The waiting times for etcd. The number of its lines is not known before.
+const REFERENCE: Quiet =
+    Quiet { missing: Duration::from_millis(350), done: Duration::from_millis(350) };
+
+/// The waiting times for both sides if their answers differ, because the machine may be busy.
+const LATE: Quiet = Quiet { missing: Duration::from_secs(2), done: Duration::from_secs(2) };
+
+/// The waiting times for Holdfast. It must give as many lines as etcd, and then no more.
+const OURS: Quiet = Quiet { missing: Duration::from_secs(3), done: Duration::from_millis(60) };
+
+/// The result of a script.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The steps with etcd's lines.
+    pub entries: Vec<Entry>,
+    /// The differences that are not listed.
+    pub differences: Vec<Difference>,
+    /// The number of occurrences of each listed difference.
+    pub listed: BTreeMap<&'static str, usize>,
+    /// The differences after each server has restored the other one's snapshot.
+    pub restored: Vec<String>,
+    /// The message about a server that has died.
+    pub died: Option<String>,
+}
+
+/// The source of the steps.
+pub enum Source<'a> {
+    /// This number of generated steps.
+    Drawn(&'a mut Generator, usize),
+    /// The steps of a script.
+    Script(&'a [Entry]),
+}
+
+impl Source<'_> {
+    fn next(&mut self, nth: usize) -> Option<Step> {
+        match self {
+            Source::Drawn(generator, count) => (nth < *count).then(|| generator.next_step()),
+            Source::Script(entries) => entries.get(nth).map(|entry| entry.step.clone()),
+        }
+    }
+}
+
+/// Runs steps on both sides until they end or there are `most` differences.
+///
+/// # Errors
+/// A step is invalid.
+pub async fn compare(
+    (reference, ours): (&mut ClusterClient, &mut ClusterClient),
+    mut source: Source<'_>,
+    most: usize,
+) -> Result<Outcome, String> {
+    let mut outcome = Outcome::default();
+    for nth in 0.. {
+        let Some(step) = source.next(nth) else { break };
+        let mut theirs = reference.run(&step, REFERENCE, None).await?;
+        if let Source::Drawn(generator, _) = &mut source {
+            generator.learn(&step, &theirs);
+        }
+        let mut answered = ours.run(&step, OURS, Some(theirs.len())).await?;
+        if step.act == Act::Gather && theirs != answered {
+            theirs = add_late(theirs, reference.run(&step, LATE, None).await?);
+            answered = add_late(answered, ours.run(&step, LATE, None).await?);
+        }
+        judge(&mut outcome, nth + 1, (&step, &theirs, answered));
+        outcome.entries.push(Entry { remarks: Vec::new(), step, lines: theirs });
+        if outcome.differences.len() >= most {
+            break;
+        }
+    }
+    Ok(outcome)
+}
+
+/// Adds late lines after the earlier lines of the same call.
+fn add_late(mut lines: Vec<String>, late: Vec<String>) -> Vec<String> {
+    lines.extend(late);
+    lines.sort_by(|one, other| call_of(one).cmp(call_of(other)));
+    lines
+}
+
+fn call_of(line: &str) -> &str {
+    line.split_once(": ").map_or(line, |(call, _)| call)
+}
+
+fn judge(outcome: &mut Outcome, at: usize, (step, theirs, ours): (&Step, &[String], Vec<String>)) {
+    if theirs == ours {
+        return;
+    }
+    if let Some(listed) = known::explain(step, theirs, &ours) {
+        *outcome.listed.entry(listed.name).or_default() += 1;
+        return;
+    }
+    let (step, theirs) = (step.clone(), theirs.to_vec());
+    outcome.differences.push(Difference { at, step, theirs, ours });
+}
+
+/// Runs a table's steps on one side. Returns the table with the answers.
+///
+/// # Errors
+/// A step is invalid.
+pub async fn record(side: &mut ClusterClient, table: &Table) -> Result<Table, String> {
+    let mut recorded = table.clone();
+    for entry in &mut recorded.entries {
+        entry.lines = side.run(&entry.step, REFERENCE, None).await?;
+    }
+    Ok(recorded)
+}
+
+/// Runs a recorded table on Holdfast alone.
+///
+/// # Errors
+/// A step is invalid.
+pub async fn replay(side: &mut ClusterClient, table: &Table) -> Result<Outcome, String> {
+    let mut outcome = Outcome::default();
+    for (nth, entry) in table.entries.iter().enumerate() {
+        let ours = side.run(&entry.step, OURS, Some(entry.lines.len())).await?;
+        judge(&mut outcome, nth + 1, (&entry.step, &entry.lines, ours));
+    }
+    Ok(outcome)
+}
