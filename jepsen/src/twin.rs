@@ -15,6 +15,7 @@ pub mod certificates;
 pub mod client;
 pub mod differences;
 pub mod generate;
+pub mod recorded;
 mod restored;
 pub mod run;
 pub mod script;

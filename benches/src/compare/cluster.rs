@@ -4,7 +4,6 @@
 //!
 //! Dropping a cluster ends its processes and removes its data.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -99,13 +98,8 @@ impl Cluster {
         (data, count): (&Path, usize),
         (flags, tls): (Vec<String>, Option<Tls>),
     ) -> Result<Cluster, String> {
-        let folder = data.join(side.name());
-        if folder.exists() {
-            // An interrupted run has left it.
-            fs::remove_dir_all(&folder)
-                .map_err(|error| format!("{}: {error}", folder.display()))?;
-        }
-        let mut members = harness::Cluster::for_comparison(binary, Folder::at(&folder)?, count)?;
+        let folder = Folder::replacing(&data.join(side.name()))?;
+        let mut members = harness::Cluster::for_comparison(binary, folder, count)?;
         members.layout.flags.extend(flags);
         if let Some(tls) = tls {
             members.use_tls(tls);

@@ -95,10 +95,15 @@ impl Cluster {
         self.layout.identity(self.scheme, at)
     }
 
+    /// All flags of a member.
+    pub fn arguments(&self, at: usize) -> Vec<String> {
+        self.layout.arguments_with(self.scheme, at)
+    }
+
     /// The command of a member. A flag that is added to it replaces an earlier one of that name.
     pub fn command(&self, at: usize) -> Command {
         let mut command = Command::new(&self.layout.binary);
-        command.args(self.layout.arguments_with(self.scheme, at));
+        command.args(self.arguments(at));
         command
     }
 

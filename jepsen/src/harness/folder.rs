@@ -46,6 +46,17 @@ impl Folder {
         Folder::make(parent, Builder::new().prefix(name).rand_bytes(0))
     }
 
+    /// Like [`Folder::at`], but first removes the folder that an earlier run may have left there.
+    ///
+    /// # Errors
+    /// The folder cannot be removed or made.
+    pub fn replacing(path: &Path) -> Result<Folder, Error> {
+        if path.exists() {
+            fs::remove_dir_all(path).map_err(|cause| Error::at(path, cause))?;
+        }
+        Folder::at(path)
+    }
+
     /// The absolute path of the folder.
     pub fn path(&self) -> &Path {
         self.0.path()

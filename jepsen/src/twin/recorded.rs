@@ -1,0 +1,58 @@
+//! Compares Holdfast's answers with those that were recorded from a real etcd, in
+//! `jepsen/twin/*.txt`. This needs neither etcd nor Go.
+//!
+//! The caller starts the member, because this crate does not depend on the server.
+//! `twin --record --script FILE` asks a real etcd again.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::certificates::Certificates;
+use super::client::ClusterClient;
+use super::script::Table;
+use super::{in_file, prepare, run};
+use crate::harness::{Cluster, Folder};
+
+/// The files with recorded answers, in the order of their names.
+///
+/// # Errors
+/// Their folder cannot be listed.
+pub fn files() -> Result<Vec<PathBuf>, String> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("twin");
+    let entries = fs::read_dir(&folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let entries = entries.map_err(|cause| in_file(&folder, &cause))?;
+    let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
+    files.retain(|file| file.extension().is_some_and(|is| is == "txt"));
+    files.sort();
+    Ok(files)
+}
+
+/// Sends the requests of a file to a new member. Returns the differences that are not listed.
+///
+/// The member's folder is made in `parent`. `start` gets a cluster of one member that does not run
+/// yet, and starts a member with the flags [`Cluster::arguments`]. The result of `start` is dropped
+/// after the last answer.
+///
+/// # Errors
+/// The file is invalid or has no answers, or the member does not answer.
+pub async fn differences<Running>(
+    file: &Path,
+    parent: &Path,
+    start: impl FnOnce(Cluster) -> Running,
+) -> Result<Vec<String>, String> {
+    let name = file.file_stem().unwrap_or_default().to_string_lossy();
+    let table = Table::load(file)?;
+    if table.entries.iter().all(|entry| entry.lines.is_empty()) {
+        return Err(format!("{name} is not recorded"));
+    }
+    let folder = Folder::replacing(&parent.join(format!("twin-{name}")))?;
+    let certificates = Certificates::make(&folder.path().join("certificates"))?;
+    let (mut cluster, access) =
+        prepare("holdfast".as_ref(), folder, &table.setting, &certificates)?;
+    cluster.layout.flags.push("--unsafe-no-fsync".to_owned());
+    let addresses = cluster.client_addresses(0);
+    let _running = start(cluster);
+    let mut client = ClusterClient::connect("holdfast", &addresses, access).await?;
+    let outcome = run::replay(&mut client, &table).await?;
+    Ok(outcome.differences.iter().map(|found| format!("{name}: {}", found.text())).collect())
+}
