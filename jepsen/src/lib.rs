@@ -8,8 +8,8 @@
 //! `server/tests/process` and `benches/tests/twin.rs`. This crate does not depend on the server, so
 //! a change of the server does not rebuild it.
 
-pub mod arguments;
 pub mod client;
+pub mod command_line;
 pub mod dice;
 pub mod harness;
 pub mod kill;

@@ -1,19 +1,24 @@
-//! The program `holdfast-jepsen kill`, which runs the kill test.
+//! The program `holdfast-jepsen`, which runs the kill test or the twin.
 //!
 //! ```text
 //! cargo build --release -p holdfast-server
 //! cargo run --release -p holdfast-jepsen -- kill --binary target/release/holdfast
+//! cargo run --release -p holdfast-jepsen -- twin --seed 1 --requests 300
 //! ```
 //!
-//! The exit code is 0 if no acknowledged write was lost, 1 if one was lost or nothing was tested, 2
-//! if the arguments are invalid, and 130 after an interruption. With code 1, the program also
-//! prints the evidence. In every case the members end with the program.
+//! The exit code of `kill` is 0 if no acknowledged write was lost, 1 if one was lost or nothing was
+//! tested, 2 if the arguments are invalid, and 130 after an interruption. With code 1, the program
+//! also prints the evidence. In every case the members end with the program.
+//!
+//! [`twin::main`] has the exit codes of `twin`.
 
 use std::process::ExitCode;
 
-use holdfast_jepsen::arguments::{USAGE, parse};
+use clap::Parser;
+use holdfast_jepsen::command_line::Command;
 use holdfast_jepsen::harness::kill_all;
 use holdfast_jepsen::kill::{Options, run};
+use holdfast_jepsen::twin;
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {
@@ -22,17 +27,16 @@ fn main() -> ExitCode {
         kill_all();
         default_hook(info);
     }));
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    match parse(&arguments) {
-        Ok((options, temporary)) => execute(&options, temporary),
-        Err(problem) => {
-            eprintln!("{problem}\n{USAGE}");
-            ExitCode::from(2)
+    match Command::parse() {
+        Command::Kill(flags) => {
+            let (options, temporary) = flags.into_options();
+            run_kill_test(&options, temporary)
         }
+        Command::Twin(options) => twin::main(&options),
     }
 }
 
-fn execute(options: &Options, temporary: bool) -> ExitCode {
+fn run_kill_test(options: &Options, temporary: bool) -> ExitCode {
     println!(
         "{} members of {} in {}, seed {}",
         options.members,

@@ -24,6 +24,7 @@ pub mod shrink;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::Parser;
 
@@ -90,6 +91,19 @@ pub struct Options {
 
 /// Flags for every member on both sides. They make hashing passwords cheap.
 pub const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
+
+/// Runs the command as a program. The exit code is 1 if a difference is not listed, and 2 if nothing
+/// could be compared.
+pub fn main(options: &Options) -> ExitCode {
+    match run(options) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(cause) => {
+            eprintln!("twin: {cause}");
+            ExitCode::from(2)
+        }
+    }
+}
 
 /// Runs the command. Returns whether all differences are listed ones.
 ///

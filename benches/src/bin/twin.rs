@@ -6,20 +6,13 @@
 //! cargo run --release -p holdfast-benches --bin twin -- --seed 1 --requests 300
 //! ```
 //!
-//! Exit code 1 when there is a difference that is not listed, 2 when nothing could be compared.
+//! This program is the same as `holdfast-jepsen twin`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use holdfast_jepsen::twin::{Options, run};
+use holdfast_jepsen::twin;
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(cause) => {
-            eprintln!("twin: {cause}");
-            ExitCode::from(2)
-        }
-    }
+    twin::main(&twin::Options::parse())
 }
