@@ -19,7 +19,6 @@ pub mod chart;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
-pub mod json;
 mod machine;
 pub mod measure;
 pub mod million;
@@ -284,7 +283,7 @@ fn compare(options: &Options, setting: &Setting) -> Result<bool, String> {
     write(options, "table.md", &format!("{said}{text}"))?;
     write(options, "table.html", &page::html(&outcome))?;
     write(options, "table.svg", &page::picture(&outcome))?;
-    write(options, "results.json", &format!("{}\n", outcome.json()))?;
+    write(options, "results.json", &format!("{:#}\n", outcome.to_json()))?;
     Ok(outcome.is_good())
 }
 

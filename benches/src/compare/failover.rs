@@ -10,9 +10,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::cluster::{Cluster, Side};
-use super::json::Json;
 use super::rows::is_named;
 use super::stats::Summary;
 use super::svg::{self, Anchor, Svg};
@@ -84,19 +84,15 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
             text.push_str(&format!(
                 "| {title} | {name} | {median_ms:.0} ms | {high_ms:.0} ms | {errors} |\n"
             ));
-            results.push(Json::Object(vec![
-                ("end", Json::text(*id)),
-                ("side", Json::text(name)),
-                ("pauses", Json::list(pauses().map(Json::Number))),
-                ("errors", Json::Number(errors as f64)),
-            ]));
+            let pauses: Vec<f64> = pauses().collect();
+            results.push(json!({ "end": id, "side": name, "pauses": pauses, "errors": errors }));
             first_rounds.extend(rounds.into_iter().next().map(|round| (*side, round)));
         }
         write(options, &format!("failover-{id}.svg"), &picture(title, &first_rounds))?;
     }
     println!("{text}");
     write(options, "failover.md", &text)?;
-    write(options, "failover.json", &format!("{}\n", Json::List(results)))?;
+    write(options, "failover.json", &format!("{:#}\n", json!(results)))?;
     Ok(good)
 }
 

@@ -19,8 +19,9 @@
 mod measure;
 mod table;
 
+use serde_json::{Value, json};
+
 use super::cluster::Side;
-use super::json::Json;
 use super::rows::is_named;
 use super::stats::{Metric, Pairs, Sample};
 use super::table::number_text;
@@ -111,12 +112,9 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     println!("{text}");
     let said: String = machine.iter().map(|(name, value)| format!("- {name}: {value}\n")).collect();
     write(options, "million.md", &format!("{said}{text}"))?;
-    let machine = machine.into_iter().map(|(name, value)| (name, Json::Text(value)));
-    let json = Json::Object(vec![
-        ("machine", Json::Object(machine.collect())),
-        ("rows", Json::list(all.iter().map(|line| table::json(line, sizes)))),
-    ]);
-    write(options, "million.json", &format!("{json}\n"))?;
+    let rows = Value::from_iter(all.iter().map(|line| table::json(line, sizes)));
+    let results = json!({ "machine": Value::from_iter(machine), "rows": rows });
+    write(options, "million.json", &format!("{results:#}\n"))?;
     Ok(all.iter().all(Line::is_good))
 }
 

@@ -1,8 +1,9 @@
 //! The result of a comparison: the lines of the table, and the machine on which they were measured.
 
+use serde_json::{Value, json};
+
 use super::cluster::Side;
 use super::disk::Disk;
-use super::json::Json;
 use super::rows::Fact;
 use super::stats::{Metric, Pairs, Refusal, Run, Sample, Summary};
 
@@ -126,47 +127,41 @@ impl Line {
         self.pairs.etcd.iter().chain(&self.pairs.holdfast).flatten()
     }
 
-    fn json(&self, disk: &Disk) -> Json {
-        let runs = |side| Json::list(self.pairs.of(side).iter().map(run_json));
+    fn json(&self, disk: &Disk) -> Value {
+        let runs = |side| Value::from_iter(self.pairs.of(side).iter().map(run_json));
         let ratio = |metric: &Metric| {
             let ratio = self.ratio(*metric, disk).ok();
-            Json::Object(vec![
-                ("metric", Json::text(metric.title())),
-                ("median", Json::number(ratio.map(|ratio| ratio.median))),
-                ("low", Json::number(ratio.map(|ratio| ratio.low))),
-                ("high", Json::number(ratio.map(|ratio| ratio.high))),
-            ])
+            json!({
+                "metric": metric.title(),
+                "median": ratio.map(|ratio| ratio.median),
+                "low": ratio.map(|ratio| ratio.low),
+                "high": ratio.map(|ratio| ratio.high),
+            })
         };
-        let null = if let Kind::Row { null, .. } = self.kind { null } else { None };
-        Json::Object(vec![
-            ("id", Json::text(&self.id)),
-            ("title", Json::text(&self.title)),
-            ("members", Json::Number(self.members as f64)),
-            ("null_per_second", Json::number(null)),
-            ("notes", Json::list(self.notes(disk).into_iter().map(Json::Text))),
-            ("ratios", Json::list(self.metrics().iter().map(ratio))),
-            ("etcd", runs(Side::Etcd)),
-            ("holdfast", runs(Side::Holdfast)),
-        ])
+        let per_second = if let Kind::Row { null, .. } = self.kind { null } else { None };
+        json!({
+            "id": self.id,
+            "title": self.title,
+            "members": self.members,
+            "null_per_second": per_second,
+            "notes": self.notes(disk),
+            "ratios": Value::from_iter(self.metrics().iter().map(ratio)),
+            "etcd": runs(Side::Etcd),
+            "holdfast": runs(Side::Holdfast),
+        })
     }
 }
 
-fn run_json(run: &Run) -> Json {
+fn run_json(run: &Run) -> Value {
+    let value =
+        |(metric, value): &(Metric, f64)| json!({ "metric": metric.title(), "value": value });
     match run {
-        Err(what) => Json::Object(vec![("failed", Json::text(what))]),
-        Ok(sample) => {
-            let value = |(metric, value): &(Metric, f64)| {
-                Json::Object(vec![
-                    ("metric", Json::text(metric.title())),
-                    ("value", Json::Number(*value)),
-                ])
-            };
-            Json::Object(vec![
-                ("values", Json::list(sample.values.iter().map(value))),
-                ("errors", Json::list(sample.errors.iter().map(Json::text))),
-                ("other_cores", Json::Number(sample.other_cores)),
-            ])
-        }
+        Err(what) => json!({ "failed": what }),
+        Ok(sample) => json!({
+            "values": Value::from_iter(sample.values.iter().map(value)),
+            "errors": sample.errors,
+            "other_cores": sample.other_cores,
+        }),
     }
 }
 
@@ -212,14 +207,13 @@ impl Outcome {
         sentences
     }
 
-    /// The whole outcome as JSON.
-    pub fn json(&self) -> Json {
-        let machine = self.machine.iter().map(|(name, value)| (*name, Json::text(value)));
-        Json::Object(vec![
-            ("machine", Json::Object(machine.collect())),
-            ("disk", Json::text(&self.disk.name)),
-            ("lines", Json::list(self.lines.iter().map(|line| line.json(&self.disk)))),
-        ])
+    /// The whole outcome as JSON. A number that is not finite becomes null.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "machine": Value::from_iter(self.machine.iter().cloned()),
+            "disk": self.disk.name,
+            "lines": Value::from_iter(self.lines.iter().map(|line| line.json(&self.disk))),
+        })
     }
 }
 

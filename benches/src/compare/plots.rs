@@ -6,12 +6,12 @@
 
 use std::path::Path;
 
+use serde_json::{Value, json};
+
 use super::chart::{Chart, Series};
 use super::cluster::{Cluster, Side};
-use super::json::Json;
 use super::rows::{Scale, is_named};
-use super::svg;
-use super::{Options, Setting, write};
+use super::{Options, Setting, svg, write};
 use crate::loadgen::{self, Config, Op, Report, Usage};
 
 /// A quantity of a sweep: its name in files, and the label of its axis.
@@ -144,13 +144,9 @@ pub fn draw(options: &Options, setting: &Setting) -> Result<bool, String> {
         write_charts(options, sweep, &lines)?;
         results.push(json(sweep, &lines));
     }
-    let machine = setting.machine().into_iter().map(|(name, value)| (name, Json::Text(value)));
-    let all = Json::Object(vec![
-        ("machine", Json::Object(machine.collect())),
-        ("disk", Json::text(&setting.disk.name)),
-        ("sweeps", Json::List(results)),
-    ]);
-    write(options, "plots.json", &format!("{all}\n"))?;
+    let machine = Value::from_iter(setting.machine());
+    let all = json!({ "machine": machine, "disk": setting.disk.name, "sweeps": results });
+    write(options, "plots.json", &format!("{all:#}\n"))?;
     Ok(good)
 }
 
@@ -168,22 +164,16 @@ fn write_charts(options: &Options, sweep: &Sweep, lines: &[Measured]) -> Result<
     Ok(())
 }
 
-fn json(sweep: &Sweep, lines: &[Measured]) -> Json {
+fn json(sweep: &Sweep, lines: &[Measured]) -> Value {
     let point = |(x, values): &(u64, Vec<f64>)| {
-        let mut fields = vec![("x", Json::Number(*x as f64))];
         let named = sweep.quantities.iter().zip(values);
-        fields.extend(named.map(|((name, _), value)| (*name, Json::Number(*value))));
-        Json::Object(fields)
+        let fields = named.map(|((name, _), value)| (*name, json!(value)));
+        Value::from_iter(fields.chain([("x", json!(x))]))
     };
     let sides = lines.iter().map(|(side, points)| {
-        let points = Json::list(points.iter().map(point));
-        Json::Object(vec![("side", Json::text(side.name())), ("points", points)])
+        json!({ "side": side.name(), "points": Value::from_iter(points.iter().map(point)) })
     });
-    Json::Object(vec![
-        ("id", Json::text(sweep.id)),
-        ("title", Json::text(sweep.title)),
-        ("sides", Json::list(sides)),
-    ])
+    json!({ "id": sweep.id, "title": sweep.title, "sides": Value::from_iter(sides) })
 }
 
 impl Point<'_> {

@@ -4,9 +4,10 @@
 //! of pods, the growth from the smaller number to the larger, and Holdfast's value divided by
 //! etcd's. A run with errors keeps its values, but no ratio is computed from it.
 
+use serde_json::{Value, json};
+
 use super::super::cluster::Side;
 use super::super::disk::Disk;
-use super::super::json::Json;
 use super::super::stats::{Metric, Pairs, Run, Summary};
 use super::super::table::{align, ratio_text, value_text};
 use super::Line;
@@ -78,25 +79,17 @@ fn errors(line: &Line, sizes: [u64; 2]) -> Vec<String> {
 }
 
 /// Every run of a row. A value that was not measured is null.
-pub(super) fn json(line: &Line, sizes: [u64; 2]) -> Json {
-    let value = |run: &Run| Json::number(run.as_ref().ok().and_then(|run| run.get(Metric::Value)));
+pub(super) fn json(line: &Line, sizes: [u64; 2]) -> Value {
+    let value = |run: &Run| run.as_ref().ok().and_then(|run| run.get(Metric::Value));
     let mut series = Vec::new();
     for (size, quantities) in sizes.iter().zip(&line.runs) {
         for side in SIDES.into_iter().filter(|side| !quantities[0].of(*side).is_empty()) {
             let values = line.row.quantities.iter().zip(quantities);
-            let values =
-                values.map(|((id, _), pairs)| (*id, Json::list(pairs.of(side).iter().map(value))));
-            series.push(Json::Object(vec![
-                ("side", Json::text(side.name())),
-                ("objects", Json::Number(*size as f64)),
-                ("values", Json::Object(values.collect())),
-            ]));
+            let values: Value = values
+                .map(|((id, _), pairs)| (*id, Value::from_iter(pairs.of(side).iter().map(value))))
+                .collect();
+            series.push(json!({ "side": side.name(), "objects": size, "values": values }));
         }
     }
-    Json::Object(vec![
-        ("id", Json::text(line.row.id)),
-        ("members", Json::Number(line.members as f64)),
-        ("series", Json::List(series)),
-        ("errors", Json::list(errors(line, sizes).into_iter().map(Json::Text))),
-    ])
+    json!({ "id": line.row.id, "members": line.members, "series": series, "errors": errors(line, sizes) })
 }
