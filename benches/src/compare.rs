@@ -15,7 +15,6 @@
 //!
 //! Worked example: `compare --quick --rows put,get-64 --members 1`.
 
-pub mod chart;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
@@ -23,12 +22,10 @@ mod machine;
 pub mod measure;
 pub mod million;
 pub mod outcome;
-pub mod page;
 pub mod plots;
+pub mod render;
 pub mod rows;
 pub mod stats;
-pub mod svg;
-pub mod table;
 
 #[doc(hidden)]
 pub use super::old_paths::in_compare::*;
@@ -276,13 +273,13 @@ fn compare(options: &Options, setting: &Setting) -> Result<bool, String> {
     }
     machine.push(("seconds", format!("{:.0}", setting.begun.elapsed().as_secs_f64())));
     let outcome = Outcome { machine, disk: setting.disk.clone(), lines };
-    let text = table::text(&outcome);
+    let text = render::table::text(&outcome);
     println!("{text}");
     let said: String =
         outcome.machine.iter().map(|(name, value)| format!("- {name}: {value}\n")).collect();
     write(options, "table.md", &format!("{said}{text}"))?;
-    write(options, "table.html", &page::html(&outcome))?;
-    write(options, "table.svg", &page::picture(&outcome))?;
+    write(options, "table.html", &render::page::html(&outcome))?;
+    write(options, "table.svg", &render::page::picture(&outcome))?;
     write(options, "results.json", &format!("{:#}\n", outcome.to_json()))?;
     Ok(outcome.is_good())
 }
@@ -407,13 +404,13 @@ fn in_words(run: &Run) -> String {
     match run {
         Err(what) => format!("failed: {what}"),
         Ok(sample) => {
-            let get = |metric| table::number_text(sample.get(metric).unwrap_or_default());
+            let get = |metric| render::table::number_text(sample.get(metric).unwrap_or_default());
             let errors = match sample.errors.first() {
                 Some(what) => format!("  ERROR {what}"),
                 None => String::new(),
             };
             if let Some(value) = sample.get(Metric::Value) {
-                return format!("{}{errors}", table::number_text(value));
+                return format!("{}{errors}", render::table::number_text(value));
             }
             let (rate, p99, cpu) = (get(Metric::Throughput), get(Metric::P99), get(Metric::Cpu));
             format!("{rate}/s, p99 {p99} us, CPU {cpu} us{errors}")

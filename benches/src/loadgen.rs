@@ -17,9 +17,7 @@
 //! Worked example: `loadgen --op put --conns 16 --inflight 16 --pid 4711`.
 
 mod answers;
-mod conn;
-mod frame;
-mod hpack;
+mod http2;
 mod listing;
 pub mod null;
 mod pb;
@@ -27,7 +25,6 @@ mod process;
 mod ready;
 mod report;
 mod requests;
-mod socket;
 mod tally;
 mod values;
 mod work;

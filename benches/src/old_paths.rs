@@ -11,6 +11,8 @@ pub mod twin {
 
 /// The module `compare` re-exports these items.
 pub(crate) mod in_compare {
+    pub use crate::compare::render::{chart, page, svg, table};
+
     pub mod etcd {
         pub use holdfast_jepsen::harness::{build_etcd as build, version};
     }

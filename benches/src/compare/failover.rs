@@ -13,9 +13,10 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::cluster::{Cluster, Side};
+use super::render::svg;
+use super::render::svg::{Anchor, Svg};
 use super::rows::is_named;
 use super::stats::Summary;
-use super::svg::{self, Anchor, Svg};
 use super::{Options, Setting, write};
 use crate::loadgen::Writer;
 

@@ -22,9 +22,9 @@ mod table;
 use serde_json::{Value, json};
 
 use super::cluster::Side;
+use super::render::table::number_text;
 use super::rows::is_named;
 use super::stats::{Metric, Pairs, Sample};
-use super::table::number_text;
 use super::{Options, Setting, write};
 use measure::{Measured, ROWS, Row, Size, Store};
 

@@ -8,10 +8,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::chart::{Chart, Series};
 use super::cluster::{Cluster, Side};
+use super::render::chart::{Chart, Series};
+use super::render::svg;
 use super::rows::{Scale, is_named};
-use super::{Options, Setting, svg, write};
+use super::{Options, Setting, write};
 use crate::loadgen::{self, Config, Op, Report, Usage};
 
 /// A quantity of a sweep: its name in files, and the label of its axis.

@@ -12,7 +12,8 @@
 //! Worked example: the messages `a b` and `c, header, count 3` are a correct answer of three pairs.
 
 use super::answers::Got;
-use super::frame::{self, PREFIX};
+use super::http2::frame;
+use super::http2::frame::PREFIX;
 use super::pb::{self, fields};
 use super::values::Pattern;
 

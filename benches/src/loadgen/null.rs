@@ -25,7 +25,7 @@ use rustix::event::epoll::{CreateFlags, EventData, EventFlags};
 use rustix::time::Timespec;
 use rustls::Connection;
 
-use super::socket::Socket;
+use super::http2::socket::Socket;
 use super::{Config, Tls};
 use canned::Canned;
 use peer::Peer;

@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::conn::{Answers, Conn, Says};
-use super::frame::Call;
+use super::http2::conn::{Answers, Conn, Says};
+use super::http2::frame::Call;
 use super::{Tls, pb};
 
 /// The pauses between two attempts, and between two reads of a socket.

@@ -2,8 +2,8 @@
 
 use holdfast_core::support::rng::Rng;
 
-use super::conn::Says;
-use super::frame::Call;
+use super::http2::conn::Says;
+use super::http2::frame::Call;
 use super::tally::Kind;
 use super::values::{Pattern, name_key, prefix_end};
 use super::{Config, pb};

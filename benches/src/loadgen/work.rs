@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::answers::{self, Got};
-use super::conn::{Answers, Conn};
+use super::http2::conn::{Answers, Conn};
 use super::listing::Listing;
 use super::pb::{self, fields};
 use super::requests::{PAGE, Request, Source};

@@ -6,12 +6,11 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
-use rustix::event::epoll;
 use rustix::event::epoll::{CreateFlags, EventData, EventFlags};
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, epoll};
 use rustix::time::Timespec;
 
-use super::conn::Conn;
+use super::http2::conn::Conn;
 use super::tally::Tally;
 use super::values::Pattern;
 use super::work::Work;

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::super::cluster::Side;
 use super::super::disk::Disk;
 use super::super::stats::{Metric, Pairs, Run, Summary};
-use super::super::table::{align, ratio_text, value_text};
 use super::Line;
+use crate::compare::render::table::{align, ratio_text, value_text};
 
 const SIDES: [Side; 2] = [Side::Etcd, Side::Holdfast];
 

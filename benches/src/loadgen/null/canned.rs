@@ -1,10 +1,10 @@
 //! The prepared answers of the null server.
 
-use super::super::Config;
-use super::super::frame::{self, Call};
-use super::super::pb;
 use super::super::requests::PAGE;
 use super::super::values::{Pattern, name_key};
+use super::super::{Config, pb};
+use crate::loadgen::http2::frame;
+use crate::loadgen::http2::frame::Call;
 
 /// The place of the revision in a message. It always takes five bytes.
 const REVISION: std::ops::Range<usize> = frame::PREFIX + 3..frame::PREFIX + 8;

@@ -5,10 +5,11 @@ use std::io::ErrorKind;
 
 use holdfast_net::http2::hpack::Decoder;
 
-use super::super::frame::{self, Call, Frame, frame};
-use super::super::hpack::Head;
-use super::super::socket::Socket;
 use super::canned::Canned;
+use crate::loadgen::http2::frame;
+use crate::loadgen::http2::frame::{Call, Frame, frame};
+use crate::loadgen::http2::hpack::Head;
+use crate::loadgen::http2::socket::Socket;
 
 /// The flow-control windows that the server gives the client, for a stream and for the connection.
 const STREAM_WINDOW: u32 = 16 << 20;

@@ -1,9 +1,9 @@
 //! Draws the results as a picture, and as an HTML page with the picture and the table.
 
-use super::outcome::{Line, Outcome};
-use super::stats::Metric;
 use super::svg::{Anchor, Svg, escape};
 use super::table;
+use crate::compare::outcome::{Line, Outcome};
+use crate::compare::stats::Metric;
 
 /// The left and right edges of the bars, and the ratios at these edges.
 const LEFT: f64 = 420.0;

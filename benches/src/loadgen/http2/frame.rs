@@ -3,35 +3,35 @@
 //!
 //! Leaves out push and priorities: they are skipped, not answered.
 
-pub(super) const DATA: u8 = 0;
-pub(super) const HEADERS: u8 = 1;
-pub(super) const RST_STREAM: u8 = 3;
-pub(super) const SETTINGS: u8 = 4;
-pub(super) const PING: u8 = 6;
-pub(super) const GOAWAY: u8 = 7;
-pub(super) const WINDOW_UPDATE: u8 = 8;
-pub(super) const CONTINUATION: u8 = 9;
+pub(in crate::loadgen) const DATA: u8 = 0;
+pub(in crate::loadgen) const HEADERS: u8 = 1;
+pub(in crate::loadgen) const RST_STREAM: u8 = 3;
+pub(in crate::loadgen) const SETTINGS: u8 = 4;
+pub(in crate::loadgen) const PING: u8 = 6;
+pub(in crate::loadgen) const GOAWAY: u8 = 7;
+pub(in crate::loadgen) const WINDOW_UPDATE: u8 = 8;
+pub(in crate::loadgen) const CONTINUATION: u8 = 9;
 
-pub(super) const END_STREAM: u8 = 1;
-pub(super) const ACK: u8 = 1;
-pub(super) const END_HEADERS: u8 = 4;
-pub(super) const PADDED: u8 = 8;
-pub(super) const PRIORITY: u8 = 32;
+pub(in crate::loadgen) const END_STREAM: u8 = 1;
+pub(in crate::loadgen) const ACK: u8 = 1;
+pub(in crate::loadgen) const END_HEADERS: u8 = 4;
+pub(in crate::loadgen) const PADDED: u8 = 8;
+pub(in crate::loadgen) const PRIORITY: u8 = 32;
 
 /// The first bytes of a client's connection.
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(in crate::loadgen) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes of a frame's head.
-pub(super) const HEAD: usize = 9;
+pub(in crate::loadgen) const HEAD: usize = 9;
 /// Bytes before a gRPC message.
-pub(super) const PREFIX: usize = 5;
+pub(in crate::loadgen) const PREFIX: usize = 5;
 /// The largest frame that either side sends.
-pub(super) const FRAME_MAX: usize = 16 << 10;
+pub(in crate::loadgen) const FRAME_MAX: usize = 16 << 10;
 /// The windows of HTTP/2 before any SETTINGS.
-pub(super) const WINDOW: i64 = 65_535;
+pub(in crate::loadgen) const WINDOW: i64 = 65_535;
 
 /// The methods that can be called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(in crate::loadgen) enum Call {
     Put,
     Range,
     RangeStream,
@@ -86,7 +86,7 @@ impl Call {
 
 /// A frame that was read: its kind, its flags, its stream and its payload.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Frame<'a> {
+pub(in crate::loadgen) struct Frame<'a> {
     pub kind: u8,
     pub flags: u8,
     pub stream: u32,
@@ -100,7 +100,7 @@ impl Frame<'_> {
 }
 
 /// Takes the next frame from the beginning of `rest`. `None` while a part of it is missing.
-pub(super) fn next_frame<'a>(rest: &mut &'a [u8]) -> Result<Option<Frame<'a>>, String> {
+pub(in crate::loadgen) fn next_frame<'a>(rest: &mut &'a [u8]) -> Result<Option<Frame<'a>>, String> {
     let Some((head, body)) = rest.split_first_chunk::<HEAD>() else { return Ok(None) };
     let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
     if length > FRAME_MAX {
@@ -113,20 +113,25 @@ pub(super) fn next_frame<'a>(rest: &mut &'a [u8]) -> Result<Option<Frame<'a>>, S
 }
 
 /// Appends the head of a frame.
-pub(super) fn frame(out: &mut Vec<u8>, length: usize, (kind, flags): (u8, u8), stream: u32) {
+pub(in crate::loadgen) fn frame(
+    out: &mut Vec<u8>,
+    length: usize,
+    (kind, flags): (u8, u8),
+    stream: u32,
+) {
     out.extend_from_slice(&(length as u32).to_be_bytes()[1..]);
     out.extend_from_slice(&[kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
 /// Sets the length of the frame whose head is at `head`, when its payload has been written.
-pub(super) fn close_frame(out: &mut [u8], head: usize) {
+pub(in crate::loadgen) fn close_frame(out: &mut [u8], head: usize) {
     let length = (out.len() - head - HEAD) as u32;
     out[head..head + 3].copy_from_slice(&length.to_be_bytes()[1..]);
 }
 
 /// Appends a gRPC message that `fill` writes.
-pub(super) fn put_grpc(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
+pub(in crate::loadgen) fn put_grpc(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
     let prefix = out.len();
     out.extend_from_slice(&[0; PREFIX]);
     fill(out);
@@ -135,7 +140,7 @@ pub(super) fn put_grpc(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Takes the next gRPC message from the beginning of `rest`. `None` while a part of it is missing.
-pub(super) fn next_message<'a>(
+pub(in crate::loadgen) fn next_message<'a>(
     rest: &mut &'a [u8],
     length_max: usize,
 ) -> Result<Option<&'a [u8]>, String> {
@@ -150,12 +155,12 @@ pub(super) fn next_message<'a>(
 }
 
 /// The first four bytes as a number. Zero if the payload is shorter.
-pub(super) fn number(bytes: &[u8]) -> u32 {
+pub(in crate::loadgen) fn number(bytes: &[u8]) -> u32 {
     bytes.first_chunk().map_or(0, |four| u32::from_be_bytes(*four))
 }
 
 /// The payload without its padding.
-pub(super) fn unpadded(payload: &[u8], flags: u8) -> Result<&[u8], String> {
+pub(in crate::loadgen) fn unpadded(payload: &[u8], flags: u8) -> Result<&[u8], String> {
     if flags & PADDED == 0 {
         return Ok(payload);
     }
@@ -165,7 +170,7 @@ pub(super) fn unpadded(payload: &[u8], flags: u8) -> Result<&[u8], String> {
 }
 
 /// The header block of a HEADERS frame, or as much of it as the frame has.
-pub(super) fn block_of<'a>(frame: &Frame<'a>) -> Result<&'a [u8], String> {
+pub(in crate::loadgen) fn block_of<'a>(frame: &Frame<'a>) -> Result<&'a [u8], String> {
     let block = unpadded(frame.payload, frame.flags)?;
     let skipped = if frame.is(PRIORITY) { 5 } else { 0 };
     block.get(skipped..).ok_or_else(|| "a short HEADERS frame".to_owned())

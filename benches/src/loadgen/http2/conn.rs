@@ -13,10 +13,10 @@ use std::time::Duration;
 use holdfast_net::http2::hpack::Decoder;
 use rustls::Connection;
 
-use super::Tls;
 use super::frame::{self, Call, Frame, frame, number, unpadded};
 use super::hpack::{Encoder, Head};
 use super::socket::Socket;
+use crate::loadgen::Tls;
 
 /// The flow-control windows that the client gives the server, for a stream and for the connection.
 const STREAM_WINDOW: u32 = 16 << 20;
@@ -26,7 +26,7 @@ const MESSAGE_MAX: usize = 1 << 30;
 const BLOCK_MAX: usize = 1 << 20;
 
 /// Receives the answers.
-pub(super) trait Answers {
+pub(in crate::loadgen) trait Answers {
     /// A message on the slot's stream.
     fn message(&mut self, conn: &mut Conn, slot: usize, message: &[u8]);
     /// The next bytes of the answer to a RangeStream, whose messages are not joined.
@@ -37,7 +37,7 @@ pub(super) trait Answers {
 
 /// Whether the client sends further messages on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Says {
+pub(in crate::loadgen) enum Says {
     Once,
     More,
 }
@@ -61,7 +61,7 @@ struct Slot {
 }
 
 /// A client connection.
-pub(super) struct Conn {
+pub(in crate::loadgen) struct Conn {
     number: usize,
     authority: String,
     socket: Socket,

@@ -10,7 +10,7 @@ use super::frame::Call;
 
 /// The needed headers of a header block.
 #[derive(Debug, Default)]
-pub(super) struct Head {
+pub(in crate::loadgen) struct Head {
     pub http: Option<u32>,
     pub grpc: Option<u32>,
     pub message: Option<String>,
@@ -40,7 +40,7 @@ impl Head {
 }
 
 /// Writes the headers of requests on one connection.
-pub(super) struct Encoder {
+pub(in crate::loadgen) struct Encoder {
     /// Headers that the server's table holds, in the order in which they entered it.
     sent: Vec<&'static str>,
     /// Whether the server's table is large enough for all headers of a request.

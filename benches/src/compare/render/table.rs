@@ -1,9 +1,9 @@
 //! Writes the table as aligned Markdown, with three lines for each workload: etcd, Holdfast, and
 //! their ratio.
 
-use super::cluster::Side;
-use super::outcome::{Kind, Line, Outcome};
-use super::stats::{Metric, Summary};
+use crate::compare::cluster::Side;
+use crate::compare::outcome::{Kind, Line, Outcome};
+use crate::compare::stats::{Metric, Summary};
 
 /// The tables of an outcome: workloads, then facts, then where etcd is better.
 pub fn text(outcome: &Outcome) -> String {
@@ -129,7 +129,7 @@ pub fn number_text(number: f64) -> String {
 }
 
 /// A Markdown table with aligned columns. The first row is the head.
-pub(super) fn align(rows: &[Vec<String>]) -> String {
+pub(in crate::compare) fn align(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |nth: usize| {
         let lengths = rows.iter().filter_map(|row| Some(row.get(nth)?.chars().count()));
@@ -152,12 +152,12 @@ pub(super) fn align(rows: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::disk::Disk;
-    use super::super::rows::Fact;
-    use super::super::stats::{Pairs, Sample};
     use super::*;
+    use crate::compare::disk::Disk;
+    use crate::compare::rows::Fact;
+    use crate::compare::stats::{Pairs, Sample};
 
-    fn runs(values: &[f64]) -> Vec<super::super::stats::Run> {
+    fn runs(values: &[f64]) -> Vec<crate::compare::stats::Run> {
         let run = |value: &f64| {
             let values = vec![(Metric::Throughput, *value), (Metric::Value, *value)];
             Ok(Sample { values, ..Sample::default() })

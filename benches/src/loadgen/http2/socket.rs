@@ -18,7 +18,7 @@ use rustls::Connection;
 const READ_BYTES: usize = 128 << 10;
 
 /// A TCP connection, with or without TLS.
-pub(super) struct Socket {
+pub(in crate::loadgen) struct Socket {
     tcp: TcpStream,
     records: Option<Box<Records>>,
 }
