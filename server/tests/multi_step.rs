@@ -3,7 +3,7 @@
 //! its first comment states. `UPDATE=1 cargo test -p holdfast-server --test multi_step` rewrites
 //! the expected output. Read the difference before you trust it.
 //!
-//! Leaves out sessions, full streams and the real watch hub: `tests/process/services.rs` tests
+//! Leaves out sessions, full streams and the real watch hub: `tests/process/api/services.rs` tests
 //! them.
 //!
 //! ```text
@@ -38,7 +38,8 @@ use multi_step::world::World;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["multi_step"], 10, || {
+    let folders = ["multi_step/election", "multi_step/lock", "multi_step/range_stream"];
+    runner::check(&folders, 10, || {
         let mut world = World::new();
         move |command: &str| world.command(command)
     });

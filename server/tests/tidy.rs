@@ -356,10 +356,11 @@ fn tests_that_a_document_names_exist() {
     let folder = root().join("server/tests");
     let table = fs::read_to_string(folder.join("README.md")).expect("the table of bad input");
     let quoted = table.split('`').skip(1).step_by(2);
-    let named: Vec<(&str, &str)> = quoted.filter_map(|word| word.split_once("::")).collect();
+    let named: Vec<(&str, &str)> = quoted.filter_map(|word| word.rsplit_once("::")).collect();
     assert!(named.len() >= 18, "the table names its tests: {named:?}");
     let missing = named.into_iter().filter(|(module, test)| {
-        let text = fs::read_to_string(folder.join(format!("process/{module}.rs")));
+        let file = format!("process/{}.rs", module.replace("::", "/"));
+        let text = fs::read_to_string(folder.join(file));
         !text.is_ok_and(|text| text.contains(&format!("fn {test}()")))
     });
     let missing: Vec<String> = missing.map(|(module, test)| format!("{module}::{test}")).collect();

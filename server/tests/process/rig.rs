@@ -6,6 +6,7 @@
 //! the directory, unless the test has failed.
 
 mod cluster;
+pub mod name_server;
 mod server;
 
 use std::io::{Read, Write};

@@ -1,6 +1,6 @@
 //! Tests with snapshots of the v2 store, intact and damaged.
 //!
-//! `server/tests/process/etcd_histories.rs` compares the store with that of real etcds.
+//! `server/tests/process/migration/etcd_histories.rs` compares the store with that of real etcds.
 
 use std::io::Read;
 

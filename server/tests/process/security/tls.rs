@@ -20,10 +20,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
+use crate::api::streams::Watching;
 use crate::proto::etcdserverpb as pb;
-use crate::proxies::Proxy;
 use crate::rig::{Cluster, has_all, http_get, put, run};
-use crate::streams::Watching;
+use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

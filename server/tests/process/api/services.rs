@@ -3,15 +3,14 @@
 
 use std::time::{Duration, Instant};
 
+use pb::alarm_request::AlarmAction;
+use pb::{KvClient, LeaseClient, MaintenanceClient};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use crate::proto::etcdserverpb as pb;
 use crate::proto::stub::Streaming;
-use crate::proto::{v3electionpb as epb, v3lockpb as lpb};
+use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
 use crate::rig::{Server, delete, get, put, range, refused};
-use pb::alarm_request::AlarmAction;
-use pb::{KvClient, LeaseClient, MaintenanceClient};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -7,8 +7,8 @@ use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
 use pb::KvClient;
 
-use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
+use crate::rig::name_server::NameServer;
 use crate::rig::{Cluster, Server, binary, get, has_all, put};
 
 const PATIENCE: Duration = Duration::from_secs(40);

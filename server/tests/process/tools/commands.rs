@@ -11,8 +11,8 @@ use holdfast_cli::ctl::{Session, command_line};
 use holdfast_host::discovery::dns::NAME_SERVER;
 use pb::MaintenanceClient;
 
-use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
+use crate::rig::name_server::NameServer;
 use crate::rig::{Server, binary, get, range};
 
 /// The exit code, and what was printed to standard output and to standard error.

@@ -9,11 +9,11 @@ use tonic::Code;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
+use crate::api::streams::{Watching, watch};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
 use crate::rig::{Server, delete, get, http_get, put, refused};
-use crate::streams::{Watching, watch};
-use crate::users::{log_in, populate, with};
+use crate::security::users::{log_in, populate, with};
 
 const TWO_MORE: &str = "--experimental-edge-threads=2";
 

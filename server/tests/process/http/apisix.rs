@@ -10,9 +10,9 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::gateway::ask;
+use crate::http::gateway::ask;
+use crate::http::web::{Response, read};
 use crate::rig::{Server, http_get};
-use crate::web::{Response, read};
 
 /// `/apisix/`, and the end of its key range.
 const FOLDER: [&str; 2] = ["L2FwaXNpeC8=", "L2FwaXNpeDA="];

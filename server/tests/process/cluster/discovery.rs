@@ -5,8 +5,8 @@ use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
 use pb::{ClusterClient, KvClient};
 
-use crate::name_server::NameServer;
 use crate::proto::etcdserverpb as pb;
+use crate::rig::name_server::NameServer;
 use crate::rig::{Cluster, Server, has_all, put};
 
 #[tokio::test]

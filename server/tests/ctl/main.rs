@@ -1,21 +1,14 @@
 //! Tests of `holdfast ctl`: how it reads its arguments, and what it prints.
 //!
 //! The expected texts were taken from etcdctl 3.7.1 with the same operands. This file tests single
-//! functions. The files in `ctl/` run the built binary against members that they start.
+//! functions. The other files run the built binary against members that they start.
 
-#[path = "ctl/alone.rs"]
 mod alone;
-#[path = "ctl/deaf.rs"]
 mod deaf;
-#[path = "ctl/failover.rs"]
 mod failover;
-#[path = "ctl/forms.rs"]
 mod forms;
-#[path = "ctl/mirror.rs"]
 mod mirror;
-#[path = "ctl/pages.rs"]
 mod pages;
-#[path = "ctl/world.rs"]
 mod world;
 
 use std::ffi::{OsStr, OsString};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use holdfast_net::gateway::Route;
 use serde_json::{Value, json};
 
+use crate::http::web::{self, post, post_with, send};
 use crate::rig::{Server, get, http_get, put};
-use crate::web::{self, post, post_with, send};
 
 /// The longest wait for something that should happen by itself.
 const PATIENCE: Duration = Duration::from_secs(20);

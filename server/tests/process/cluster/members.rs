@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use pb::{ClusterClient, KvClient, MaintenanceClient};
 use tonic::{Code, Request};
 
-use crate::metrics;
+use crate::api::streams::{Watching, watch};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
 use crate::rig::{Cluster, get, has_all, http_get, put, run};
-use crate::streams::{Watching, watch};
+use crate::telemetry::metrics;
 
 mod histories;
 

@@ -1,14 +1,14 @@
 //! Tests of reads, writes, transactions, compactions and their refusals, through gRPC.
 
 use bytes::Bytes;
-use tonic::Code;
-
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, delete, get, put, range, refused};
 use pb::KvClient;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
+use tonic::Code;
+
+use crate::proto::etcdserverpb as pb;
+use crate::rig::{Server, delete, get, put, range, refused};
 
 fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }

@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::codegen::tokio_stream;
 
-use crate::members::requiring;
+use crate::api::streams::{Watching, watch};
+use crate::cluster::members::requiring;
 use crate::proto::etcdserverpb as pb;
-use crate::proxies::Proxy;
 use crate::rig::{Server, get, has_all, http_get, put, run};
-use crate::streams::{Watching, watch};
+use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use tonic::transport::Channel;
-
-use crate::edges::keep_alive;
-use crate::keys::all;
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{delete, get, http_get, put};
-use crate::streams::{Watching, watch};
 use pb::request_op::Request::{RequestPut, RequestRange};
 use pb::{KvClient, LeaseClient};
+use tonic::transport::Channel;
+
+use crate::api::edges::keep_alive;
+use crate::api::keys::all;
+use crate::api::streams::{Watching, watch};
+use crate::proto::etcdserverpb as pb;
+use crate::rig::{delete, get, http_get, put};
 
 /// The series that etcd's alert rules and dashboards use: the name, a part of the labels, and the
 /// least value on a member that has done some work.

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use pb::request_op::Request;
 use serde_json::{Value, json};
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Server, delete, get, put, range};
-use pb::request_op::Request;
 
 /// The first log line with this message and this text. The call is repeated until there is one,
 /// because a starting member may have used up the log lines of a second.

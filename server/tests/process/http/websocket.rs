@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use crate::gateway::{ask, until_watches};
+use crate::http::gateway::{ask, until_watches};
 use crate::rig::{Server, http_get, put};
 
 /// The longest wait for something that should happen by itself.

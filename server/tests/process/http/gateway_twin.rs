@@ -10,9 +10,9 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
 
+use crate::http::web::post;
 use crate::proto::etcdserverpb as pb;
 use crate::rig::Server;
-use crate::web::post;
 
 const REQUESTS: usize = 600;
 

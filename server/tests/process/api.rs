@@ -1,0 +1,7 @@
+//! Tests of the gRPC services of one member, and of the threads that serve them.
+
+pub mod edges;
+pub mod keys;
+mod memory;
+mod services;
+pub mod streams;

@@ -1,0 +1,4 @@
+//! Tests of flags, variables and configuration files.
+
+mod flags;
+mod settings;

@@ -1,0 +1,7 @@
+//! Tests of the JSON gateway and of the other services over HTTP/1.
+
+mod apisix;
+mod gateway;
+mod gateway_twin;
+mod web;
+mod websocket;

@@ -1,0 +1,6 @@
+//! Tests of TLS, users, secrets and invalid input.
+
+mod hostile;
+mod secrets;
+mod tls;
+pub mod users;

@@ -1,0 +1,5 @@
+//! Tests of a member's data directory and of its disk.
+
+mod disk_driver;
+mod faults;
+mod member_folder;
