@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_net::call::{FromClient, Method};
 
-use crate::world::*;
+use super::world::*;
 
 fn ok(message: &[u8]) -> Answer {
     Answer { http: 200, body: framed(message).to_vec(), code: 0, message: String::new() }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_net::call::FromClient;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 
-use crate::world::*;
+use super::world::*;
 
 async fn raw(bytes: Bytes) -> (i32, String) {
     let (_world, mut sender) = connected().await;

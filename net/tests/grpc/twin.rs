@@ -11,7 +11,7 @@ use holdfast_net::call::Code;
 use proptest::prelude::*;
 use tokio::io::DuplexStream;
 
-use crate::world::*;
+use super::world::*;
 
 /// One call of a client.
 #[derive(Clone, Debug)]
