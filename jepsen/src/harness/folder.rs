@@ -76,3 +76,22 @@ impl Drop for Folder {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_stays_only_after_a_panic() {
+        let parent = TempDir::new().expect("a folder");
+        let path = parent.path().join("a");
+        drop(Folder::at(&path).expect("it is new"));
+        assert!(!path.exists());
+        let failed = std::panic::catch_unwind(|| {
+            let _folder = Folder::at(&path).expect("it is new");
+            panic!("a test fails");
+        });
+        assert!(failed.is_err() && path.exists());
+        assert!(Folder::at(&path).is_err() && path.exists(), "it is not taken over");
+    }
+}
