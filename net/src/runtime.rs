@@ -3,6 +3,8 @@
 
 pub mod address;
 pub mod socket;
+#[doc(hidden)]
+pub mod thread;
 pub mod tokio_runtime;
 
 use std::future::Future;

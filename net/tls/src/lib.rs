@@ -37,6 +37,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_core::store::Fault;
+use holdfast_net::runtime::thread::PeriodicThread;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
@@ -230,6 +231,8 @@ pub struct Credentials {
     tallies: Arc<Tallies>,
     /// Limits the log lines about rejected connections.
     complaints: accept::LogLimit,
+    /// The thread of [`Credentials::watch`].
+    watcher: Mutex<Option<PeriodicThread>>,
 }
 
 impl Credentials {
@@ -271,27 +274,26 @@ impl Credentials {
             hands: Semaphore::new((cores / 2).max(1)),
             tallies: Arc::default(),
             complaints: accept::LogLimit::default(),
+            watcher: Mutex::default(),
         };
         credentials.look();
         Ok(Arc::new(credentials))
     }
 
     /// Starts a thread that checks the files regularly. So the log and the metrics report a failed
-    /// rotation before anybody connects.
+    /// rotation before anybody connects. The thread ends when the credentials are dropped.
     ///
     /// # Errors
     /// The system cannot start a thread.
     pub fn watch(self: &Arc<Credentials>) -> std::io::Result<()> {
         let credentials = Arc::downgrade(self);
-        let thread = std::thread::Builder::new().name("holdfast-tls".to_owned());
-        let watch = move || {
-            while let Some(credentials) = credentials.upgrade() {
+        let watcher = PeriodicThread::spawn("holdfast-tls", WATCH_EVERY, move || {
+            if let Some(credentials) = credentials.upgrade() {
                 credentials.look();
-                drop(credentials);
-                std::thread::sleep(WATCH_EVERY);
             }
-        };
-        thread.spawn(watch).map(drop)
+        })?;
+        *self.watcher.lock().unwrap_or_else(PoisonError::into_inner) = Some(watcher);
+        Ok(())
     }
 
     /// The options from the flags. With `--auto-tls`, they name the files that were made.

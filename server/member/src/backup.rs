@@ -16,6 +16,7 @@
 //! Worked example: a client asks for 1 GB. The thread fills the queue with 32 pieces of 32 KiB and
 //! waits. The edge takes them as the client reads, and the thread goes on.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
 use holdfast_net::proto::etcdserverpb::SnapshotResponse;
+use holdfast_net::runtime::thread::OwnedThread;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_storage::snapshot::Snapshot;
 use prost::Message as _;
@@ -36,7 +38,7 @@ pub mod making;
 #[doc(hidden)]
 pub mod state;
 
-/// Maximum number of threads that make snapshots at the same time, for all edges together.
+/// Maximum number of threads that make snapshots at the same time, in the whole process.
 const THREADS_MAX: usize = 4;
 
 /// Maximum number of pieces that are made ahead of the client.
@@ -127,19 +129,31 @@ impl Backup {
     }
 }
 
+thread_local! {
+    /// The threads that this edge has started. They are joined when the edge's thread ends. A join
+    /// at the end of each call would make all other calls wait for a thread of low priority.
+    static THREADS: RefCell<Vec<OwnedThread>> = const { RefCell::new(Vec::new()) };
+}
+
 impl Beside {
     fn start(snapshot: Snapshot, wake: ThreadWake, place: Place) -> Result<Backup, Rejection> {
         let (give, pieces) = sync_channel(PIECES_MAX);
         let shared = Arc::new(Shared::default());
         let (told, of) = (shared.clone(), snapshot.clone());
-        let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+        let started = OwnedThread::spawn("snapshot", move || {
             let _place = place;
             // If the system refuses this, the priority stays equal.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
             make(of, &give, &told, &wake);
         });
         match started {
-            Ok(_) => Ok(Backup::OnThread(Beside { pieces, shared })),
+            Ok(thread) => {
+                THREADS.with_borrow_mut(|threads| {
+                    threads.retain(|thread| !thread.is_finished());
+                    threads.push(thread);
+                });
+                Ok(Backup::OnThread(Beside { pieces, shared }))
+            }
             Err(error) => {
                 warn!(%error, "no thread for a snapshot: it is made beside other calls");
                 Backup::here(snapshot)

@@ -188,11 +188,12 @@ impl<R: Runtime> Member<R> {
             archive: self.archive.clone(),
             runtime: self.runtime.clone(),
         };
-        let (fault, stopped) = (self.fault.clone(), self.stopped.clone());
+        let end = DriverEnd { fault: self.fault.clone(), stopped: self.stopped.clone() };
         let log_end = self.log_end.clone();
         self.runtime.spawn(async move {
-            fault.set(Some(worker.run_noting(driver, &log_end).await));
-            stopped.notify_one();
+            // A local variable is dropped while a panic unwinds.
+            let end = end;
+            end.report(worker.run_noting(driver, &log_end).await);
         });
     }
 
@@ -357,6 +358,28 @@ impl<R: Runtime> Member<R> {
             Fault::new(format!("listening, as {flag} wants"), address.to_string(), error)
         };
         self.runtime.listen(address).await.map_err(cause)
+    }
+}
+
+/// Reports the end of the driver's task. Where panics unwind, the runtime catches them, and the
+/// member would otherwise keep its ports open without a driver.
+struct DriverEnd {
+    fault: Rc<Cell<Option<Fault>>>,
+    stopped: Rc<Notify>,
+}
+
+impl DriverEnd {
+    fn report(&self, fault: Fault) {
+        self.fault.set(Some(fault));
+        self.stopped.notify_one();
+    }
+}
+
+impl Drop for DriverEnd {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.report(Fault::new("running the member", "the driver", "it panicked"));
+        }
     }
 }
 

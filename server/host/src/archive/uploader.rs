@@ -12,6 +12,7 @@
 //! Worked example: the bucket cannot be reached for a minute. The messages are one warning, and
 //! then "the archive can be written again".
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +26,7 @@ use holdfast_core::mvcc::Budget;
 use holdfast_member::archive::ArchiveStore;
 use holdfast_member::backup::making::Making;
 use holdfast_member::edge::ThreadWake;
+use holdfast_net::runtime::thread::OwnedThread;
 use holdfast_storage::snapshot::Snapshot;
 use object_store::buffered::BufWriter;
 use tokio::io::AsyncWriteExt;
@@ -37,19 +39,27 @@ use super::location::Folder;
 /// The pause between two attempts to open the archive.
 const RETRY: Duration = Duration::from_secs(10);
 
+/// How long the thread waits at its end for file operations and name lookups. A name server that
+/// does not answer must not hold up the end of the process.
+const SHUTDOWN: Duration = Duration::from_secs(1);
+
 /// Most records and bytes that one step of a snapshot reads.
 const STEP: (usize, usize) = (4096, 1 << 20);
 
 /// The nice value of the thread: below the threads that serve clients.
 const PRIORITY: i32 = 5;
 
+/// An order for the thread. An order for a snapshot comes with the snapshot's content.
+type Job = (Order, Option<Snapshot>);
+
 type Finished = Arc<Mutex<Vec<Done>>>;
 
 /// The archive store of a real member.
 pub struct ArchiveThread {
-    /// Orders for the thread. An order for a snapshot comes with the snapshot's content.
-    orders: UnboundedSender<(Order, Option<Snapshot>)>,
+    orders: UnboundedSender<Job>,
     done: Finished,
+    /// The last field, because the thread ends only when `orders` is dropped.
+    _thread: OwnedThread,
 }
 
 impl ArchiveThread {
@@ -62,26 +72,37 @@ impl ArchiveThread {
         keys: Option<PublicKeys>,
         wake: ThreadWake,
     ) -> io::Result<ArchiveThread> {
-        let (orders, taken) = unbounded_channel();
+        let (orders, mut taken) = unbounded_channel();
         let done = Finished::default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let shared = done.clone();
         let run = move || {
             // If the system refuses this, the priority stays equal.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
-            let folder = wait_for(open);
-            let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
-            runtime.block_on(Arc::new(work).run(taken));
-            // A name server that does not answer must not hold up the end of the process.
-            runtime.shutdown_background();
+            runtime.block_on(async {
+                let mut early = VecDeque::new();
+                let gather = async {
+                    while let Some(job) = taken.recv().await {
+                        early.push_back(job);
+                    }
+                };
+                let folder = tokio::select! {
+                    biased;
+                    folder = wait_for(open) => folder,
+                    // The member has stopped.
+                    () = gather => return,
+                };
+                let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
+                Arc::new(work).run(early, taken).await;
+            });
+            runtime.shutdown_timeout(SHUTDOWN);
         };
-        std::thread::Builder::new().name("archive".to_owned()).spawn(run)?;
-        Ok(ArchiveThread { orders, done })
+        Ok(ArchiveThread { orders, done, _thread: OwnedThread::spawn("archive", run)? })
     }
 }
 
 /// Opens the archive, however long that takes. Meanwhile the member serves clients.
-fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
+async fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
     let mut is_told = false;
     loop {
         match open() {
@@ -90,7 +111,7 @@ fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
             Err(_) => {}
         }
         is_told = true;
-        std::thread::sleep(RETRY);
+        tokio::time::sleep(RETRY).await;
     }
 }
 
@@ -132,8 +153,12 @@ enum Topic {
 }
 
 impl Work {
-    async fn run(self: Arc<Work>, mut orders: UnboundedReceiver<(Order, Option<Snapshot>)>) {
-        while let Some((order, state)) = orders.recv().await {
+    /// Carries out the `early` orders, and then those that arrive.
+    async fn run(self: Arc<Work>, mut early: VecDeque<Job>, mut orders: UnboundedReceiver<Job>) {
+        while let Some((order, state)) = match early.pop_front() {
+            None => orders.recv().await,
+            job => job,
+        } {
             let work = self.clone();
             // A snapshot may take long, and pieces of the log are written meanwhile.
             tokio::spawn(async move {

@@ -8,11 +8,11 @@
 //! collector is back, another line gives the number of spans that it has missed.
 
 use std::io;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_member::telemetry::spans::{Sink, Span};
 use holdfast_net::proto::stub::Stub;
+use holdfast_net::runtime::thread::OwnedThread;
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -35,12 +35,16 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a process that stops waits until its last spans are sent.
 const LAST: Duration = Duration::from_secs(1);
 
+/// How long the thread waits at its end for a name server, which may never answer.
+const LOOKUP: Duration = Duration::from_millis(100);
+
 /// The thread that sends spans.
 pub struct Exporter {
     /// Takes the spans of the edges.
     pub sink: Sink,
-    stop: oneshot::Sender<()>,
-    thread: JoinHandle<()>,
+    /// Dropping it tells the thread to end.
+    _stop: oneshot::Sender<()>,
+    _thread: OwnedThread,
 }
 
 impl Exporter {
@@ -64,19 +68,15 @@ impl Exporter {
         };
         let run = move || {
             runtime.block_on(courier.run(&endpoint, stopped));
-            // Does not wait for a name server that does not answer, which would delay the end of
-            // the process.
-            runtime.shutdown_background();
+            runtime.shutdown_timeout(LOOKUP);
         };
-        let thread = std::thread::Builder::new().name("holdfast-spans".to_owned()).spawn(run)?;
-        Ok(Exporter { sink, stop, thread })
+        Ok(Exporter { sink, _stop: stop, _thread: OwnedThread::spawn("holdfast-spans", run)? })
     }
 
-    /// Sends the remaining spans if the collector takes them soon. Then ends the thread.
+    /// Sends the remaining spans if the collector takes them soon. Then ends the thread. A drop does
+    /// the same.
     pub fn finish(self) {
-        // Fails if the thread has ended already.
-        let _ = self.stop.send(());
-        drop(self.thread.join());
+        drop(self);
     }
 }
 

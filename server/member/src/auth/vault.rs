@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast_core::api::auth::Secret;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
+use holdfast_net::runtime::thread::OwnedThread;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::jwt::{Claims, Signer};
@@ -118,6 +119,8 @@ pub struct CryptoThread {
     /// The numbers of work that was forgotten before its result was taken.
     forgotten: Arc<Mutex<BTreeSet<u64>>>,
     done: Receiver<(u64, Done)>,
+    /// The last field, because the thread ends only when the channels are closed.
+    _thread: OwnedThread,
 }
 
 impl CryptoThread {
@@ -131,8 +134,7 @@ impl CryptoThread {
         let (finished, done) = channel();
         let forgotten = Arc::<Mutex<BTreeSet<u64>>>::default();
         let unwanted = forgotten.clone();
-        let thread = std::thread::Builder::new().name("holdfast-vault".to_owned());
-        thread.spawn(move || {
+        let thread = OwnedThread::spawn("holdfast-vault", move || {
             // Requests take precedence over hashes. If the system refuses this priority, both share
             // the processor.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
@@ -146,7 +148,7 @@ impl CryptoThread {
                 wake();
             }
         })?;
-        Ok(CryptoThread { random: SystemRandom::new(), orders, forgotten, done })
+        Ok(CryptoThread { random: SystemRandom::new(), orders, forgotten, done, _thread: thread })
     }
 }
 

@@ -1,0 +1,83 @@
+//! Threads that end with their owner, so that a stopped member leaves no thread in its process.
+//!
+//! Law: dropping a handle waits for its thread, but for at most [`PATIENCE`]. A thread can hang in
+//! a call of the system, and the process must still be able to exit.
+//!
+//! Worked example: a struct has the sender of a thread's queue, and an [`OwnedThread`] as its last
+//! field. Dropping the struct closes the queue, the thread's loop ends, and the drop returns.
+
+use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// The longest wait for the end of a thread.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A thread that is joined when this value is dropped. The owner must first make the thread end.
+pub struct OwnedThread {
+    handle: Option<JoinHandle<()>>,
+    /// Disconnects when the work is done. The mutex only makes the owner `Sync`.
+    done: Mutex<Receiver<()>>,
+}
+
+impl OwnedThread {
+    /// Starts a thread.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<OwnedThread> {
+        let (working, done) = channel();
+        let handle = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            let _working = working;
+            work();
+        })?;
+        Ok(OwnedThread { handle: Some(handle), done: Mutex::new(done) })
+    }
+
+    /// Whether the work is done, so that a drop does not wait for it.
+    pub fn is_finished(&self) -> bool {
+        self.handle.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+}
+
+impl Drop for OwnedThread {
+    fn drop(&mut self) {
+        let done = self.done.get_mut().unwrap_or_else(PoisonError::into_inner);
+        // The thread itself can hold the last reference to its owner.
+        if let Some(handle) = self.handle.take()
+            && handle.thread().id() != thread::current().id()
+            && done.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Disconnected)
+        {
+            // The panic hook has already reported a panic of the thread.
+            drop(handle.join());
+        }
+    }
+}
+
+/// A thread that repeats some work until this value is dropped.
+pub struct PeriodicThread {
+    _stop: Sender<()>,
+    _thread: OwnedThread,
+}
+
+impl PeriodicThread {
+    /// Starts a thread that calls `work` after each `period`.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn spawn(
+        name: &str,
+        period: Duration,
+        mut work: impl FnMut() + Send + 'static,
+    ) -> io::Result<PeriodicThread> {
+        let (stop, stopped) = channel();
+        let thread = OwnedThread::spawn(name, move || {
+            while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+                work();
+            }
+        })?;
+        Ok(PeriodicThread { _stop: stop, _thread: thread })
+    }
+}
