@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use crate::runtime::address::preferred_address;
 use crate::runtime::socket::{Listener, Socket, file_of};
@@ -61,13 +61,7 @@ impl Runtime for TokioRuntime {
         }
         let places: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
         let place = preferred_address(&places).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        if place.ip() == Ipv4Addr::UNSPECIFIED {
-            let both = listen_on((Ipv6Addr::UNSPECIFIED, place.port()).into(), self.reuse_port);
-            if !both.as_ref().is_err_and(has_no_ipv6) {
-                return both.map(Listener::Tcp);
-            }
-        }
-        listen_on(place, self.reuse_port).map(Listener::Tcp)
+        bind(place, self.reuse_port)?.listen(BACKLOG).map(Listener::Tcp)
     }
 
     async fn accept(&self, listener: &mut Listener) -> io::Result<Socket> {
@@ -119,9 +113,24 @@ fn is_unusable(error: &io::Error) -> bool {
     matches!(error.kind(), AddrNotAvailable | HostUnreachable | NetworkUnreachable)
 }
 
-/// Listens on an address. An unspecified IPv6 address also accepts IPv4, whatever the system's
-/// default is.
-fn listen_on(place: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+/// A socket that is bound to `place`, and does not listen yet. An unspecified IPv4 address covers
+/// IPv6, too, if the machine has that.
+///
+/// # Errors
+/// Another socket listens there, or the address does not belong to this machine.
+#[doc(hidden)]
+pub fn bind(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
+    if place.ip() == Ipv4Addr::UNSPECIFIED {
+        let both = bind_exactly((Ipv6Addr::UNSPECIFIED, place.port()).into(), reuse_port);
+        if !both.as_ref().is_err_and(has_no_ipv6) {
+            return both;
+        }
+    }
+    bind_exactly(place, reuse_port)
+}
+
+/// An unspecified IPv6 address also accepts IPv4, whatever the system's default is.
+fn bind_exactly(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
     let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if place.ip() == Ipv6Addr::UNSPECIFIED {
         sockopt::set_ipv6_v6only(&socket, false)?;
@@ -131,7 +140,7 @@ fn listen_on(place: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
         socket.set_reuseport(true)?;
     }
     socket.bind(place)?;
-    socket.listen(BACKLOG)
+    Ok(socket)
 }
 
 /// Whether the error says that the machine has no IPv6.
@@ -165,6 +174,8 @@ pub fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
 
     fn port_of(listener: &Listener) -> u16 {

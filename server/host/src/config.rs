@@ -128,7 +128,8 @@ impl ConfigError {
 /// The checked configuration of a member.
 ///
 /// Laws:
-///  1. Every list of URLs but `listen_metrics` has at least one URL.
+///  1. Every list of URLs but `listen_metrics` has at least one URL. An embedded member may
+///     listen nowhere, and then advertises no URL for clients.
 ///  2. `initial_cluster` contains `name`, and no URL twice, unless there is an `initial_flaw`.
 ///  3. `limits` is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]

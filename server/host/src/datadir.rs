@@ -122,11 +122,21 @@ impl DataDir {
     /// # Errors
     /// The data are marked as unusable, it is not clear which data count, or the system refuses.
     pub fn open(&self, options: FileOptions) -> Result<FileDisk, String> {
+        Ok(self.open_within(options, Duration::MAX)?.expect("the wait has no end"))
+    }
+
+    /// As [`DataDir::open`]. `None` if the directory is still in use after `patience`.
+    pub(crate) fn open_within(
+        &self,
+        options: FileOptions,
+        patience: Duration,
+    ) -> Result<Option<FileDisk>, String> {
         let start = Instant::now();
         let mut logged_at = None;
         loop {
             let error = match self.try_open(options) {
-                Ok(disk) => return Ok(disk),
+                Ok(disk) => return Ok(Some(disk)),
+                Err(Obstacle::Busy(_)) if start.elapsed() >= patience => return Ok(None),
                 Err(Obstacle::Busy(error)) => error,
                 Err(Obstacle::Refused(why)) => {
                     return Err(format!("--data-dir {}: {why}", self.place()));

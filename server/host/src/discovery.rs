@@ -11,6 +11,8 @@ pub mod dns;
 pub mod members;
 pub mod service;
 
+use std::time::Duration;
+
 use holdfast_core::store::Fault;
 
 use crate::config::{Config, Discovery, MemberUrl, ids, initial_members};
@@ -23,6 +25,14 @@ use members::Own;
 /// # Errors
 /// The members cannot be found, or this member is not among them.
 pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
+    complete_unless(config, std::future::pending())
+}
+
+/// As [`complete`], but fails when `stopped` is ready.
+pub(crate) fn complete_unless(
+    config: &Config,
+    stopped: impl Future<Output = ()>,
+) -> Result<Option<Config>, Fault> {
     let Some(discovery) = &config.discovery else { return Ok(None) };
     let place = match discovery {
         Discovery::Records { domain, .. } => domain.clone(),
@@ -31,9 +41,15 @@ pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
     let fault = |cause: String| Fault::new("discovering the cluster", place.clone(), cause);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| fault(error.to_string()))?;
-    let found = runtime.block_on(find(config, discovery));
-    // The system's resolver may still look up a name. Do not wait for it.
-    runtime.shutdown_background();
+    let found = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = stopped => Err("the member was stopped".to_owned()),
+            found = find(config, discovery) => found,
+        }
+    });
+    // The system's resolver may still look up a name, and may take long.
+    runtime.shutdown_timeout(Duration::from_millis(100));
     found.map(Some).map_err(fault)
 }
 

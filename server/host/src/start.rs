@@ -1,4 +1,11 @@
-//! Starts the server with a checked configuration, and turns its end into an exit code.
+//! Starts a member with a checked configuration.
+//!
+//! [`run`] is the only way in which a member starts on a real machine. It changes nothing that
+//! belongs to the whole process. A program that owns its process calls the functions for that
+//! itself: [`prepare_process`], [`announce_readiness`] and [`report`].
+//!
+//! Worked example: a member opens its directory on the thread `start`, recovers, and reports
+//! through its [`Control`] that it is ready. An order through the same `Control` stops it.
 
 use std::io::IsTerminal;
 use std::os::linux::net::SocketAddrExt;
@@ -32,9 +39,12 @@ use holdfast_storage::wal::WalOptions;
 use holdfast_tls::MemberTls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
+use tokio::task::LocalSet;
 use tracing::{error, info, warn};
 
-use crate::config::{AuthFlags, ClusterState, Config, MemberUrl, TokenFlag, TracingFlags};
+use crate::config::{
+    AuthFlags, ClusterState, Config, HttpFlags, MemberUrl, TokenFlag, TracingFlags,
+};
 use crate::datadir::DataDir;
 use crate::discovery;
 use crate::edge_threads::{chosen, cores};
@@ -42,10 +52,14 @@ use crate::http::client_ports::log_serving;
 use crate::logging::{self, FLUSH, Logging};
 use crate::metrics::{MemorySources, Metrics};
 use crate::traces::exporter::Exporter;
+use control::{Control, Failure};
 use join::MemberIdentity;
-use supervisor::{Ended, ProcessConfig, Signals};
+use supervisor::{Ended, ProcessConfig};
 
 mod budget;
+mod connection;
+#[doc(hidden)]
+pub mod control;
 mod facts;
 pub mod join;
 mod lock;
@@ -55,27 +69,67 @@ pub mod takeover;
 
 use budget::Budget;
 
-/// Runs the server that `config` describes. Returns how it has ended.
+/// How long an embedded member waits for the lock of its directory. A child process that another
+/// thread is starting holds copies of all descriptors for a moment, and with them the lock.
+const LOCK_PATIENCE: Duration = Duration::from_millis(250);
+
+/// The settings of a member that no flag has.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Hosting {
+    /// Whether the process exists only for this member. The member then waits for a directory that
+    /// is in use, keeps the whole process within its memory budget, and may serve profiles, which
+    /// need a signal. A stop does not wait for the thread `start`, which ends with the process.
+    pub owns_process: bool,
+    /// The sizes of the log's files.
+    pub wal: WalOptions,
+}
+
+/// Runs the server that `config` describes, as the whole process. Returns how it has ended.
 ///
 /// # Errors
 /// The server cannot start.
 pub fn serve(config: &Config) -> Result<Ended, Fault> {
     tell_of_config(config);
-    if config.lock_memory {
-        lock::lock()?;
-    }
-    supervisor::run(async |mut signals| {
-        let own = config.clone();
-        let opened = supervisor::unless_stopped(&mut signals, move || Opened::new(&own)).await?;
-        match opened {
-            Ok(opened) => run_member(config, opened, signals).await,
-            Err(ended) => Ok(ended),
-        }
+    prepare_process(config)?;
+    let hosting = Hosting { owns_process: true, wal: WalOptions::default() };
+    let control = Arc::<Control>::default();
+    supervisor::run(async |signals| {
+        let ready = control.clone();
+        tokio::task::spawn_local(async move {
+            ready.ready().await;
+            announce_readiness();
+        });
+        supervisor::until_signal(signals, &control, run(config, hosting, &control)).await
     })
 }
 
+/// Locks the memory if `config` asks for that, and raises the limit of open files.
+///
+/// # Errors
+/// The memory cannot be locked.
+#[doc(hidden)]
+pub fn prepare_process(config: &Config) -> Result<(), Fault> {
+    raise_descriptor_limit();
+    if config.lock_memory { lock::lock() } else { Ok(()) }
+}
+
+/// Runs a member on the current event loop, until an order through `control` or a fault ends it.
+/// All tasks of the member have ended when this function returns.
+///
+/// # Errors
+/// The member cannot start, or a fault has halted it.
+#[doc(hidden)]
+pub async fn run(config: &Config, hosting: Hosting, control: &Arc<Control>) -> Result<(), Failure> {
+    let Some(opened) = Opened::unless_stopped(config, hosting, control).await? else {
+        return Ok(());
+    };
+    LocalSet::new().run_until(run_member(config, hosting, opened, control)).await
+}
+
 /// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
-fn tell_of_config(config: &Config) {
+#[doc(hidden)]
+pub fn tell_of_config(config: &Config) {
     if let Some(path) = &config.config_file {
         info!(
             path,
@@ -103,24 +157,60 @@ struct Opened {
 }
 
 impl Opened {
+    /// Opens the data directory on another thread. `None` if the member is told to stop first.
+    async fn unless_stopped(
+        config: &Config,
+        hosting: Hosting,
+        control: &Arc<Control>,
+    ) -> Result<Option<Opened>, Failure> {
+        if control.is_stopping() {
+            return Ok(None);
+        }
+        let (config, orders) = (config.clone(), control.clone());
+        let (thread, answered) =
+            supervisor::on_start_thread(move || Opened::new(&config, hosting, &orders))?;
+        let opened = tokio::select! {
+            biased;
+            () = control.stopping(), if hosting.owns_process => return Ok(None),
+            answer = answered => answer.expect("the thread answers unless it has panicked"),
+        };
+        // The answer is the last thing that the thread does.
+        drop(thread.join());
+        if control.is_stopping() { Ok(None) } else { opened.map(Some) }
+    }
+
     /// Opens the data directory. May wait for another process that uses it, and for answers of
     /// peers.
-    fn new(config: &Config) -> Result<Opened, Fault> {
-        let (directory, disk) = open_disk(config)?;
+    fn new(config: &Config, hosting: Hosting, control: &Control) -> Result<Opened, Failure> {
+        let patience = if hosting.owns_process { Duration::MAX } else { LOCK_PATIENCE };
+        let (directory, disk) = open_disk(config, patience)?;
         let is_new = !Engine::exists(&*disk)?;
-        let completed = if is_new { discovery::complete(config)? } else { None };
+        let completed =
+            if is_new { discovery::complete_unless(config, control.stopping())? } else { None };
         let config = completed.as_ref().unwrap_or(config);
         let tls = MemberTls::open(config)?;
-        let identity = member_identity(config, &disk, &tls)?;
+        let identity = member_identity(config, &disk, &tls, control)?;
         Ok(Opened { directory, disk, is_new, tls, identity })
     }
 }
 
-async fn run_member(config: &Config, opened: Opened, signals: Signals) -> Result<Ended, Fault> {
+async fn run_member(
+    config: &Config,
+    hosting: Hosting,
+    opened: Opened,
+    control: &Arc<Control>,
+) -> Result<(), Failure> {
     let Opened { directory, disk, is_new, tls, identity } = opened;
     let exporter = config.tracing.as_ref().map(exporter).transpose()?;
     let budget = Budget::of(config);
     let mut member = member_config(config, &disk, identity, &tls, budget)?;
+    let mut _budget_thread = None;
+    if hosting.owns_process {
+        let refused = |error| Fault::new("starting a thread", "the memory budget", error);
+        let (cache, thread) = budget.adjusted_cache().map_err(refused)?;
+        (member.boot.engine.cache, _budget_thread) = (cache, Some(thread));
+    }
+    member.boot.wal = hosting.wal;
     member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
     member.connections.keeps_trace_parents = exporter.is_some();
     info!(
@@ -141,31 +231,33 @@ async fn run_member(config: &Config, opened: Opened, signals: Signals) -> Result
     let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
     let slow = SlowDriver::new(config.slow);
     let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
-    let log = Rc::new(Log { own, metrics: metrics.clone(), slow });
+    control.set_id(own.member);
+    let log = Rc::new(Log { own, metrics: metrics.clone(), slow, control: control.clone() });
+    let profiles = config.http.profiles && hosting.owns_process;
     let process = ProcessConfig {
         member,
         disk_driver: config.disk_driver,
         reuse_port: config.reuse_port,
         listen_metrics: addresses(&config.listen_metrics),
-        http: config.http.clone(),
+        http: HttpFlags { profiles, ..config.http.clone() },
         metrics,
         archive: config.archive.clone(),
     };
     // Keeps the directory locked until the note below is written, so that the next process finds
     // it.
     let _locked = disk.clone();
-    let ended = supervisor::supervise(disk, process, log, signals).await?;
+    let ended = supervisor::run_until_stopped(disk, process, log, control).await;
     if let Some(exporter) = exporter {
         exporter.finish();
     }
-    if let Ended::Fault(fault) = &ended
+    if let Err(Failure::Halted(fault)) = &ended
         && is_new
         && node::is_rebirth(fault)
         && let Err(error) = directory.mark_unusable(fault)
     {
         warn!(%error, "it could not be noted that the new data may not be used");
     }
-    Ok(ended)
+    ended
 }
 
 fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
@@ -173,7 +265,8 @@ fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
     started.map_err(|error| Fault::new("preparing to send traces", flags.address.clone(), error))
 }
 
-fn open_disk(config: &Config) -> Result<(DataDir, Arc<FileDisk>), Fault> {
+/// `patience` is the longest wait for a directory that is in use.
+fn open_disk(config: &Config, patience: Duration) -> Result<(DataDir, Arc<FileDisk>), Failure> {
     let place = config.data_dir.display().to_string();
     let refused = |cause: String| Fault::new("opening the data directory", place.clone(), cause);
     let directory = DataDir::prepare(&config.data_dir).map_err(refused)?;
@@ -183,8 +276,9 @@ fn open_disk(config: &Config) -> Result<(DataDir, Arc<FileDisk>), Fault> {
     }
     // Data that cannot be taken over is refused before anything is changed.
     takeover::find(config).map_err(refused)?;
-    let disk = directory.open(FileOptions { no_fsync: config.unsafe_no_fsync }).map_err(refused)?;
-    let disk = Arc::new(disk);
+    let options = FileOptions { no_fsync: config.unsafe_no_fsync };
+    let disk = directory.open_within(options, patience).map_err(refused)?;
+    let disk = Arc::new(disk.ok_or_else(|| Failure::InUse(refused("it is in use".into())))?);
     // The directory may have changed while this process has waited for it.
     if let Some(etcd) = takeover::find(config).map_err(refused)? {
         let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
@@ -209,9 +303,7 @@ fn member_config(
     let seed = identity::random().map_err(entropy)?;
     let (quota_bytes, quota_shown) = quota(config, disk)?;
     let limits = Limits { quota_bytes, ..budget.limits(config) };
-    let cache = budget.cache();
-    let cache =
-        cache.map_err(|error| Fault::new("starting a thread", "the memory budget", error))?;
+    let cache = budget.fixed_cache();
     Ok(MemberConfig {
         answers: AnswerMemory::new(limits.answer_bytes_max),
         boot: BootConfig {
@@ -235,7 +327,7 @@ fn member_config(
         listen_clients: addresses(&config.listen_client),
         listen_peers: addresses(&config.listen_peer),
         connections: config.connections.clone(),
-        connections_max: connections_max(),
+        connections_max: connections_allowed(),
         progress_interval: config.watch_progress_interval,
         quota: quota_shown,
         auto_compaction: config.auto_compaction,
@@ -266,17 +358,24 @@ fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, String> {
     Ok(AuthOptions { bcrypt_cost: flags.bcrypt_cost, tokens, ..AuthOptions::default() })
 }
 
-/// Maximum number of client connections at a time: the file descriptors that the process may have,
-/// without those that it needs for its files and peers. Many systems begin with a low limit that a
-/// process may raise.
+/// Raises the limit of open files, and returns the maximum number of client connections at a time.
 #[doc(hidden)]
 pub fn connections_max() -> usize {
+    raise_descriptor_limit();
+    connections_allowed()
+}
+
+/// Many systems begin with a low limit that a process may raise.
+fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, ..limit };
-    let current = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    };
+    // If the system refuses this, the member accepts fewer connections.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+/// Maximum number of client connections at a time: the file descriptors that the process may have,
+/// without those that it needs for its files and peers.
+fn connections_allowed() -> usize {
+    let current = getrlimit(Resource::Nofile).current;
     let all = current.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
     (all - OWN_DESCRIPTORS.min(all / 2)).min(Semaphore::MAX_PERMITS)
 }
@@ -314,6 +413,7 @@ fn member_identity(
     config: &Config,
     disk: &FileDisk,
     tls: &MemberTls,
+    control: &Control,
 ) -> Result<MemberIdentity, Fault> {
     if Engine::exists(disk)? {
         let found = Engine::identity(disk)?;
@@ -322,8 +422,8 @@ fn member_identity(
     }
     let found = match (&config.initial_flaw, config.initial_cluster_state) {
         (Some(flaw), _) => Err(format!("failed to verify flags: {flaw}")),
-        (None, ClusterState::New) => join::begin(config, tls),
-        (None, ClusterState::Existing) => join::join(config, tls),
+        (None, ClusterState::New) => join::begin_unless_stopped(config, tls, control),
+        (None, ClusterState::Existing) => join::join_unless_stopped(config, tls, control),
     };
     let place = config.data_dir.display().to_string();
     found.map_err(|cause| Fault::new("starting a new member", place, cause))
@@ -334,12 +434,18 @@ struct Log {
     own: facts::Own,
     metrics: Rc<Metrics>,
     slow: SlowDriver,
+    control: Arc<Control>,
 }
 
 impl Observer for Log {
     fn turned(&self, status: &Status, facts: &[Fact]) {
         self.metrics.observe(status, facts);
-        facts.iter().for_each(|fact| facts::log(self.own, fact));
+        for fact in facts {
+            facts::log(self.own, fact);
+            if let Fact::LeaderChanged { leader, .. } = fact {
+                self.control.set_leader(*leader);
+            }
+        }
     }
 
     fn published(&self, now: Instant, revision: Revision, events: &[Event]) {
@@ -364,10 +470,15 @@ impl Observer for Log {
     }
 
     fn ready(&self, addresses: &[String]) {
-        if let Err(error) = tell_service_manager() {
-            warn!(%error, "the service manager could not be told that this member is ready");
-        }
         addresses.iter().for_each(|address| log_serving("grpc+http", address));
+    }
+}
+
+/// As [`tell_service_manager`], but only logs a failure.
+#[doc(hidden)]
+pub fn announce_readiness() {
+    if let Err(error) = tell_service_manager() {
+        warn!(%error, "the service manager could not be told that this member is ready");
     }
 }
 

@@ -5,6 +5,9 @@
 //! memory with the budget ten times a second, and changes the cache's limit. So the budget also
 //! covers memory that is not tracked, such as the allocator's overhead.
 //!
+//! An embedded member cannot tell its own resident memory from that of its program. Its cache has a
+//! fixed quarter of the budget instead.
+//!
 //! Laws:
 //!  1. The cache grows freely until the process has 7/8 of the budget, and slowly up to 15/16.
 //!     Above that it shrinks.
@@ -20,10 +23,11 @@
 //! The cache may grow to 12 GiB.
 
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::limits::Limits;
+use holdfast_net::runtime::thread::PeriodicThread;
 use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};
 
@@ -77,38 +81,38 @@ impl Budget {
         }
     }
 
-    /// A cache whose limit a thread adjusts for as long as the cache exists.
+    /// The cache of a member that shares its process.
+    pub fn fixed_cache(self) -> Arc<ValueCache> {
+        Arc::new(ValueCache::new(self.0 / 4))
+    }
+
+    /// The cache of a member that owns its process, and the thread that adjusts the cache's limit.
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn cache(self) -> std::io::Result<Arc<ValueCache>> {
+    pub fn adjusted_cache(self) -> std::io::Result<(Arc<ValueCache>, PeriodicThread)> {
         let cache = Arc::new(ValueCache::new(self.0 / 2));
-        let kept = Arc::downgrade(&cache);
-        std::thread::Builder::new()
-            .name("holdfast-memory".into())
-            .spawn(move || self.keep(&kept))?;
-        Ok(cache)
+        let (adjusted, mut exceeded) = (cache.clone(), 0);
+        self.adjust(&cache, &mut exceeded);
+        let adjust = move || self.adjust(&adjusted, &mut exceeded);
+        Ok((cache, PeriodicThread::spawn("holdfast-memory", PERIOD, adjust)?))
     }
 
-    fn keep(self, cache: &Weak<ValueCache>) {
-        let mut exceeded = 0u32;
-        while let Some(cache) = cache.upgrade() {
-            // The reading fails while the process has no file descriptor left.
-            let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
-            if resident > 0 {
-                cache.set_limit(self.cache_limit(resident, cache.counts().bytes));
-            }
-            drop(cache);
-            exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };
-            if exceeded == WARNING_PERIODS {
-                warn!(
-                    resident,
-                    budget = self.0,
-                    "the member needs more memory than its budget, and caches few values; raise \
-                     --experimental-memory-bytes"
-                );
-            }
-            std::thread::sleep(PERIOD);
+    /// `exceeded` counts the periods in a row in which the budget was exceeded.
+    fn adjust(self, cache: &ValueCache, exceeded: &mut u32) {
+        // The reading fails while the process has no file descriptor left.
+        let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
+        if resident > 0 {
+            cache.set_limit(self.cache_limit(resident, cache.counts().bytes));
+        }
+        *exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };
+        if *exceeded == WARNING_PERIODS {
+            warn!(
+                resident,
+                budget = self.0,
+                "the member needs more memory than its budget, and caches few values; raise \
+                 --experimental-memory-bytes"
+            );
         }
     }
 

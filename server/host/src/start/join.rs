@@ -12,7 +12,6 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use holdfast_core::api::response::Member;
@@ -21,12 +20,14 @@ use holdfast_core::message::PeerHello;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::{Link, LinkEvent, LocalPeer, MemberList, MemberListRequest, Role};
 use holdfast_net::runtime::address::preferred_address;
-use holdfast_net::runtime::socket::{file_of, host_of};
+use holdfast_net::runtime::socket::host_of;
 use holdfast_tls::MemberTls;
 use holdfast_tls::dial::name_of;
 use rustls::StreamOwned;
 use tracing::warn;
 
+use super::connection::{Connection, Wait};
+use super::control::Control;
 use crate::config::{Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids};
 
 /// The longest wait for each step of a peer's answer.
@@ -63,9 +64,18 @@ pub struct MemberIdentity {
 /// # Errors
 /// No peer answers, or the lists of members do not match. The texts are etcd's, with the remedy.
 pub fn join(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
+    join_unless_stopped(config, tls, &Control::default())
+}
+
+/// As [`join`]. An order to stop ends all waits, and the result then means nothing.
+pub(super) fn join_unless_stopped(
+    config: &Config,
+    tls: &MemberTls,
+    control: &Control,
+) -> Result<MemberIdentity, String> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     let roster = others.flat_map(|member| &member.peer_urls).find_map(|url| {
-        let roster = ask(url, PATIENCE, tls)?;
+        let roster = ask(url, tls, Wait { patience: PATIENCE, control })?;
         (!roster.members.is_empty()).then_some(roster)
     });
     let roster = roster.ok_or(
@@ -87,13 +97,23 @@ pub fn join(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> 
 /// # Errors
 /// The flags disagree, or the member has already been bootstrapped. The texts are etcd's.
 pub fn begin(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
+    begin_unless_stopped(config, tls, &Control::default())
+}
+
+/// As [`begin`]. An order to stop ends all waits, and the result then means nothing.
+pub(super) fn begin_unless_stopped(
+    config: &Config,
+    tls: &MemberTls,
+    control: &Control,
+) -> Result<MemberIdentity, String> {
+    let wait = Wait { patience: OPTIONAL_PATIENCE, control };
     let advertised = &config.initial_advertise_peer;
     check_advertised(&config.initial_cluster, &config.name, advertised)
         .map_err(|flaw| format!("failed to verify flags: {flaw}"))?;
     let (member, cluster) = ids::of(config);
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     for url in others.flat_map(|other| &other.peer_urls) {
-        let Some(roster) = ask(url, OPTIONAL_PATIENCE, tls) else { continue };
+        let Some(roster) = ask(url, tls, wait) else { continue };
         match roster.members.iter().find(|known| known.id == member) {
             Some(own) if roster.cluster == cluster => refuse_started(own)?,
             _ => {}
@@ -103,7 +123,7 @@ pub fn begin(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String>
         let listening = |url: &MemberUrl| Some((listen(url.address()).ok()?, url.is_secure()));
         let listeners: Vec<_> = config.listen_peer.iter().filter_map(listening).collect();
         let local = LocalPeer { cluster, member, hello: PeerHello::default(), urls: Vec::new() };
-        if is_dialled_by_peers(&listeners, &local, tls) {
+        if is_dialled_by_peers(&listeners, &local, tls, control) {
             return Err(bootstrapped(member));
         }
     }
@@ -136,6 +156,7 @@ fn is_dialled_by_peers(
     listeners: &[(TcpListener, bool)],
     local: &LocalPeer,
     tls: &MemberTls,
+    control: &Control,
 ) -> bool {
     let start = Instant::now();
     let met = |(listener, secure): &(TcpListener, bool)| match listener.accept() {
@@ -145,7 +166,7 @@ fn is_dialled_by_peers(
             .unwrap_or(false),
         Err(_) => false,
     };
-    while start.elapsed() < SOUGHT {
+    while start.elapsed() < SOUGHT && !control.is_stopping() {
         if listeners.iter().any(met) {
             return true;
         }
@@ -231,8 +252,8 @@ fn has_urls(known: &Member, listed: &InitialMember) -> bool {
 }
 
 /// Asks one peer. `None` if it does not answer.
-fn ask(url: &MemberUrl, patience: Duration, tls: &MemberTls) -> Option<MemberList> {
-    let mut stream = connect(url.address(), patience).ok()?;
+fn ask(url: &MemberUrl, tls: &MemberTls, wait: Wait<'_>) -> Option<MemberList> {
+    let mut stream = Connection::open(url.address(), wait).ok()?;
     if !url.is_secure() {
         return ask_on(stream);
     }
@@ -244,26 +265,6 @@ fn ask(url: &MemberUrl, patience: Duration, tls: &MemberTls) -> Option<MemberLis
         }
     }
     ask_on(StreamOwned::new(session, stream))
-}
-
-trait Line: Read + Write {}
-
-impl<T: Read + Write> Line for T {}
-
-/// Each read and each write waits at most this long.
-fn connect(address: &str, patience: Duration) -> io::Result<Box<dyn Line>> {
-    if let Some(file) = file_of(address) {
-        let stream = UnixStream::connect(file)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
-        return Ok(Box::new(stream));
-    }
-    let mut places = address.to_socket_addrs()?;
-    let stream = places.find_map(|place| TcpStream::connect_timeout(&place, patience).ok());
-    let stream = stream.ok_or(io::ErrorKind::NotConnected)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
-    Ok(Box::new(stream))
 }
 
 fn ask_on(mut stream: impl Read + Write) -> Option<MemberList> {
@@ -338,8 +339,8 @@ mod tests {
             let mut stream = TcpStream::connect(place).expect("it listens");
             let mut link = Link::new(Role::Dialer, local(cluster, 2), Some(MemberId(1)));
             stream.write_all(&link.take_output()).expect("it is connected");
-            let found =
-                is_dialled_by_peers(&[(listener, false)], &local(9, 1), &MemberTls::default());
+            let (tls, control) = (MemberTls::default(), Control::default());
+            let found = is_dialled_by_peers(&[(listener, false)], &local(9, 1), &tls, &control);
             assert_eq!(found, sought, "cluster {cluster}");
         }
     }

@@ -1,10 +1,12 @@
-//! Runs a member as a process, with the real disk, the real network and signals.
+//! Runs a member with the real disk and the real network, and stops it in order. Also has the event
+//! loop and the signals of a process.
 
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_archive::archiver::Pace;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::ClusterId;
@@ -15,13 +17,18 @@ use holdfast_member::driver_loop::LogEnd;
 use holdfast_member::edge::{HelperThreads, ThreadWake};
 use holdfast_member::member::{Disks, Member};
 use holdfast_member::telemetry::observer::Observer;
+use holdfast_net::grpc::{self, GrpcOptions};
+use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::disk::FileDisk;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::task::{LocalSet, spawn_local};
 use tracing::info;
 
+use super::control::{Control, Failure, Request, Stop};
 use crate::archive::keys::PublicKeys;
 use crate::archive::location;
 use crate::archive::location::{ArchiveLocation, Kind};
@@ -79,19 +86,22 @@ pub struct ProcessConfig {
 /// # Errors
 /// Those of `task`. Or the system gives no event loop, or does not deliver signals.
 pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<Ended, Fault> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    LocalSet::new().block_on(&event_loop()?, async { task(Signals::listen()?).await })
+}
+
+/// The event loop for the thread of a member's driver.
+///
+/// # Errors
+/// The system gives none.
+#[doc(hidden)]
+pub fn event_loop() -> Result<Runtime, Fault> {
+    tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Lower than tokio's default of 61, because connections read many frames between two checks
         // of timers and sockets.
         .event_interval(31)
         .build()
-        .map_err(|error| Fault::new("starting the event loop", "the process", error))?;
-    tokio::task::LocalSet::new().block_on(&runtime, async {
-        let signals = Signals::listen();
-        let signals =
-            signals.map_err(|error| Fault::new("listening for signals", "the process", error))?;
-        task(signals).await
-    })
+        .map_err(|error| Fault::new("starting the event loop", "the process", error))
 }
 
 /// Does `work`, which may block, on a thread of its own. A signal ends the wait for the thread,
@@ -103,17 +113,23 @@ pub async fn unless_stopped<T: Send + 'static>(
     signals: &mut Signals,
     work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
 ) -> Result<Result<T, Ended>, Fault> {
-    let (answer, answered) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("start".into());
-    // Sending fails if a signal has ended the wait.
-    thread
-        .spawn(move || drop(answer.send(work())))
-        .map_err(|error| Fault::new("starting a thread", "the process", error))?;
+    let (_thread, answered) = on_start_thread(work)?;
     tokio::select! {
         biased;
         signal = signals.next() => Ok(Err(Ended::Signal(signal))),
         answer = answered => answer.expect("the thread answers unless it has panicked").map(Ok),
     }
+}
+
+/// Starts a thread for `work`. The receiver gets the result.
+pub(super) fn on_start_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<(JoinHandle<()>, oneshot::Receiver<T>), Fault> {
+    let (answer, answered) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("start".into());
+    // Sending fails if nobody waits any more.
+    let thread = thread.spawn(move || drop(answer.send(work())));
+    Ok((thread.map_err(|error| Fault::new("starting a thread", "the process", error))?, answered))
 }
 
 /// Runs a member on `disk` until a signal or a fault ends it.
@@ -124,8 +140,41 @@ pub async fn supervise(
     disk: Arc<FileDisk>,
     config: ProcessConfig,
     observer: Rc<dyn Observer>,
-    mut signals: Signals,
+    signals: Signals,
 ) -> Result<Ended, Fault> {
+    let control = Arc::default();
+    until_signal(signals, &control, run_until_stopped(disk, config, observer, &control)).await
+}
+
+/// Waits for the end of `member`. A signal stops it through `control`.
+pub(super) async fn until_signal(
+    mut signals: Signals,
+    control: &Control,
+    member: impl Future<Output = Result<(), Failure>>,
+) -> Result<Ended, Fault> {
+    let mut member = std::pin::pin!(member);
+    tokio::select! {
+        biased;
+        signal = signals.next() => {
+            control.stop(Stop::Orderly);
+            // The process ends by the signal, whatever else happens.
+            drop(member.await);
+            Ok(Ended::Signal(signal))
+        }
+        ended = &mut member => match ended.expect_err("only a signal orders a stop") {
+            Failure::Halted(fault) => Ok(Ended::Fault(fault)),
+            Failure::InUse(fault) | Failure::Refused(fault) => Err(fault),
+        },
+    }
+}
+
+/// Runs a member on `disk` until an order or a fault ends it.
+pub(super) async fn run_until_stopped(
+    disk: Arc<FileDisk>,
+    config: ProcessConfig,
+    observer: Rc<dyn Observer>,
+    control: &Arc<Control>,
+) -> Result<(), Failure> {
     let metrics = config.metrics;
     let wake = Arc::new(Notify::new());
     let queue = config.disk_driver.start(disk.clone(), &wake)?;
@@ -162,25 +211,60 @@ pub async fn supervise(
     let web = Web::open(&member, probe, config.http).await?;
     tokio::select! {
         biased;
-        signal = signals.next() => return Ok(Ended::Signal(signal)),
-        () = member.stopped.notified() => {}
-        fault = threads.failed() => return Ok(Ended::Fault(fault)),
-        served = member.serve_clients(web.beside_grpc(), threads.clone()) => {
-            served?;
-            web.start();
-            tokio::select! {
-                biased;
-                signal = signals.next() => {
-                    stop(&member, &threads).await;
-                    return Ok(Ended::Signal(signal));
+        () = control.stopping() => return Ok(()),
+        fault = halted(&member, &threads) => return Err(Failure::Halted(fault)),
+        served = member.serve_clients(web.beside_grpc(), threads.clone()) => served?,
+    }
+    web.start();
+    serve_owner(&member, control.clone());
+    tokio::select! {
+        biased;
+        () = control.stopping() => {}
+        fault = halted(&member, &threads) => return Err(Failure::Halted(fault)),
+    }
+    tokio::select! {
+        biased;
+        () = control.killed() => {}
+        () = stop(&member, &threads) => {}
+    }
+    member.fault.take().map_or(Ok(()), |fault| Err(Failure::Halted(fault)))
+}
+
+/// Waits for a fault of the driver or of an edge's thread.
+async fn halted(member: &Member<TokioRuntime>, threads: &EdgeThreads) -> Fault {
+    tokio::select! {
+        biased;
+        () = member.stopped.notified() => {
+            member.fault.take().expect("the driver leaves its fault before it rings")
+        }
+        fault = threads.failed() => fault,
+    }
+}
+
+/// Reports the member as ready, and serves the requests of its owner.
+fn serve_owner(member: &Member<TokioRuntime>, control: Arc<Control>) {
+    let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
+    *options = member.config.connections.clone();
+    // The other end is in this process, and cannot vanish without closing the connection.
+    options.keepalive = None;
+    let (services, streams) = (member.services.clone(), member.streams.clone());
+    let (peers, mut requests) = (member.peers.clone(), control.set_ready());
+    spawn_local(async move {
+        while let Some(request) = requests.recv().await.filter(|_| !control.is_stopping()) {
+            match request {
+                Request::Serve(io) => {
+                    let (services, streams) = (services.clone(), streams.clone());
+                    spawn_local(grpc::serve(io, Bytes::new(), services, streams, options.clone()));
                 }
-                () = member.stopped.notified() => {}
-                fault = threads.failed() => return Ok(Ended::Fault(fault)),
+                Request::ConnectedPeers(answer) => {
+                    let mut connected = Vec::new();
+                    peers.tallies(&mut |peer, _, is_up| connected.extend(is_up.then_some(peer)));
+                    // Sending fails if the owner has stopped waiting.
+                    drop(answer.send(connected));
+                }
             }
         }
-    }
-    let fault = member.fault.take();
-    Ok(Ended::Fault(fault.expect("the driver leaves its fault before it rings")))
+    });
 }
 
 /// Starts the thread that writes the archive of a cluster. A missing directory is made.
@@ -246,9 +330,17 @@ pub struct Signals {
 }
 
 impl Signals {
-    fn listen() -> io::Result<Signals> {
-        let terminate = signal(SignalKind::terminate())?;
-        Ok(Signals { terminate, interrupt: signal(SignalKind::interrupt())? })
+    /// Takes SIGTERM and SIGINT for the rest of the process's life.
+    ///
+    /// # Errors
+    /// The system does not deliver signals.
+    #[doc(hidden)]
+    pub fn listen() -> Result<Signals, Fault> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| Fault::new("listening for signals", "the process", error))
+        };
+        let terminate = listen(SignalKind::terminate())?;
+        Ok(Signals { terminate, interrupt: listen(SignalKind::interrupt())? })
     }
 
     /// Waits for the next signal, logs it, and returns its number.
