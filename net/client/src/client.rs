@@ -28,6 +28,7 @@ use tonic::{Code, Status};
 
 use crate::exit::Exit;
 use crate::link::{Fault, Link};
+use crate::local::{self, LocalMember};
 use crate::options::{Caller, Options};
 use crate::secure::Route;
 use crate::{API_VERSION, method};
@@ -36,10 +37,28 @@ use crate::{API_VERSION, method};
 #[derive(Clone, Debug)]
 pub struct Client {
     options: Arc<Options>,
-    targets: Arc<[Route]>,
+    targets: Arc<[Destination]>,
     line: Arc<Mutex<Line>>,
     /// When all calls end with a timeout.
     deadline: Option<Instant>,
+}
+
+/// A member that the client can call.
+#[derive(Clone, Debug)]
+enum Destination {
+    Network(Route),
+    Local(Arc<dyn LocalMember>),
+}
+
+impl Destination {
+    /// Whether the member is known not to serve. Its connection may not have noticed that yet.
+    fn is_down(&self) -> bool {
+        matches!(self, Destination::Local(member) if !member.is_serving())
+    }
+
+    fn is_gone(&self) -> bool {
+        matches!(self, Destination::Local(member) if member.is_gone())
+    }
 }
 
 /// The connection in use.
@@ -134,9 +153,35 @@ impl Client {
             return Err(Exit::new(Exit::BAD_CONNECTION, "etcdclient: no available endpoints"));
         }
         let targets = options.endpoints.iter().map(|endpoint| options.secure.route(endpoint));
+        let targets = targets.map(|route| route.map(Destination::Network));
         let targets = targets.collect::<Result<_, Exit>>()?;
         let (options, line) = (Arc::new(options), Arc::default());
         Ok(Client { options, targets, line, deadline: None })
+    }
+
+    /// A client of members in this process. There must be at least one.
+    #[doc(hidden)]
+    pub fn local(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
+        let targets = members.into_iter().map(Destination::Local).collect();
+        Client {
+            options: Arc::new(local::options()),
+            targets,
+            line: Arc::default(),
+            deadline: None,
+        }
+    }
+
+    /// The same client with a connection of its own.
+    #[doc(hidden)]
+    pub fn with_own_connection(&self) -> Client {
+        Client { line: Arc::default(), ..self.clone() }
+    }
+
+    /// A client of the same members, with another caller and a connection of its own.
+    #[doc(hidden)]
+    pub fn with_caller(&self, caller: Caller) -> Client {
+        let options = Arc::new(Options { caller, ..Options::clone(&self.options) });
+        Client { options, ..self.with_own_connection() }
     }
 
     /// The same client without a time limit for its calls.
@@ -311,10 +356,11 @@ impl Client {
     async fn link(&self) -> Result<(Link, Token), Failure> {
         let mut line = self.line.lock().await;
         loop {
-            let link = match line.link.take().filter(Link::is_open) {
+            let is_down = self.targets[line.at].is_down();
+            let link = match line.link.take().filter(|link| link.is_open() && !is_down) {
                 Some(link) => link,
                 None => {
-                    let (link, at) = self.dial(line.at).await;
+                    let (link, at) = self.dial(line.at).await?;
                     line.at = at;
                     link
                 }
@@ -336,25 +382,26 @@ impl Client {
     }
 
     /// Connects to the first endpoint that answers. The attempts begin with the endpoint `first`.
-    /// Also returns the index of the endpoint.
-    async fn dial(&self, first: usize) -> (Link, usize) {
-        loop {
+    /// Also returns the index of the endpoint. Fails only if all members are local and gone.
+    async fn dial(&self, first: usize) -> Result<(Link, usize), Failure> {
+        while !self.targets.iter().all(Destination::is_gone) {
             let mut attempts = JoinSet::new();
             for step in 0..self.targets.len() {
                 let at = (first + step) % self.targets.len();
                 let (target, options) = (self.targets[at].clone(), self.options.clone());
                 attempts.spawn(async move { Some((open(&target, &options).await?, at)) });
                 if let Ok(Some(Ok(Some(found)))) = timeout(PATIENCE, attempts.join_next()).await {
-                    return found;
+                    return Ok(found);
                 }
             }
             while let Some(ended) = attempts.join_next().await {
                 if let Ok(Some(found)) = ended {
-                    return found;
+                    return Ok(found);
                 }
             }
             sleep(BETWEEN_ROUNDS).await;
         }
+        Err(Status::failed_precondition(local::GONE).into())
     }
 
     /// Logs the caller in, and returns the token. If authentication is off, there is no token, and
@@ -400,7 +447,18 @@ impl Client {
 }
 
 /// A connection to one endpoint, if it answers in time.
-async fn open(target: &Route, options: &Options) -> Option<Link> {
+async fn open(target: &Destination, options: &Options) -> Option<Link> {
+    match target {
+        Destination::Network(route) => open_route(route, options).await,
+        Destination::Local(member) => {
+            let endpoint = Endpoint::from_static("http://localhost");
+            let open = Link::open(member.connect()?, &endpoint, options.receive_max);
+            timeout(options.dial_timeout, open).await.ok()?.ok()
+        }
+    }
+}
+
+async fn open_route(target: &Route, options: &Options) -> Option<Link> {
     let (time, wait) = options.keepalive;
     let scheme = if target.tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", target.authority());

@@ -1,12 +1,16 @@
 //! A client of etcd's gRPC API. It calls one member at a time, and another one when that fails.
 //!
 //! [`client::Client`] makes the calls. [`watches`] and [`keeper`] keep watches and leases going
-//! across lost connections. `holdfast ctl`, the proxies and discovery use this crate.
+//! across lost connections. `holdfast ctl`, the proxies, discovery and the library use this crate.
 
 pub mod client;
 pub mod exit;
 pub mod keeper;
 pub mod link;
+#[doc(hidden)]
+pub mod local;
+#[doc(hidden)]
+pub mod lock_queue;
 pub mod method;
 pub mod options;
 pub mod secure;

@@ -111,12 +111,27 @@ impl Watches {
             if self.wanted.is_empty() {
                 std::future::pending::<()>().await;
             }
-            if let Err(failure) = self.advance().await {
-                self.stream = None;
-                match self.is_final(&failure) {
-                    true => self.end_all(&error_text(&failure.status)),
-                    false => sleep(BETWEEN_STREAMS).await,
-                }
+            self.advance_or_recover().await;
+        }
+    }
+
+    /// Waits until the server has created or refused all watches. Returns the reason of a refusal.
+    #[doc(hidden)]
+    pub async fn created(&mut self) -> Result<(), String> {
+        while !self.wanted.is_empty()
+            && self.stream.as_ref().is_none_or(|stream| !stream.asked.is_empty())
+        {
+            self.advance_or_recover().await;
+        }
+        self.told.iter().find_map(|told| told.end.clone()).map_or(Ok(()), Err)
+    }
+
+    async fn advance_or_recover(&mut self) {
+        if let Err(failure) = self.advance().await {
+            self.stream = None;
+            match self.is_final(&failure) {
+                true => self.end_all(&error_text(&failure.status)),
+                false => sleep(BETWEEN_STREAMS).await,
             }
         }
     }

@@ -1,0 +1,53 @@
+//! Members in the client's own process. The client reaches them over a stream in memory.
+//!
+//! Law: a call fails with [`GONE`] when all members of its client have stopped for good. A client
+//! of the network cannot know that, and tries until its deadline.
+//!
+//! Worked example: a client has three local members, and the first one stops. The next call goes
+//! to the second one.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use tokio::io::DuplexStream;
+
+use crate::options::{Caller, Options, RECEIVE_MAX};
+use crate::secure::{ClientTls, Secure};
+
+/// The message of a call whose members have all stopped for good.
+pub const GONE: &str = "all members of this client have stopped";
+
+/// A member in this process.
+pub trait LocalMember: Debug + Send + Sync {
+    /// A new connection to the member's gRPC services; `None` while the member does not serve.
+    fn connect(&self) -> Option<DuplexStream>;
+
+    /// Whether the member takes calls now.
+    fn is_serving(&self) -> bool;
+
+    /// Whether the member will never serve again.
+    fn is_gone(&self) -> bool;
+}
+
+/// The settings of a client of local members. It needs no pings and no TLS, and the members check
+/// the sizes of requests.
+pub(crate) fn options() -> Options {
+    let [cacert, cert, key] = Default::default();
+    let tls = ClientTls {
+        cacert,
+        cert,
+        key,
+        insecure_transport: true,
+        skip_verify: false,
+        report: |_| {},
+    };
+    Options {
+        endpoints: Vec::new(),
+        dial_timeout: Duration::from_secs(5),
+        keepalive: (Duration::ZERO, Duration::ZERO),
+        send_max: usize::MAX,
+        receive_max: RECEIVE_MAX,
+        secure: Secure::new(tls),
+        caller: Caller::Nobody,
+    }
+}

@@ -1,0 +1,180 @@
+//! A place in the line of clients that want the same lock or the same leadership.
+//!
+//! The line consists of the keys below a name, oldest first. The owner of the oldest key holds the
+//! lock. Each key is attached to its owner's lease, so revoking the lease leaves the line. The keys
+//! are exactly those of etcd's client, so both kinds of clients share a line.
+//!
+//! Law: only the owner of a place changes its key. The server's own lock service is not used: it
+//! deletes the key of a client whose connection has broken, even if the client has got the lock
+//! through another member in the meantime.
+//!
+//! Worked example: a client with the lease 70f3 waits for the lock `door` with the key `door/70f3`.
+
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::mvccpb::event::EventType;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::range_request::{SortOrder, SortTarget};
+use pb::request_op::Request;
+use pb::response_op::Response;
+
+use crate::client::{Client, Failure};
+use crate::watches::Watches;
+use crate::{method, prefix_end};
+
+/// A place in a line.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// Makes calls about the line, without a time limit.
+    client: Client,
+    line: Vec<u8>,
+    /// The key of the place.
+    pub key: Vec<u8>,
+    /// The revision at which the key was created. Keys with smaller ones are before it.
+    pub revision: i64,
+    /// Whether the place was the first one from the beginning.
+    pub is_first: bool,
+}
+
+/// Why a wait in a line has failed.
+#[derive(Debug)]
+pub enum WaitError {
+    /// A call has failed.
+    Call(Failure),
+    /// The watch of a key has ended for this reason.
+    Watch(String),
+    /// The key of the place was deleted, usually with its lease.
+    Lost,
+}
+
+impl From<Failure> for WaitError {
+    fn from(failure: Failure) -> WaitError {
+        WaitError::Call(failure)
+    }
+}
+
+impl Place {
+    /// Takes a place at the end of the line.
+    ///
+    /// # Errors
+    /// The call failed.
+    pub async fn take(
+        client: &Client,
+        name: &[u8],
+        lease: i64,
+        value: &[u8],
+    ) -> Result<Place, Failure> {
+        let line = [name, b"/"].concat();
+        let key = [&line[..], format!("{lease:x}").as_bytes()].concat();
+        let (bytes, value) = (bytes::Bytes::from(key.clone()), value.to_vec().into());
+        let put = pb::PutRequest { key: bytes.clone(), value, lease, ..Default::default() };
+        let own = pb::RangeRequest { key: bytes.clone(), ..Default::default() };
+        let oldest = Request::RequestRange(pb::RangeRequest { limit: 1, ..oldest(&line) });
+        let ops = |first: Request| {
+            [first, oldest.clone()].map(|request| pb::RequestOp { request: Some(request) }).to_vec()
+        };
+        let is_absent = pb::Compare {
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Create.into(),
+            key: bytes,
+            target_union: Some(TargetUnion::CreateRevision(0)),
+            ..Default::default()
+        };
+        let request = pb::TxnRequest {
+            compare: vec![is_absent],
+            success: ops(Request::RequestPut(put)),
+            failure: ops(Request::RequestRange(own)),
+        };
+        // No other client uses this key. If it exists, an earlier attempt has created it.
+        let answer = client.ask_idempotent(&method::TXN, &request).await?;
+        let made_at = |at: usize| match answer.responses.get(at)?.response.as_ref()? {
+            Response::ResponseRange(found) => found.kvs.first().map(|kv| kv.create_revision),
+            _ => None,
+        };
+        let now = answer.header.as_ref().map_or(0, |header| header.revision);
+        let revision = made_at(0).unwrap_or(now);
+        let is_first = made_at(1).is_none_or(|oldest| oldest == revision);
+        Ok(Place { client: client.patient(), line, key, revision, is_first })
+    }
+
+    /// Waits until this place is the first one. Returns a revision that grows from holder to
+    /// holder.
+    ///
+    /// # Errors
+    /// A call failed, or the place was lost in the meantime.
+    pub async fn wait(&self) -> Result<i64, WaitError> {
+        if self.is_first {
+            return Ok(self.revision);
+        }
+        while let Some((before, revision)) = self.next_before().await? {
+            self.wait_for_end(before, revision).await?;
+        }
+        let own = self.read().await?;
+        match own.kvs.is_empty() {
+            true => Err(WaitError::Lost),
+            false => Ok(own.header.map_or(0, |header| header.revision)),
+        }
+    }
+
+    /// Waits until the key of the place is deleted.
+    ///
+    /// # Errors
+    /// A call or the watch has failed.
+    pub async fn deleted(&self) -> Result<(), WaitError> {
+        loop {
+            let own = self.read().await?;
+            let Some(kv) = own.kvs.into_iter().next() else { return Ok(()) };
+            self.wait_for_end(kv.key, own.header.map_or(0, |header| header.revision)).await?;
+        }
+    }
+
+    /// Reads the key of the place.
+    ///
+    /// # Errors
+    /// The call failed.
+    pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
+        let request = pb::RangeRequest { key: self.key.clone().into(), ..Default::default() };
+        self.client.ask(&method::RANGE, &request).await
+    }
+
+    /// The newest key before this one, and the revision at which it was read.
+    async fn next_before(&self) -> Result<Option<(bytes::Bytes, i64)>, Failure> {
+        let request = pb::RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            max_create_revision: self.revision - 1,
+            limit: 1,
+            ..oldest(&self.line)
+        };
+        let answer = self.client.ask(&method::RANGE, &request).await?;
+        let revision = answer.header.map_or(0, |header| header.revision);
+        Ok(answer.kvs.into_iter().next().map(|kv| (kv.key, revision)))
+    }
+
+    async fn wait_for_end(&self, key: bytes::Bytes, revision: i64) -> Result<(), WaitError> {
+        let mut watches = Watches::new(&self.client);
+        let start_revision = revision + 1;
+        watches.add(pb::WatchCreateRequest { key, start_revision, ..Default::default() });
+        loop {
+            let told = watches.next().await;
+            let mut events = told.answer.events.iter();
+            // After a compaction, the caller reads the line again.
+            let is_hidden = told.answer.compact_revision != 0;
+            if is_hidden || events.any(|event| event.r#type == i32::from(EventType::Delete)) {
+                return Ok(());
+            }
+            if let Some(reason) = told.end {
+                return Err(WaitError::Watch(reason));
+            }
+        }
+    }
+}
+
+/// All keys of a line, oldest first.
+pub fn oldest(line: &[u8]) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: line.to_vec().into(),
+        range_end: prefix_end(line).into(),
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..Default::default()
+    }
+}
