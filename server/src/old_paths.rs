@@ -1,21 +1,34 @@
 //! Earlier paths of public items, so that programs that use these paths keep compiling.
+//!
+//! Each re-export is hidden by itself. rustdoc would list modules of other crates although the glob
+//! import of this file is hidden.
 
 #![allow(missing_docs, reason = "each item has its documentation at its present path")]
 
+#[doc(hidden)]
 pub use holdfast_cli::{dispatch as program, etcdutl as util};
+#[doc(hidden)]
 pub use holdfast_host::http::{
     client_ports as web, json_gateway as gateway, member_pages as probe,
 };
+#[doc(hidden)]
 pub use holdfast_host::start::{join, supervisor as process, takeover};
+#[doc(hidden)]
 pub use holdfast_host::{datadir, disk_backend as disk_driver, edge_threads};
+#[doc(hidden)]
 pub use holdfast_member::driver::recovery as boot;
+#[doc(hidden)]
 pub use holdfast_member::services::multi_step;
+#[doc(hidden)]
 pub use holdfast_member::telemetry::{observer, slow_log as slow};
+#[doc(hidden)]
 pub use holdfast_member::{
     auth, backup, driver, driver_loop as worker, edge, further_edge as edge_worker, peers, router,
     services as session,
 };
+#[doc(hidden)]
 pub use holdfast_net::runtime::{self, socket, tokio_runtime};
+#[doc(hidden)]
 pub use holdfast_tls as tls;
 
 pub mod archive {
