@@ -1,5 +1,8 @@
 //! The binary `holdfast`: the server, etcd's two command-line tools as `holdfast ctl` and `holdfast
 //! util`, and its proxies.
+//!
+//! The server is a [`Member`] of the library. This file adds what belongs to a whole process: the
+//! allocator, the log, signals, limits, the service manager and the exit code.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -12,8 +15,9 @@ use holdfast_cli::{ctl, etcdutl, proxy};
 use holdfast_core::store::Fault;
 use holdfast_host::config::{Command, Config, ConfigError};
 use holdfast_host::logging::{FLUSH, LogOptions, Logging};
-use holdfast_host::start::supervisor::Ended;
+use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::{config, logging, start};
+use holdfast_server::{Error, Member};
 
 /// Often one thread frees the memory that another one has allocated, and the sizes change with each
 /// batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes
@@ -38,7 +42,7 @@ fn main() -> ExitCode {
 
 fn serve() -> ExitCode {
     match config::from_process() {
-        Ok(Command::Run(config)) => run(&config),
+        Ok(Command::Run(config)) => run(*config),
         Ok(Command::Help(text) | Command::Version(text)) => {
             // A closed output is no error: its reader has read enough.
             let _ = std::io::stdout().write_all(text.as_bytes());
@@ -51,11 +55,37 @@ fn serve() -> ExitCode {
     }
 }
 
-fn run(config: &Config) -> ExitCode {
-    match open_log(&config.log) {
-        Ok(log) => end(start::serve(config), &log),
-        Err(code) => code,
-    }
+fn run(config: Config) -> ExitCode {
+    let log = match open_log(&config.log) {
+        Ok(log) => log,
+        Err(code) => return code,
+    };
+    let ended = Member::run(config.clone().into(), async |member| operate(member, &config).await);
+    let ended = ended.map_err(|error| match error {
+        Error::Fault(fault) | Error::Removed(fault) => fault,
+        other => Fault::new("starting the member", "the command line", other),
+    });
+    end(ended, &log)
+}
+
+/// Prepares the process for its member, and stops the member at the first signal.
+async fn operate(member: Member, config: &Config) -> Result<Ended, Error> {
+    start::prepare_process(config)?;
+    let mut signals = Signals::listen()?;
+    let failed = async {
+        if member.ready().await.is_ok() {
+            start::announce_readiness();
+        }
+        member.failed().await
+    };
+    let signal = tokio::select! {
+        biased;
+        signal = signals.next() => signal,
+        error = failed => return Err(error),
+    };
+    // The process ends by the signal, whatever else happens.
+    drop(member.stop().await);
+    Ok(Ended::Signal(signal))
 }
 
 /// Runs a proxy. It logs as etcd's proxies do: JSON lines on the standard error.

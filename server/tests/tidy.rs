@@ -304,12 +304,13 @@ fn starts_function(code: &str) -> bool {
         && !code.ends_with('}')
 }
 
-/// The manifests switch documentation tests off, because building them takes half a minute, and
-/// there are none.
+/// Only the library in `server` has documentation tests. The other manifests switch them off,
+/// because building them takes half a minute.
 #[test]
 fn no_example_is_left_to_tests_of_documentation() {
     let mut offenders = Vec::new();
-    for (name, text) in sources() {
+    let is_tested = |name: &str| name.starts_with("server/src/") && !name.ends_with("/main.rs");
+    for (name, text) in sources().into_iter().filter(|(name, _)| !is_tested(name)) {
         let fences = text.lines().enumerate().filter_map(|(at, line)| {
             let comment = line.trim().strip_prefix("//")?.trim_start_matches(['/', '!']);
             comment.trim().strip_prefix("```").map(|language| (at + 1, language))

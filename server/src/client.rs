@@ -1,0 +1,77 @@
+//! The typed client. Each file of the folder adds the calls of one subject.
+//!
+//! The crate `holdfast-client` chooses the member, repeats calls, resumes watches and renews
+//! leases. This module translates between its messages and the library's types.
+//!
+//! Worked example: `put("a", "1")` becomes a gRPC call over a stream in memory. The member serves
+//! it like a call from the network, with the same limits and permissions.
+
+pub mod election;
+pub mod kv;
+pub mod lease;
+pub mod lock;
+pub mod txn;
+pub mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_client::client::Client as Transport;
+use holdfast_client::local::LocalMember;
+use holdfast_client::options::Caller;
+use holdfast_core::id::Revision;
+use holdfast_net::proto::etcdserverpb as pb;
+use tokio::time::Instant;
+
+/// Longer than a member tries a request with the default election timeout.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A client of a [`Member`](crate::Member) or a [`Cluster`](crate::Cluster) in this process.
+///
+/// Clones are cheap, and share one connection. The connection runs on the tokio runtime of the
+/// first call, so give each runtime a client of its own.
+///
+/// # Errors
+/// Every call can fail in these ways:
+/// - [`Error::Rejected`](crate::Error::Rejected): the request has changed nothing.
+/// - [`Error::Stopped`](crate::Error::Stopped): no member is left to call.
+/// - [`Error::Timeout`](crate::Error::Timeout) and
+///   [`Error::Unavailable`](crate::Error::Unavailable): a write may or may not have taken effect.
+///   The client repeats a read at another member, but never a write that a member may have got.
+#[derive(Clone, Debug)]
+pub struct Client {
+    transport: Transport,
+    timeout: Duration,
+}
+
+impl Client {
+    pub(crate) fn new(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
+        Client { transport: Transport::local(members), timeout: TIMEOUT }
+    }
+
+    /// The same client with another time limit for each call. The default is ten seconds. Waits for
+    /// events, locks and elections have no limit.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client { timeout, ..self.clone() }
+    }
+
+    /// A client that logs in as this user, for a cluster whose authentication is on.
+    #[must_use]
+    pub fn with_user(&self, name: &str, password: &str) -> Client {
+        let transport = self.transport.with_caller(Caller::User(name.into(), password.into()));
+        Client { transport, ..*self }
+    }
+
+    /// The transport for a call that begins now.
+    fn timed(&self) -> Transport {
+        match Instant::now().checked_add(self.timeout) {
+            Some(deadline) => self.transport.until(deadline),
+            None => self.transport.clone(),
+        }
+    }
+}
+
+fn revision_of(header: Option<pb::ResponseHeader>) -> Revision {
+    Revision(header.map_or(0, |header| header.revision))
+}

@@ -1,0 +1,129 @@
+//! Leases, and sessions, which keep a lease alive.
+//!
+//! Law: a session counts the time of its lease from before the request that has granted or renewed
+//! it. So the session reports the loss before the cluster lets the lease expire.
+//!
+//! Worked example: a service puts its address with the lease of a session. When the service drops
+//! the session, the key is deleted at once. When the service crashes, the key expires.
+
+use std::time::Duration;
+
+use holdfast_client::keeper::{self, Keeper, Renewal};
+use holdfast_client::method;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::LeaseId;
+use holdfast_net::proto::etcdserverpb as pb;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::Client;
+use crate::error::Error;
+
+const NOT_FOUND: Error = Error::Rejected(Rejection::LeaseNotFound);
+
+impl Client {
+    /// Makes a lease that expires after `ttl`, unless it is renewed. The cluster rounds `ttl` up to
+    /// whole seconds, and to at least one and a half election timeouts.
+    pub async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        let ttl = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
+        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        let lease =
+            self.timed().ask(&method::LEASE_GRANT, &request).await.map_err(Error::of_call)?;
+        Ok(Lease { id: LeaseId(lease.id), ttl: seconds(lease.ttl) })
+    }
+
+    /// Renews a lease once. Returns its new time to live.
+    pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
+        let transport = self.timed();
+        let answer = transport.persist(|| keeper::renew_once(&transport, lease.0)).await;
+        let ttl = answer.map_err(Error::of_call)?.ttl;
+        if ttl > 0 { Ok(seconds(ttl)) } else { Err(NOT_FOUND) }
+    }
+
+    /// Ends a lease, and deletes its keys.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        let request = pb::LeaseRevokeRequest { id: lease.0 };
+        self.timed().ask(&method::LEASE_REVOKE, &request).await.map(drop).map_err(Error::of_call)
+    }
+
+    /// The whole seconds that a lease has left; `None` if it has ended.
+    pub async fn time_to_live(&self, lease: LeaseId) -> Result<Option<Duration>, Error> {
+        let request = pb::LeaseTimeToLiveRequest { id: lease.0, keys: false };
+        let answer = self.timed().ask(&method::LEASE_TIME_TO_LIVE, &request).await;
+        Ok(u64::try_from(answer.map_err(Error::of_call)?.ttl).ok().map(Duration::from_secs))
+    }
+
+    /// Makes a lease as [`Client::grant`] does, and keeps it alive in a task.
+    pub async fn session(&self, ttl: Duration) -> Result<Session, Error> {
+        let mut asked = Instant::now();
+        let lease = self.grant(ttl).await?;
+        // A grant that has waited for an election leaves little time that is certain.
+        if asked.elapsed() > lease.ttl / 3 {
+            asked = Instant::now();
+            self.renew(lease.id).await?;
+        }
+        let left = lease.ttl.saturating_sub(asked.elapsed());
+        let mut keeper = Keeper::new(&self.transport, lease.id.0, Some(left));
+        let (keeping, kept) = watch::channel(());
+        let client = self.clone();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = keeping.closed() => {}
+                () = async { while let Renewal::Done(_) = keeper.next().await {} } => {}
+            }
+            drop(keeping);
+            // If this fails, the lease expires.
+            drop(client.revoke(lease.id).await);
+        });
+        Ok(Session { client: self.clone(), lease: lease.id, kept, task: task.abort_handle() })
+    }
+}
+
+/// A lease that was granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lease {
+    /// The id, for [`Put::lease`](crate::Put::lease).
+    pub id: LeaseId,
+    /// The time to live that the cluster has granted.
+    pub ttl: Duration,
+}
+
+/// A lease that a task keeps alive, also across the loss of a member. Dropping the session revokes
+/// the lease in the background.
+#[derive(Debug)]
+#[must_use = "dropping the session revokes its lease"]
+pub struct Session {
+    pub(super) client: Client,
+    lease: LeaseId,
+    /// Carries no values. The task drops its end when the lease is lost, and revokes the lease when
+    /// this end is dropped.
+    kept: watch::Receiver<()>,
+    task: AbortHandle,
+}
+
+impl Session {
+    /// The id of the lease, for [`Put::lease`](crate::Put::lease).
+    pub fn lease(&self) -> LeaseId {
+        self.lease
+    }
+
+    /// Waits until the lease has ended, or may have ended because no member has confirmed a renewal
+    /// in time. The session does not renew the lease after that.
+    pub async fn lost(&self) {
+        drop(self.kept.clone().changed().await);
+    }
+
+    /// Revokes the lease, and waits until its keys are deleted. A lease that has ended before is no
+    /// error.
+    pub async fn close(self) -> Result<(), Error> {
+        let revoked = self.client.revoke(self.lease).await;
+        self.task.abort();
+        if revoked == Err(NOT_FOUND) { Ok(()) } else { revoked }
+    }
+}
+
+fn seconds(ttl: i64) -> Duration {
+    Duration::from_secs(ttl.unsigned_abs())
+}

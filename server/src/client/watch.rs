@@ -1,0 +1,129 @@
+//! Watches.
+//!
+//! Law: each watch has a connection of its own. Unread events fill the flow-control window of their
+//! connection, and would otherwise hold up other calls and the renewals of leases.
+//!
+//! Worked example: a watch has returned the events up to revision 7 when its member is killed. It
+//! continues at another member with revision 8.
+
+use std::collections::VecDeque;
+
+use holdfast_client::watches::Watches;
+use holdfast_core::id::Revision;
+use holdfast_net::proto::{etcdserverpb as pb, mvccpb};
+use mvccpb::event::EventType;
+use tokio::time::timeout;
+
+use super::Client;
+use super::kv::{Entry, Keys};
+use crate::error::Error;
+
+impl Client {
+    /// Watches one key, some [`Keys`], or what [`WatchOptions`] describe. The watch reports every
+    /// change that is made after this call has returned.
+    pub async fn watch(&self, options: impl Into<WatchOptions>) -> Result<Watch, Error> {
+        let mut watches = Watches::new(&self.transport.with_own_connection());
+        watches.add(options.into().0);
+        let created = timeout(self.timeout, watches.created()).await.map_err(|_| Error::Timeout)?;
+        created.map_err(|reason| Error::of_reason(&reason))?;
+        Ok(Watch { watches, events: VecDeque::new(), end: None })
+    }
+}
+
+/// The keys and the options of a watch.
+#[derive(Clone, Debug, PartialEq)]
+#[must_use]
+pub struct WatchOptions(pb::WatchCreateRequest);
+
+impl WatchOptions {
+    /// Watches these keys.
+    pub fn new(keys: impl Into<Keys>) -> WatchOptions {
+        let Keys { start: key, end: range_end } = keys.into();
+        WatchOptions(pb::WatchCreateRequest { key, range_end, ..Default::default() })
+    }
+
+    /// Reports all changes after this revision, including past ones. Pass the revision of a
+    /// [`Listing`](crate::Listing) to go on exactly where that read has ended.
+    pub fn after(mut self, revision: Revision) -> WatchOptions {
+        self.0.start_revision = revision.0.saturating_add(1);
+        self
+    }
+
+    /// Reports the previous entry with each change.
+    pub fn with_previous(mut self) -> WatchOptions {
+        self.0.prev_kv = true;
+        self
+    }
+}
+
+impl<K: Into<Keys>> From<K> for WatchOptions {
+    fn from(keys: K) -> WatchOptions {
+        WatchOptions::new(keys)
+    }
+}
+
+/// The changes of some keys, in order. When its member stops, the watch continues at another one,
+/// and neither loses nor repeats a change. Dropping the watch cancels it.
+#[derive(Debug)]
+pub struct Watch {
+    watches: Watches,
+    events: VecDeque<Event>,
+    end: Option<Error>,
+}
+
+impl Watch {
+    /// Waits for the next change. Dropping the future loses no change.
+    ///
+    /// # Errors
+    /// The watch has ended, and later calls return the same error:
+    /// - [`Error::Rejected`] with [`Rejection::Compacted`](crate::Rejection::Compacted): a
+    ///   compaction has removed changes that the watch had not reported.
+    /// - [`Error::Unavailable`]: the cluster has had no leader for more than five seconds.
+    /// - [`Error::Stopped`].
+    pub async fn next(&mut self) -> Result<Event, Error> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
+            }
+            if let Some(error) = &self.end {
+                return Err(error.clone());
+            }
+            let message = self.watches.next().await;
+            self.events.extend(message.answer.events.into_iter().map(Event::of));
+            self.end = message.end.as_deref().map(Error::of_reason);
+        }
+    }
+}
+
+/// One change of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Event {
+    /// Whether the key was put or deleted.
+    pub kind: EventKind,
+    /// The entry after the change. After a delete, only its `key` and `modified` are set.
+    pub entry: Entry,
+    /// The entry before the change, if there was one and [`WatchOptions::with_previous`] has asked
+    /// for it.
+    pub previous: Option<Entry>,
+}
+
+/// The kind of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventKind {
+    /// The key was created, or has got a value again.
+    Put,
+    /// The key was deleted, or its lease has ended.
+    Delete,
+}
+
+impl Event {
+    fn of(event: mvccpb::Event) -> Event {
+        let kind = match event.r#type() {
+            EventType::Put => EventKind::Put,
+            EventType::Delete => EventKind::Delete,
+        };
+        let entry = Entry::of(event.kv.unwrap_or_default());
+        Event { kind, entry, previous: event.prev_kv.map(Entry::of) }
+    }
+}

@@ -1,0 +1,241 @@
+//! A cluster for tests, whose members all run in this process.
+//!
+//! Law: the cluster keeps the ports and the folder of a stopped member. So a restart finds both,
+//! and connections to the member are refused meanwhile.
+//!
+//! Worked example: a test kills member 0. The cluster's client calls member 1 from then on. After
+//! `restart(0)`, member 0 catches up from its old data.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use holdfast_client::local::LocalMember;
+use tempfile::TempDir;
+use tokio::io::DuplexStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::config::{Config, temporary_folder};
+use super::ports::Reservation;
+use super::{Member, Shared};
+use crate::client::Client;
+use crate::error::{ConfigError, Error};
+
+/// The longest wait for a leader, or for members to become ready.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The time between two checks during such a wait.
+const CHECK_EVERY: Duration = Duration::from_millis(2);
+
+/// A cluster for tests. Its members run in this process, in temporary folders, on free ports of
+/// 127.0.0.1. They have the indexes 0, 1, 2 and so on, and a method panics at any other index.
+///
+/// Dropping the cluster stops its members and removes their data.
+#[derive(Debug)]
+#[must_use = "dropping the cluster stops its members"]
+pub struct Cluster {
+    seats: Vec<Seat>,
+    /// The last field, because the members must stop before their data is removed.
+    folder: TempDir,
+}
+
+/// What belongs to one member across its restarts.
+#[derive(Debug)]
+struct Seat {
+    member: Option<Member>,
+    config: Config,
+    client_urls: Vec<String>,
+    /// The member's latest run, for the cluster's clients.
+    latest: Arc<Mutex<Arc<Shared>>>,
+    _ports: [Reservation; 2],
+}
+
+/// The way of a client to the latest run of a member.
+#[derive(Debug)]
+struct LatestRun(Weak<Mutex<Arc<Shared>>>);
+
+impl Cluster {
+    /// Starts three members with [`Config::temporary`], and waits until all are ready.
+    ///
+    /// # Errors
+    /// Those of [`Member::start`]. [`Error::Timeout`] after a minute.
+    pub async fn start() -> Result<Cluster, Error> {
+        Cluster::start_with(3, Config::temporary()).await
+    }
+
+    /// Starts `size` members with the settings of `template`, and waits until all are ready. The
+    /// cluster sets their names, data directories, addresses for clients and peers, and initial
+    /// members.
+    ///
+    /// # Errors
+    /// As for [`Cluster::start`].
+    pub async fn start_with(size: usize, mut template: Config) -> Result<Cluster, Error> {
+        if size == 0 {
+            return Err(ConfigError::OutOfRange("size").into());
+        }
+        let folder = temporary_folder()?;
+        let name = |index: usize| format!("m{index}");
+        let reserve = || Reservation::new((Ipv4Addr::LOCALHOST, 0).into());
+        let mut all_ports = Vec::new();
+        for index in 0..size {
+            let (clients, peers) = (reserve()?, reserve()?);
+            template = template.initial_member(name(index), peers.address);
+            all_ports.push([clients, peers]);
+        }
+        let mut cluster = Cluster { seats: Vec::new(), folder };
+        for (index, ports) in all_ports.into_iter().enumerate() {
+            let data_dir = cluster.folder.path().join(name(index));
+            let config = template.clone().name(name(index)).data_dir(data_dir);
+            let config = config.listen_clients(ports[0].address).listen_peers(ports[1].address);
+            let member = Member::spawn(config.clone())?;
+            cluster.seats.push(Seat {
+                config,
+                client_urls: member.client_urls().to_vec(),
+                latest: Arc::new(Mutex::new(member.shared.clone())),
+                member: Some(member),
+                _ports: ports,
+            });
+        }
+        cluster.ready().await?;
+        Ok(cluster)
+    }
+
+    /// A new client that calls one member, and the next one when that member stops. It also finds
+    /// members that were restarted.
+    pub fn client(&self) -> Client {
+        let latest = self.seats.iter().map(|seat| LatestRun(Arc::downgrade(&seat.latest)));
+        Client::new(latest.map(|run| Arc::new(run) as Arc<dyn LocalMember>))
+    }
+
+    /// The URLs of all members for clients of the network. Restarts do not change them.
+    pub fn client_urls(&self) -> Vec<String> {
+        self.seats.iter().flat_map(|seat| seat.client_urls.clone()).collect()
+    }
+
+    /// The number of members, including those that are stopped.
+    pub fn size(&self) -> usize {
+        self.seats.len()
+    }
+
+    /// The member with this index; `None` while it is stopped.
+    pub fn member(&self, index: usize) -> Option<&Member> {
+        self.seats[index].member.as_ref()
+    }
+
+    /// Waits until a running member leads and a majority knows that. Returns the leader's index.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no majority runs. [`Error::Timeout`] after a minute.
+    pub async fn leader(&self) -> Result<usize, Error> {
+        let leads = |member: &Member| {
+            let followers = self.running().filter(|other| other.leader() == member.id());
+            member.id().is_some() && member.leader() == member.id() && self.is_majority(followers)
+        };
+        let search = async {
+            while self.is_majority(self.running()) {
+                match (0..self.size()).find(|index| self.member(*index).is_some_and(leads)) {
+                    Some(index) => return Ok(index),
+                    None => sleep(CHECK_EVERY).await,
+                }
+            }
+            Err(Error::Unavailable { reason: "no majority of the members runs".to_owned() })
+        };
+        timeout(PATIENCE, search).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    /// Stops a member with [`Member::stop`], unless it is stopped.
+    ///
+    /// # Errors
+    /// The member has failed before.
+    pub async fn stop(&mut self, index: usize) -> Result<(), Error> {
+        let Some(member) = self.seats[index].member.take() else { return Ok(()) };
+        member.stop().await
+    }
+
+    /// Stops a member with [`Member::kill`], unless it is stopped.
+    ///
+    /// # Errors
+    /// The member has failed before.
+    pub async fn kill(&mut self, index: usize) -> Result<(), Error> {
+        let Some(member) = self.seats[index].member.take() else { return Ok(()) };
+        member.kill().await
+    }
+
+    /// Starts a member again, with its data and its ports. A running member is stopped first. If a
+    /// majority then runs, waits until all running members are ready and connected.
+    ///
+    /// # Errors
+    /// As for [`Cluster::start`].
+    pub async fn restart(&mut self, index: usize) -> Result<(), Error> {
+        self.stop(index).await?;
+        let seat = &mut self.seats[index];
+        let member = Member::spawn(seat.config.clone())?;
+        *seat.latest.lock().unwrap_or_else(PoisonError::into_inner) = member.shared.clone();
+        seat.member = Some(member);
+        if self.is_majority(self.running()) { self.ready().await } else { Ok(()) }
+    }
+
+    /// Waits for all members at once, because one that fails can keep the others from a quorum.
+    async fn ready(&self) -> Result<(), Error> {
+        let mut waits = JoinSet::new();
+        for member in self.seats.iter().flat_map(|seat| &seat.member) {
+            let shared = member.shared.clone();
+            waits.spawn(async move { shared.ready().await });
+        }
+        let all = async {
+            while let Some(ready) = waits.join_next().await {
+                ready.unwrap_or(Err(Error::Stopped))?;
+            }
+            while !self.is_connected().await {
+                sleep(CHECK_EVERY).await;
+            }
+            Ok(())
+        };
+        timeout(PATIENCE, all).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    /// Whether each running member has dialled each other one. Being ready takes only the
+    /// connections with the leader. A follower that cannot send to the next leader would lose its
+    /// clients' writes.
+    async fn is_connected(&self) -> bool {
+        let ids: Vec<_> = self.running().filter_map(Member::id).collect();
+        for member in self.seats.iter().flat_map(|seat| &seat.member) {
+            let Some(peers) = member.shared.control.connected_peers().await else { continue };
+            if !ids.iter().all(|id| peers.contains(id) || member.id() == Some(*id)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The members that were not stopped and have not failed.
+    fn running(&self) -> impl Iterator<Item = &Member> {
+        self.seats.iter().flat_map(|seat| &seat.member).filter(|member| !member.shared.is_gone())
+    }
+
+    fn is_majority<'a>(&self, members: impl Iterator<Item = &'a Member>) -> bool {
+        members.count() > self.size() / 2
+    }
+}
+
+impl LatestRun {
+    fn get(&self) -> Option<Arc<Shared>> {
+        let latest = self.0.upgrade()?;
+        Some(latest.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+}
+
+impl LocalMember for LatestRun {
+    fn connect(&self) -> Option<DuplexStream> {
+        self.get()?.connect()
+    }
+
+    fn is_serving(&self) -> bool {
+        self.get().is_some_and(|run| run.is_serving())
+    }
+
+    fn is_gone(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}

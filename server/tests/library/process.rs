@@ -1,0 +1,151 @@
+//! What members do to their process. The test runs in a process of its own, because other tests
+//! start threads and open files at any time.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_server::{Cluster, Config, Member, Tls};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::{FREE_PORT, Outcome, channel, flags};
+
+/// This variable is set in the test's own process.
+const ALONE: &str = "HOLDFAST_TEST_ALONE";
+
+/// The lines around the output of the members.
+const BEGIN: &str = "members begin\n";
+const END: &str = "members end\n";
+
+#[test]
+fn members_leave_their_process_as_it_was() -> Outcome {
+    if std::env::var_os(ALONE).is_some() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        return runtime.expect("a runtime").block_on(alone());
+    }
+    let [folder, temporary] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let socket = folder.path().join("notify");
+    let service_manager = UnixDatagram::bind(&socket).expect("it is free");
+    let output = Command::new(std::env::current_exe().expect("it runs"))
+        .args(["--exact", "process::members_leave_their_process_as_it_was", "--nocapture"])
+        .env(ALONE, "1")
+        .env("NOTIFY_SOCKET", &socket)
+        .env("TMPDIR", temporary.path())
+        .output()
+        .expect("it runs");
+    let [out, errors] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success() && errors.is_empty(), "{out}{errors}");
+    assert!(out.contains(&format!("{BEGIN}{END}")), "the members have printed: {out}");
+    assert_eq!(fs::read_dir(temporary.path()).expect("it is there").count(), 0);
+    service_manager.set_nonblocking(true).expect("it is a socket");
+    assert!(service_manager.recv(&mut [0; 64]).is_err(), "a member has notified systemd");
+    Ok(())
+}
+
+async fn alone() -> Outcome {
+    // A low limit shows whether a member raises it.
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(900), ..limit }).expect("it is lower");
+    // The C library takes a signal for itself when the first thread starts.
+    std::thread::spawn(|| {}).join().expect("it does not panic");
+    let threads = 1 + usize::from(std::thread::current().name() != Some("main"));
+    await_threads(threads);
+    let before = state();
+    print!("{BEGIN}");
+    for (driver, end) in [("auto", "stop"), ("pool", "kill"), ("auto", "drop")] {
+        with_every_thread(driver, end).await?;
+        await_threads(threads);
+        // The test's own connections close in tasks.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(state(), before, "after {end}");
+    }
+    let mut cluster = Cluster::start().await?;
+    cluster.client().put("a", "1").await?;
+    cluster.restart(0).await?;
+    drop(cluster);
+    drop(Member::spawn(Config::temporary())?);
+    let config = Config::temporary().listen_clients(FREE_PORT).client_tls(Tls::self_signed());
+    let config = config.listen_peers(FREE_PORT).peer_tls(Tls::new("missing", "missing"));
+    Member::start(config).await.expect_err("the files for peers are missing");
+    assert_eq!(state(), before);
+    await_threads(threads);
+    print!("{END}");
+    assert!(!tracing::dispatcher::has_been_set());
+    Ok(())
+}
+
+/// Runs a member with all features that have a thread, and ends it during a snapshot.
+async fn with_every_thread(driver: &str, end: &str) -> Outcome {
+    let folder = tempfile::tempdir().expect("a folder");
+    let collector = TcpListener::bind(FREE_PORT).expect("a free port");
+    // In one run the archive is below a file, so that its thread waits to open it.
+    fs::write(folder.path().join("file"), "").expect("it is written");
+    let archive = folder.path().join(if end == "kill" { "file/archive" } else { "archive" });
+    let config = flags(&[
+        &format!("--experimental-disk-driver={driver}"),
+        &format!("--experimental-archive-url={}", archive.display()),
+        &format!("--distributed-tracing-address={}", collector.local_addr().expect("it is bound")),
+        "--enable-distributed-tracing",
+        "--experimental-edge-threads=2",
+        "--heartbeat-interval=10",
+        "--peer-auto-tls",
+    ]);
+    let member = Member::start(config.data_dir(folder.path().join("data"))).await?;
+    let client = member.client();
+    for key in 0..16 {
+        client.put([key + 1], vec![key; 1 << 20]).await?;
+    }
+    let mut maintenance = pb::MaintenanceClient::new(channel(&member.client_urls()[0]).await);
+    let mut snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await.expect("it begins");
+    snapshot.get_mut().message().await.expect("the first piece");
+    let running = thread_names();
+    for name in ["member", "tls", "vault", "reader", "edge2", "spans", "archive", "snapshot"] {
+        assert!(running.iter().any(|thread| thread.ends_with(name)), "{name} in {running:?}");
+    }
+    match end {
+        "stop" => {
+            // An orderly stop would wait for a client that does not read.
+            drop((snapshot, maintenance));
+            member.stop().await?;
+        }
+        "kill" => member.kill().await?,
+        _ => drop(member),
+    }
+    let open = descriptors();
+    let folder = folder.path().to_string_lossy();
+    assert!(!open.iter().any(|file| file.contains(&*folder)), "{open:?}");
+    Ok(())
+}
+
+/// The open descriptors, the signals that are caught or ignored, and the limit of open files.
+fn state() -> (Vec<String>, Vec<String>, Option<u64>) {
+    let status = fs::read_to_string("/proc/self/status").expect("Linux has it");
+    let signals =
+        status.lines().filter(|line| line.starts_with("SigCgt") || line.starts_with("SigIgn"));
+    (descriptors(), signals.map(str::to_owned).collect(), getrlimit(Resource::Nofile).current)
+}
+
+fn descriptors() -> Vec<String> {
+    let all = fs::read_dir("/proc/self/fd").expect("Linux has it").flatten();
+    let files = all.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+    files.map(|file| file.display().to_string()).collect()
+}
+
+fn thread_names() -> Vec<String> {
+    let all = fs::read_dir("/proc/self/task").expect("Linux has it").flatten();
+    let names = all.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+    names.map(|name| name.trim().to_owned()).collect()
+}
+
+/// Linux lists a thread for a moment after its join, and ends the workers of io_uring later. The
+/// wait is shorter than the periods of the threads for TLS and the archive.
+fn await_threads(count: usize) {
+    let start = Instant::now();
+    while thread_names().len() != count {
+        assert!(start.elapsed() < Duration::from_secs(4), "{:?}", thread_names());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
