@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use holdfast_client::local::LocalMember;
 use holdfast_core::id::MemberId;
@@ -32,6 +33,9 @@ use config::{Config, Prepared};
 
 /// The stack of a program's main thread on Linux, on which `holdfast` runs its member.
 const STACK_BYTES: usize = 8 << 20;
+
+/// How long a stop waits for the lookup of a peer's name, which cannot be interrupted.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A member that runs in this process.
 ///
@@ -81,7 +85,12 @@ impl Member {
         let shared = member.shared.clone();
         let thread = std::thread::Builder::new().name("holdfast-member".into());
         let thread = thread.stack_size(STACK_BYTES).spawn(move || {
-            let run = || supervisor::event_loop()?.block_on(shared.run(prepared));
+            let run = || {
+                let event_loop = supervisor::event_loop()?;
+                let ended = event_loop.block_on(shared.run(prepared));
+                event_loop.shutdown_timeout(LOOKUP_PATIENCE);
+                ended
+            };
             let panicked =
                 |_| Err(Fault::new("running the member", "its thread", "it panicked").into());
             shared.end(catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(panicked));

@@ -74,6 +74,8 @@ pub enum ConfigError {
     DuplicateUrl(String),
     /// The member has peers, but does not listen for them.
     NoPeerListener,
+    /// TLS is configured, but the flags name this URL to listen on, which has no TLS.
+    UrlWithoutTls(String),
     /// The flags are invalid. The text is that of the program `holdfast`.
     Flags(String),
 }
@@ -166,6 +168,9 @@ impl fmt::Display for ConfigError {
             ConfigError::NotListed(name) => write!(f, "the initial members lack {name:?}"),
             ConfigError::DuplicateUrl(url) => write!(f, "the initial members have {url} twice"),
             ConfigError::NoPeerListener => f.write_str("a member with peers needs listen_peers"),
+            ConfigError::UrlWithoutTls(url) => {
+                write!(f, "TLS is configured, but {url} has none: use https")
+            }
             ConfigError::Flags(message) => f.write_str(message),
         }
     }

@@ -53,6 +53,8 @@ pub struct Config {
     wal: WalOptions,
     /// Whether the member makes a data directory, and removes it at its end.
     is_temporary: bool,
+    demands_client_tls: bool,
+    demands_peer_tls: bool,
     listen_clients: Option<SocketAddr>,
     listen_peers: Option<SocketAddr>,
     listen_metrics: Option<SocketAddr>,
@@ -115,7 +117,8 @@ impl Config {
 
     /// Reads the flags of the program `holdfast`, which are etcd's, for settings that have no
     /// method here. The defaults are the program's, too: the member listens on `localhost:2379` and
-    /// `localhost:2380`. The other methods override the flags.
+    /// `localhost:2380`. The other methods override the flags. `--initial-cluster` needs `--name`
+    /// among the flags.
     ///
     /// Variables such as `ETCD_NAME` are not read. The flags for the log, `--memory-mlock` and
     /// `--enable-pprof` concern the whole process, and have no effect on an embedded member.
@@ -205,12 +208,14 @@ impl Config {
     /// Uses TLS with clients of the network.
     pub fn client_tls(mut self, tls: Tls) -> Config {
         tls.apply(&mut self.settings.tls.clients);
+        self.demands_client_tls = true;
         self
     }
 
     /// Uses TLS with the other members.
     pub fn peer_tls(mut self, tls: Tls) -> Config {
         tls.apply(&mut self.settings.tls.peers);
+        self.demands_peer_tls = true;
         self
     }
 
@@ -268,7 +273,11 @@ impl Config {
     pub(super) fn prepare(mut self, owns_process: bool) -> Result<Prepared, Error> {
         self.check_values()?;
         self.set_urls()?;
-        self.check_members()?;
+        self.check_schemes()?;
+        // The program has checked its flags by etcd's rules.
+        if !owns_process {
+            self.check_members()?;
+        }
         let has_addresses = self.listen_clients.or(self.listen_peers).or(self.listen_metrics);
         let mut settings = self.settings;
         // The program binds its ports only when it has its directory. Until then they can belong to
@@ -321,7 +330,9 @@ impl Config {
         }
         if let Some(address) = self.listen_peers {
             self.settings.listen_peer = vec![Address::from(address).url(peer_tls)?];
-            if self.settings.initial_cluster.len() == 1 {
+            let advertised = &self.settings.initial_advertise_peer;
+            let is_default = advertised.iter().all(|url| url.host() == "localhost");
+            if self.settings.initial_cluster.len() == 1 && is_default {
                 self.set_only_member(Address::reaching(address).url(peer_tls)?);
             }
         }
@@ -339,6 +350,15 @@ impl Config {
             (settings.initial_cluster, settings.initial_flaw) = (members.collect(), None);
         }
         Ok(())
+    }
+
+    /// Refuses a URL from the flags that would serve without the TLS that a method has asked for.
+    fn check_schemes(&self) -> Result<(), ConfigError> {
+        let Settings { listen_client, http, listen_peer, .. } = &*self.settings;
+        let clients = listen_client.iter().chain(&http.listen).filter(|_| self.demands_client_tls);
+        let peers = listen_peer.iter().filter(|_| self.demands_peer_tls);
+        let plain = clients.chain(peers).find(|url| !url.is_secure());
+        plain.map_or(Ok(()), |url| Err(ConfigError::UrlWithoutTls(url.to_string())))
     }
 
     fn set_only_member(&mut self, url: MemberUrl) {
@@ -375,6 +395,8 @@ impl From<Settings> for Config {
             settings: Box::new(settings),
             wal: WalOptions::default(),
             is_temporary: false,
+            demands_client_tls: false,
+            demands_peer_tls: false,
             listen_clients: None,
             listen_peers: None,
             listen_metrics: None,

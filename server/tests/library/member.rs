@@ -79,6 +79,8 @@ async fn a_directory_and_a_port_have_one_user() -> Outcome {
 fn a_bad_configuration_is_refused() {
     let (new, ms) = (Config::temporary, Duration::from_millis);
     let (one, two) = (("localhost", 1), ("localhost", 2));
+    let plain = || Config::from_flags::<&str>([]).expect("the defaults are valid");
+    let without_tls = |port| ConfigError::UrlWithoutTls(format!("http://localhost:{port}"));
     let listed = || new().name("a").initial_member("a", one);
     for (config, expected) in [
         (new().name(""), ConfigError::EmptyName),
@@ -96,6 +98,8 @@ fn a_bad_configuration_is_refused() {
         (listed().name("b"), ConfigError::NotListed("b".into())),
         (listed().initial_member("b", one), ConfigError::DuplicateUrl("http://localhost:1".into())),
         (listed().initial_member("b", two), ConfigError::NoPeerListener),
+        (plain().client_tls(Tls::self_signed()), without_tls(2379)),
+        (plain().peer_tls(Tls::self_signed()), without_tls(2380)),
     ] {
         assert_eq!(config_error(config), expected);
     }
