@@ -37,7 +37,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// - [`Error::Stopped`](crate::Error::Stopped): no member is left to call.
 /// - [`Error::Timeout`](crate::Error::Timeout) and
 ///   [`Error::Unavailable`](crate::Error::Unavailable): a write may or may not have taken effect.
-///   The client repeats a read at another member, but never a write that a member may have got.
+///   The client repeats a read at another member, but never a put, delete or transaction that a
+///   member may have got. It does repeat grants and revocations of leases.
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Transport,

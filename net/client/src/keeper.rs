@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use holdfast_net::proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 use tonic::codegen::tokio_stream;
 
@@ -79,7 +79,7 @@ impl Keeper {
                 }
                 Ok(Err(_)) => {
                     self.stream = None;
-                    sleep(BETWEEN_ATTEMPTS).await;
+                    sleep_until((Instant::now() + BETWEEN_ATTEMPTS).min(self.alive_until)).await;
                 }
                 Err(_) => {
                     self.stream = None;

@@ -215,7 +215,8 @@ pub struct Listing {
     pub entries: Vec<Entry>,
     /// The number of keys in the range, including those beyond the limit.
     pub count: u64,
-    /// The newest revision at the time of the read. A watch after it misses no change.
+    /// The newest revision at the time of the read. A watch after it misses no change. If the
+    /// read has used [`Get::at`], watch after that revision instead.
     pub revision: Revision,
 }
 

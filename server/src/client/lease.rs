@@ -41,7 +41,8 @@ impl Client {
         if ttl > 0 { Ok(seconds(ttl)) } else { Err(NOT_FOUND) }
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Ends a lease, and deletes its keys. The call is repeated if its member fails. So
+    /// [`Rejection::LeaseNotFound`] can mean that the first attempt has ended the lease.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
         let request = pb::LeaseRevokeRequest { id: lease.0 };
         self.timed().ask(&method::LEASE_REVOKE, &request).await.map(drop).map_err(Error::of_call)

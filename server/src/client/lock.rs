@@ -16,6 +16,9 @@ use super::lease::Session;
 use super::txn::{Compare, Relation};
 use crate::error::Error;
 
+/// The pause before a lock's key is watched again after a failure.
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+
 impl Client {
     /// Waits for the lock with this name, behind all who have asked earlier. Dropping the future
     /// ends the wait. If this process crashes, the lock is free again after `ttl`.
@@ -32,7 +35,11 @@ impl Client {
         ttl: Duration,
     ) -> Result<Option<Lock>, Error> {
         let lock = Lock::enqueue(self, name.as_ref(), b"", ttl).await?;
-        if lock.place.is_first { Ok(Some(lock)) } else { lock.unlock().await.map(|()| None) }
+        if lock.place.is_first {
+            lock.acquire().await.map(Some)
+        } else {
+            lock.unlock().await.map(|()| None)
+        }
     }
 }
 
@@ -87,9 +94,15 @@ impl Lock {
 
     /// Waits until the lock is lost, or may be lost: see [`Session::lost`].
     pub async fn lost(&self) {
+        let deleted = async {
+            // The session can outlast a time without a leader, in which this call fails.
+            while self.place.deleted().await.is_err() {
+                tokio::time::sleep(BETWEEN_ATTEMPTS).await;
+            }
+        };
         tokio::select! {
             () = self.session.lost() => {}
-            Ok(()) = self.place.deleted() => {}
+            () = deleted => {}
         }
     }
 
