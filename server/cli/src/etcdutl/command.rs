@@ -103,16 +103,16 @@ pub struct Restore {
     #[arg(long, value_name = "URL", conflicts_with = "filename")]
     pub from: Option<String>,
     /// The file with the secret key, if the archive is encrypted
-    #[arg(long, value_name = "FILE", requires = "from")]
+    #[arg(long, value_name = "FILE", requires = "from", conflicts_with = "filename")]
     pub archive_keys: Option<PathBuf>,
     /// Restores the state right after this revision [default: the newest]
-    #[arg(long, value_name = "REVISION", requires = "from")]
+    #[arg(long, value_name = "REVISION", requires = "from", conflicts_with = "filename")]
     pub to_revision: Option<i64>,
     /// Restores the state at this time, such as 2026-12-24T08:00:00Z
-    #[arg(long, value_name = "TIME", requires = "from", conflicts_with = "to_revision")]
+    #[arg(long, value_name = "TIME", requires = "from", conflicts_with_all = ["filename", "to_revision"])]
     pub to_time: Option<String>,
     /// Restores this timeline of the archive [default: the newest one with the wanted moment]
-    #[arg(long, value_name = "NUMBER", requires = "from")]
+    #[arg(long, value_name = "NUMBER", requires = "from", conflicts_with = "filename")]
     pub timeline: Option<u32>,
     /// The new data directory [default: NAME.etcd]
     #[arg(long)]

@@ -66,6 +66,15 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
     }
 }
 
+/// A snapshot has one moment only. Its restore must not look like that of the wanted moment.
+#[test]
+fn the_flags_for_an_archive_are_refused_with_a_file() {
+    for flag in ["--to-time", "--to-revision", "--timeline", "--archive-keys"] {
+        let (_, sentence) = refused(&format!("snapshot restore a.db {flag} 1"));
+        assert!(sentence.contains(flag) && sentence.contains("cannot be used"), "{sentence}");
+    }
+}
+
 #[test]
 fn each_shell_has_a_script() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
