@@ -95,6 +95,10 @@ pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result
 
 /// A client of the discovery service. Its calls have no time limit.
 fn client(flags: &DiscoveryService) -> Result<Client, String> {
+    Client::new(options(flags)).map_err(|exit| exit.sentence().to_owned())
+}
+
+fn options(flags: &DiscoveryService) -> Options {
     let [cert, key, cacert] = flags.files.clone();
     let secure = Secure::new(ClientTls {
         cacert,
@@ -109,7 +113,7 @@ fn client(flags: &DiscoveryService) -> Result<Client, String> {
         false => Caller::User(flags.user.clone().into_bytes(), flags.password.clone()),
     };
     let endpoints = flags.endpoints.iter().map(|endpoint| endpoint.trim().to_owned());
-    let options = Options {
+    Options {
         endpoints: endpoints.filter(|endpoint| !endpoint.is_empty()).collect(),
         dial_timeout: flags.dial_timeout,
         keepalive: (flags.keepalive_time, flags.keepalive_timeout),
@@ -117,8 +121,7 @@ fn client(flags: &DiscoveryService) -> Result<Client, String> {
         receive_max: RECEIVE_MAX,
         secure,
         caller,
-    };
-    Client::new(options).map_err(|exit| exit.sentence().to_owned())
+    }
 }
 
 impl Registry<'_> {
@@ -243,5 +246,23 @@ impl Registry<'_> {
 
     fn prefix(&self) -> String {
         format!("{ROOT}/{}/members/", self.flags.token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Command, Config, Discovery};
+
+    #[test]
+    fn the_client_gets_the_user_and_the_authority_of_the_flags() {
+        let flags = "token=t endpoints=a:1 user=m1 password=cHc= cacert=/no/ca.crt";
+        let flags: Vec<_> = flags.split(' ').map(|flag| format!("--discovery-{flag}")).collect();
+        let Ok(Command::Run(config)) = Config::parse(&flags, &[]) else { panic!("{flags:?}") };
+        let Some(Discovery::Service(service)) = &config.discovery else { panic!("no service") };
+        let Caller::User(name, password) = options(service).caller else { panic!("no user") };
+        assert_eq!((&name[..], &password.0[..]), (&b"m1"[..], &b"cHc="[..]));
+        let error = client(service).expect_err("the authority's file is missing");
+        assert!(error.contains("--cacert /no/ca.crt"), "{error}");
     }
 }
