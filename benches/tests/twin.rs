@@ -6,23 +6,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_host::config::{Command, Config};
-use holdfast_host::start;
 use holdfast_jepsen::harness::Cluster;
 use holdfast_jepsen::twin::client::schema::Schema;
 use holdfast_jepsen::twin::recorded;
 use holdfast_jepsen::twin::script::Table;
+use holdfast_server::{Config, Member};
 
-/// Starts the only member of a cluster on a thread, which ends with the process.
-fn start(cluster: Cluster) {
-    let flags = cluster.arguments(0);
-    let Ok(Command::Run(config)) = Config::parse(&flags, &[]) else { panic!("flags: {flags:?}") };
-    std::thread::spawn(move || {
-        // The cluster owns the folder, which the member needs for as long as it runs.
-        let _cluster = cluster;
-        let ended = start::serve(&config);
-        panic!("a member ended: {ended:?}");
-    });
+/// Starts the only member of a cluster in this process. The cluster owns the member's folder.
+fn start(cluster: Cluster) -> (Member, Cluster) {
+    let config = Config::from_flags(cluster.arguments(0)).expect("the flags are valid");
+    (Member::spawn(config).expect("its ports are free"), cluster)
 }
 
 fn tables() -> Vec<PathBuf> {

@@ -53,7 +53,7 @@ impl Row {
     }
 }
 
-/// One change, as the value segments hold it.
+/// One change, as the value files hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The revision of the change.

@@ -8,9 +8,7 @@
 #[doc(hidden)]
 pub use holdfast_cli::{dispatch as program, etcdutl as util};
 #[doc(hidden)]
-pub use holdfast_host::http::{
-    client_ports as web, json_gateway as gateway, member_pages as probe,
-};
+pub use holdfast_host::http::{json_gateway as gateway, member_pages as probe};
 #[doc(hidden)]
 pub use holdfast_host::start::{join, supervisor as process, takeover};
 #[doc(hidden)]
@@ -111,7 +109,7 @@ pub mod restore {
     pub use holdfast_host::datadir::etcd_dir;
     pub use holdfast_host::restore::{Source as From, *};
     pub use holdfast_member::restore::replay::Logs;
-    pub use holdfast_member::restore::{replay as past, *};
+    pub use holdfast_member::restore::{NewState as Target, replay as past, *};
 
     pub mod site {
         pub use holdfast_member::restore::applier::Applier as Site;
@@ -127,4 +125,8 @@ pub mod spans {
         pub use holdfast_host::traces::exporter::*;
         pub use holdfast_member::telemetry::spans::{Sink, WAITING_MAX};
     }
+}
+
+pub mod web {
+    pub use holdfast_host::http::client_ports::{ClientHttp as Web, *};
 }

@@ -33,7 +33,7 @@ const EDGES: [(&str, &str); 18] = [
     ("sim/planted", ""),
     ("fuzz", "archive bolt core etcdfile host member model net sim storage"),
     ("jepsen", "core net"),
-    ("benches", "core host jepsen member net storage"),
+    ("benches", "core jepsen member net server storage"),
 ];
 
 /// Imports that close a circle between the top-level modules of a package. None may be added.

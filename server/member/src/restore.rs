@@ -142,9 +142,6 @@ pub struct NewState<'a> {
     pub bump: Option<u64>,
 }
 
-#[doc(hidden)]
-pub use NewState as Target;
-
 /// Records between two reports of progress.
 const REPORT_EACH: u64 = 4096;
 

@@ -36,9 +36,6 @@ const JSON_PER_MESSAGE: usize = 2;
 /// JSON may take a quarter of the memory for answers, in addition to it.
 const ROOM_SHARE: usize = 4;
 
-#[doc(hidden)]
-pub use ClientHttp as Web;
-
 /// The HTTP listeners of a member.
 pub struct ClientHttp {
     gate: Rc<HttpGate>,

@@ -36,7 +36,7 @@ use crate::archive::uploader::ArchiveThread;
 use crate::config::{ArchiveFlags, HttpFlags};
 use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
-use crate::http::client_ports::Web;
+use crate::http::client_ports::ClientHttp;
 use crate::http::member_pages::{HttpGate, MemberProbe, accept, bind};
 use crate::metrics::{Metrics, Sources};
 
@@ -208,7 +208,7 @@ pub(super) async fn run_until_stopped(
         let tls = tls.clone().filter(|_| is_secure(place));
         accept(runtime, (listener, tls), scraped.clone(), Arc::new(Semaphore::new(SCRAPERS_MAX)));
     }
-    let web = Web::open(&member, probe, config.http).await?;
+    let web = ClientHttp::open(&member, probe, config.http).await?;
     tokio::select! {
         biased;
         () = control.stopping() => return Ok(()),

@@ -35,7 +35,7 @@ use holdfast_core::machine;
 use holdfast_core::store::View;
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_member::identity::Hex;
-use holdfast_member::restore::{Target, begin, database, end};
+use holdfast_member::restore::{NewState, begin, database, end};
 use holdfast_member::telemetry::notation::took;
 use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
 use holdfast_storage::engine::{Engine, EngineIdentity};
@@ -119,7 +119,7 @@ fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, S
     let mut store = begin(disk.clone() as Arc<dyn Disk>, identity, at, hard_state)?;
     let members = members_of(etcd);
     let removed = &etcd.state.members_removed;
-    let target = Target { at, members: &members, removed, bump: None };
+    let target = NewState { at, members: &members, removed, bump: None };
     let mut told = Instant::now();
     let mut progress = |done: u64, total: u64| {
         if told.elapsed() >= TELL_AGAIN {

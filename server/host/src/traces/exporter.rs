@@ -58,7 +58,7 @@ impl Exporter {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let endpoint = Endpoint::from_shared(format!("http://{}", flags.address));
         let endpoint = endpoint.map_err(io::Error::other)?;
-        let courier = Courier {
+        let sender = SpanSender {
             spans,
             batch: Vec::new(),
             source: Source::new(&flags.service_name, &flags.instance_id),
@@ -67,7 +67,7 @@ impl Exporter {
             missed: None,
         };
         let run = move || {
-            runtime.block_on(courier.run(&endpoint, stopped));
+            runtime.block_on(sender.run(&endpoint, stopped));
             runtime.shutdown_timeout(LOOKUP);
         };
         Ok(Exporter { sink, _stop: stop, _thread: OwnedThread::spawn("holdfast-spans", run)? })
@@ -80,7 +80,7 @@ impl Exporter {
     }
 }
 
-struct Courier {
+struct SpanSender {
     spans: Receiver<Span>,
     batch: Vec<Span>,
     source: Source,
@@ -91,7 +91,7 @@ struct Courier {
     missed: Option<u64>,
 }
 
-impl Courier {
+impl SpanSender {
     async fn run(mut self, endpoint: &Endpoint, stopped: oneshot::Receiver<()>) {
         let stub = Stub::new(endpoint.connect_lazy());
         let work = async {
