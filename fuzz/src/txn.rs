@@ -35,9 +35,9 @@ use holdfast_core::store::View;
 use holdfast_model::{Change, Model, Verdict};
 use holdfast_net::call::Method;
 use holdfast_net::wire::{WireLimits, decode_query};
-use holdfast_sim::checker::equals_model;
-use holdfast_sim::history::OpId;
-use holdfast_sim::wire::request;
+use holdfast_sim::clients::history::OpId;
+use holdfast_sim::clients::wire::request;
+use holdfast_sim::laws::equals_model;
 use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 

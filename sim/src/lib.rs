@@ -2,34 +2,30 @@
 //!
 //! One thread runs the shipped core, log, storage engine, watch streams, peer codec and driver.
 //! Time, random numbers, network, disks and clocks are simulated, so a seed always gives the same
-//! run. Start with [`world`], which runs a seed, and [`checker`], which lists the rules that every
+//! run. Start with [`world`], which runs a seed, and [`laws`], which lists the rules that every
 //! run must keep.
 //!
 //! In a quarter of the seeds, clients use the shipped HTTP/2 transport and gRPC services, some of
 //! them with TLS, over simulated connections that can break at any byte. In the other seeds they
 //! call the edge directly.
 
-pub mod caller;
-pub mod checker;
-pub mod clock;
-pub mod disk;
-pub mod history;
+pub mod clients;
+mod cluster;
+pub mod config;
+mod context;
+pub mod faults;
+pub mod hardware;
+pub mod laws;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod nemesis;
-pub mod network;
-pub mod pair;
-pub mod pipe;
-pub mod report;
-pub mod shrink;
-pub mod swarm;
-pub mod tls;
-pub mod watchdog;
-pub mod wire;
-pub mod workload;
+mod traffic;
 pub mod world;
 
+mod old_paths;
 /// The model of etcd, with which the checkers compare answers.
 pub use holdfast_model as model;
 /// The crate `holdfast_net`. Programs that test real processes use its client stubs.
 pub use holdfast_net as net;
+
+#[doc(hidden)]
+pub use old_paths::*;

@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use holdfast_sim::checker::law_named;
-use holdfast_sim::nemesis::Mask;
-use holdfast_sim::report::Totals;
-use holdfast_sim::watchdog::watched;
+use holdfast_sim::faults::schedule::Mask;
+use holdfast_sim::laws::law_named;
+use holdfast_sim::world::report::Totals;
+use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run, run_with};
 
 /// A run allocates and frees its memory in one thread, which is faster with mimalloc than with
@@ -235,12 +235,12 @@ fn broken(seed: u64, mask: &Mask, passed: &[String]) -> Option<String> {
 }
 
 fn shrink(seed: u64, mask: Mask, passed: &[String]) -> Result<ExitCode, String> {
-    use holdfast_sim::nemesis;
-    use holdfast_sim::swarm::SeedConfig;
+    use holdfast_sim::config::SeedConfig;
+    use holdfast_sim::faults::schedule;
     let law = broken(seed, &mask, passed).ok_or("this seed breaks no law")?;
-    let schedule = nemesis::schedule(&SeedConfig::draw(seed));
+    let schedule = schedule::schedule(&SeedConfig::draw(seed));
     let still = |mask: &Mask| broken(seed, mask, passed).is_some_and(|found| found == law);
-    let shrunk = holdfast_sim::shrink::shrink_mask(schedule.len() as u32, mask, still);
+    let shrunk = holdfast_sim::faults::shrink::shrink_mask(schedule.len() as u32, mask, still);
     println!("seed {seed} still breaks {law} with these faults:");
     for fault in schedule.iter().filter(|fault| !shrunk.0.contains(&fault.ordinal)) {
         println!("  {fault}");

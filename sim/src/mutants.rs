@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_core::support::mutant;
 
-use crate::report::Report;
+use crate::world::report::Report;
 use crate::world::{RunOptions, run, run_with};
 
 mod table;

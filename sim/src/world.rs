@@ -36,52 +36,39 @@ use holdfast_core::watch::{WatchRequest, WatchResponse};
 use holdfast_member::auth::Credential;
 use holdfast_storage::disk::Token;
 
-use crate::checker::k1b_register_search::search_all;
-use crate::checker::{Checkers, Committed, Requests, Scene, Seen, Violation};
-use crate::clock::{Moment, RATE_TRUE};
-use crate::disk::SimDisk;
-use crate::history::{History, OpId};
+use crate::clients::history::{History, OpId};
+use crate::clients::workload::Client;
+use crate::clients::workload::watch::WatchClient;
+use crate::config::{RngPurpose, SeedConfig};
+use crate::faults::schedule::{Fault, FaultKind, Mask, schedule};
+use crate::hardware::clock::{Moment, RATE_TRUE};
+use crate::hardware::disk::SimDisk;
+use crate::hardware::network::{Link, Network};
+use crate::laws::kv::k1b_register_search::search_all;
+use crate::laws::{Checkers, Committed, Requests, Scene, Seen, Violation};
 use crate::model::Model;
-use crate::nemesis::{Fault, FaultKind, Mask, schedule};
-use crate::network::{Link, Network};
-use crate::report::{Counts, OPERATIONS_MIN, Report};
-use crate::swarm::{RngPurpose, SeedConfig};
-use crate::workload::Client;
-use crate::workload::watch::WatchClient;
+use report::{Counts, OPERATIONS_MIN, Report};
 
-mod agenda;
 mod archive;
-mod client;
-mod debt;
-mod doing;
-mod edges;
-mod fault;
-mod front;
-mod http2;
-mod lines;
+pub(crate) mod committed_log;
 mod liveness;
-mod loss;
-mod lost_log;
-mod member;
-mod older_copy;
-pub(crate) mod operator;
-mod peer;
+pub mod report;
 pub mod rot;
-mod served;
-mod stranger;
-mod tap;
-mod told;
 mod two_histories;
-mod watch;
+pub mod watchdog;
 
-use agenda::Agenda;
+use crate::cluster::member::Slot;
+pub(crate) use crate::cluster::member::TOKEN_TTL;
+use crate::cluster::peers;
+use crate::context::answer_hash;
+use crate::context::connection_event::ConnectionEvent;
+use crate::context::event_queue::Agenda;
+use crate::faults;
+use crate::traffic::connections::Lines;
+use crate::traffic::operator::Operator;
+use crate::traffic::watches;
 use archive::ArchiveChecks;
-use doing::ConnectionEvent;
-use lines::Lines;
 use liveness::Liveness;
-use member::Slot;
-pub(crate) use member::TOKEN_TTL;
-use operator::Operator;
 
 /// The options of a run.
 #[derive(Clone, Debug, Default)]
@@ -168,37 +155,37 @@ pub(crate) enum Phase {
 
 /// The state of a run.
 pub(crate) struct World {
-    options: RunOptions,
-    swarm: SeedConfig,
-    phase: Phase,
-    now: Moment,
-    agenda: Agenda,
-    ties: Rng,
+    pub(crate) options: RunOptions,
+    pub(crate) swarm: SeedConfig,
+    pub(crate) phase: Phase,
+    pub(crate) now: Moment,
+    pub(crate) agenda: Agenda,
+    pub(crate) ties: Rng,
     /// Draws times and choices of the simulator itself.
-    chance: Rng,
-    members: Vec<Slot>,
-    genesis: Vec<Member>,
-    network: Network,
-    client_links: Vec<Link>,
-    faults: Vec<Fault>,
+    pub(crate) chance: Rng,
+    pub(crate) members: Vec<Slot>,
+    pub(crate) genesis: Vec<Member>,
+    pub(crate) network: Network,
+    pub(crate) client_links: Vec<Link>,
+    pub(crate) faults: Vec<Fault>,
     /// The lowest rate that any clock will have in this run.
-    slowest: u64,
-    active: BTreeMap<usize, fault::Active>,
-    clients: Vec<Client>,
-    watchers: Vec<WatchClient>,
-    operator: Operator,
-    streams: Vec<watch::StreamState>,
-    lines: Lines,
-    history: History,
-    model: Model,
-    log: Vec<Committed>,
-    requests: Requests,
-    checkers: Checkers,
-    liveness: Liveness,
-    shelf: ArchiveChecks,
-    counts: Counts,
-    trace: u64,
-    violation: Option<Violation>,
+    pub(crate) slowest: u64,
+    pub(crate) active: BTreeMap<usize, faults::Active>,
+    pub(crate) clients: Vec<Client>,
+    pub(crate) watchers: Vec<WatchClient>,
+    pub(crate) operator: Operator,
+    pub(crate) streams: Vec<watches::StreamState>,
+    pub(crate) lines: Lines,
+    pub(crate) history: History,
+    pub(crate) model: Model,
+    pub(crate) log: Vec<Committed>,
+    pub(crate) requests: Requests,
+    pub(crate) checkers: Checkers,
+    pub(crate) liveness: Liveness,
+    pub(crate) shelf: ArchiveChecks,
+    pub(crate) counts: Counts,
+    pub(crate) trace: u64,
+    pub(crate) violation: Option<Violation>,
 }
 
 /// Runs a seed, in a new thread, because another run may have changed thread-local variables.
@@ -227,13 +214,13 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
 }
 
 impl World {
-    fn new(options: RunOptions) -> World {
+    pub(crate) fn new(options: RunOptions) -> World {
         let swarm = SeedConfig::draw(options.seed);
         let faults = schedule(&swarm);
         World::of(options, swarm, faults)
     }
 
-    fn of(options: RunOptions, swarm: SeedConfig, faults: Vec<Fault>) -> World {
+    pub(crate) fn of(options: RunOptions, swarm: SeedConfig, faults: Vec<Fault>) -> World {
         let seed = options.seed;
         let disks = RngPurpose::Disks.rng(seed);
         let clocks = RngPurpose::Clocks.rng(seed).fork(1);
@@ -273,7 +260,7 @@ impl World {
             clients: (0..swarm.work.clients).map(|n| Client::new(&swarm, n)).collect(),
             watchers: (0..swarm.work.watchers).map(|n| WatchClient::new(&swarm, n)).collect(),
             operator: Operator::new(RngPurpose::Membership.rng(seed).fork(1)),
-            streams: vec![watch::StreamState::default(); swarm.work.watchers],
+            streams: vec![watches::StreamState::default(); swarm.work.watchers],
             lines: Lines::new(seed),
             history: History::default(),
             log: Vec::new(),
@@ -289,7 +276,7 @@ impl World {
         }
     }
 
-    fn run(mut self) -> Report {
+    pub(crate) fn run(mut self) -> Report {
         self.prepare();
         while self.phase != Phase::Over && self.violation.is_none() {
             let Some((when, happening)) = self.agenda.pop() else { break };
@@ -309,7 +296,7 @@ impl World {
         report
     }
 
-    fn prepare(&mut self) {
+    pub(crate) fn prepare(&mut self) {
         for member in 0..self.members.len() {
             if member < self.swarm.members {
                 let delay = Duration::from_micros(self.chance.below(300_000));
@@ -343,7 +330,7 @@ impl World {
         self.after(self.swarm.chaos, Happening::Phase(Phase::Heal));
     }
 
-    fn handle(&mut self, happening: Happening) {
+    pub(crate) fn handle(&mut self, happening: Happening) {
         self.note(&happening);
         match happening {
             Happening::Turn { member, ticket } => self.turn(member, ticket),
@@ -386,19 +373,19 @@ impl World {
         }
     }
 
-    fn at(&mut self, when: Moment, happening: impl Into<Happening>) {
+    pub(crate) fn at(&mut self, when: Moment, happening: impl Into<Happening>) {
         if when == Moment::NEVER {
             return;
         }
         self.agenda.insert(when.max(self.now), self.ties.next(), happening.into());
     }
 
-    fn after(&mut self, delay: Duration, happening: impl Into<Happening>) {
+    pub(crate) fn after(&mut self, delay: Duration, happening: impl Into<Happening>) {
         self.at(self.now.after(delay), happening);
     }
 
     /// Adds an event to the trace.
-    fn note(&mut self, happening: &Happening) {
+    pub(crate) fn note(&mut self, happening: &Happening) {
         let (kind, a, b) = happening.key();
         for number in [self.now.0, kind, a, b] {
             self.trace_number(number);
@@ -409,28 +396,28 @@ impl World {
     }
 
     /// Adds a number to the trace.
-    fn trace_number(&mut self, number: u64) {
+    pub(crate) fn trace_number(&mut self, number: u64) {
         self.trace = (self.trace ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
     }
 
     /// Prints a line, if the options ask for it.
-    fn say(&self, line: impl FnOnce() -> String) {
+    pub(crate) fn say(&self, line: impl FnOnce() -> String) {
         if self.options.verbose {
             println!("{} {}", self.now, line());
         }
     }
 
     /// Shows an event to the checkers.
-    fn see(&mut self, seen: &Seen<'_>) {
+    pub(crate) fn see(&mut self, seen: &Seen<'_>) {
         self.show(seen, false);
     }
 
     /// Shows the checkers an event from before this run.
-    fn see_past(&mut self, seen: &Seen<'_>) {
+    pub(crate) fn see_past(&mut self, seen: &Seen<'_>) {
         self.show(seen, true);
     }
 
-    fn show(&mut self, seen: &Seen<'_>, is_past: bool) {
+    pub(crate) fn show(&mut self, seen: &Seen<'_>, is_past: bool) {
         let scene = Scene {
             now: self.now,
             swarm: &self.swarm,
@@ -448,7 +435,7 @@ impl World {
     }
 
     /// Reports a violation that the simulator itself has detected.
-    fn broke(&mut self, checker: &'static str, what: impl Into<String>) {
+    pub(crate) fn broke(&mut self, checker: &'static str, what: impl Into<String>) {
         if self.checkers.listens_to(checker) {
             let violation = Violation { checker, at: self.now, what: what.into() };
             match self.options.all {
@@ -458,7 +445,7 @@ impl World {
         }
     }
 
-    fn enter(&mut self, phase: Phase) {
+    pub(crate) fn enter(&mut self, phase: Phase) {
         let few = (self.history.completed() as u64) < OPERATIONS_MIN;
         let early = few || self.liveness.owes_a_write();
         if phase == Phase::Settle && early && self.now < Moment(0).after(self.swarm.chaos * 2) {
@@ -495,7 +482,7 @@ impl World {
         }
     }
 
-    fn search_registers(&mut self) {
+    pub(crate) fn search_registers(&mut self) {
         let found = search_all(&self.history);
         if let Ok(searched) = &found {
             self.counts.windows = searched.windows;
@@ -504,7 +491,7 @@ impl World {
         self.see(&Seen::Searched { found: &found });
     }
 
-    fn finish(mut self) -> Report {
+    pub(crate) fn finish(mut self) -> Report {
         self.counts.operations = self.history.completed() as u64;
         self.counts.simulated = self.now.since(Moment(0));
         self.counts.revisions = self.model.revision().0 as u64;
@@ -525,18 +512,18 @@ impl World {
 }
 
 /// The duration of the phase `Settle`. No lease lives longer, even on the slowest clock.
-const SETTLE: Duration = Duration::from_secs(16);
+pub(crate) const SETTLE: Duration = Duration::from_secs(16);
 
 /// A snapshot in many small chunks may take longer than [`SETTLE`]. So that phase continues while
 /// the last chunk is not older than this. The same holds for the events of a slow watcher, and for
 /// an archive that catches up.
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
+pub(crate) const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The most time by which snapshots extend that phase.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const SNAPSHOT_MAX: Duration = Duration::from_secs(60);
 
 /// The lowest rate of any clock, including clocks that a fault changes.
-fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
+pub(crate) fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
     let of_faults = faults.iter().filter_map(|fault| match fault.kind {
         FaultKind::Drift { rate, .. } | FaultKind::StaleLeader { rate, .. } => Some(rate),
         _ => None,
@@ -545,7 +532,7 @@ fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
 }
 
 /// The cluster id of all runs.
-const CLUSTER: ClusterId = ClusterId(0x0c1a_57e5);
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x0c1a_57e5);
 
 /// The id of the member with the index `place`.
 pub(crate) fn member_id(place: usize) -> MemberId {
@@ -553,18 +540,18 @@ pub(crate) fn member_id(place: usize) -> MemberId {
 }
 
 /// The index of the member with this id. The markers of histories are no members.
-fn place_of(id: MemberId) -> Option<usize> {
+pub(crate) fn place_of(id: MemberId) -> Option<usize> {
     id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
 }
 
 /// The position of an entry in [`World::log`].
-fn log_place(index: Index) -> Option<usize> {
+pub(crate) fn log_place(index: Index) -> Option<usize> {
     index.0.checked_sub(1).map(|place| place as usize)
 }
 
 impl Happening {
     /// The numbers that represent the event in the trace.
-    fn key(&self) -> (u64, u64, u64) {
+    pub(crate) fn key(&self) -> (u64, u64, u64) {
         let pair = |a: usize, b: usize| (a as u64) << 32 | b as u64;
         match self {
             Happening::Turn { member, ticket } => (1, *member as u64, *ticket),
@@ -582,14 +569,16 @@ impl Happening {
             Happening::End(fault) => (10, *fault as u64, 0),
             Happening::Flap { fault, on } => (11, *fault as u64, u64::from(*on)),
             Happening::Ask { op, .. } => (12, op.0 as u64, 0),
-            Happening::Answer { op, answered, .. } => (13, op.0 as u64, told::of_answer(answered)),
+            Happening::Answer { op, answered, .. } => {
+                (13, op.0 as u64, answer_hash::of_answer(answered))
+            }
             Happening::Think { client } => (14, *client as u64, 0),
             Happening::Patience { op } => (15, op.0 as u64, 0),
             Happening::WatchAsk { client, stream, requests, .. } => {
                 (16, pair(*client, requests.len()), *stream)
             }
             Happening::WatchTell { client, response, .. } => {
-                (17, *client as u64, told::of_response(response))
+                (17, *client as u64, answer_hash::of_response(response))
             }
             Happening::WatchBroken { client, stream } => (18, *client as u64, *stream),
             Happening::WatchAct { client } => (19, *client as u64, 0),
@@ -600,10 +589,10 @@ impl Happening {
         }
     }
 
-    fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         match self {
             Happening::Arrive { from, to, frame, .. } => {
-                format!("m{from} → m{to}: {}", peer::describe(frame))
+                format!("m{from} → m{to}: {}", peers::describe(frame))
             }
             Happening::Line(doing) => doing.line(),
             other => format!("{other:?}"),

@@ -6,7 +6,7 @@ use holdfast_core::id::{ClusterId, MemberId, Position};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Batch, Mark};
 use holdfast_core::support::rng::Rng;
-use holdfast_sim::disk::{Latency, Overwrites, SECTOR, SimDisk};
+use holdfast_sim::hardware::disk::{Latency, Overwrites, SECTOR, SimDisk};
 use holdfast_storage::disk::{
     BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom, Owner, Token, conformance,
 };

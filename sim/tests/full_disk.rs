@@ -24,7 +24,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
-use holdfast_sim::disk::{Latency, Overwrites, SimDisk};
+use holdfast_sim::hardware::disk::{Latency, Overwrites, SimDisk};
 use holdfast_storage::disk::{Disk, DiskOp, FileName};
 use holdfast_storage::engine::EngineOptions;
 use holdfast_storage::wal::WalOptions;

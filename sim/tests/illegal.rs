@@ -1,14 +1,15 @@
 //! Tests that the searches for illegal histories find them, in the files of `tests/illegal/`.
 //!
-//! Each file describes in its first line what is wrong. The files in the folder itself are
+//! Each file describes in its first line what is wrong. The files in `register/` are
 //! histories of a register that no real register could have. Those in `lock/` are histories of a
 //! lock, and are legal except for their last line. So are those in the folders that are named after
-//! laws, which `src/checker/script.rs` tests.
+//! laws, which `src/laws/script.rs` tests.
 
 use std::path::{Path, PathBuf};
 
-use holdfast_sim::history::lock::{self, Lock};
-use holdfast_sim::history::register::{Action, Verdict, parse, search};
+use holdfast_sim::clients::history::lock;
+use holdfast_sim::clients::history::lock::Lock;
+use holdfast_sim::clients::history::register::{Action, Verdict, parse, search};
 
 /// The files of a folder, with their contents.
 fn histories(folder: &str) -> Vec<(PathBuf, String)> {
@@ -26,7 +27,7 @@ fn histories(folder: &str) -> Vec<(PathBuf, String)> {
 #[test]
 fn every_committed_illegal_history_is_rejected() {
     let mut rejected = 0;
-    for (path, text) in histories("tests/illegal") {
+    for (path, text) in histories("tests/illegal/register") {
         let accesses = parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let verdict = search(&accesses);
         let illegal = matches!(verdict, Verdict::Illegal(_));
@@ -80,7 +81,7 @@ fn histories_of_a_real_register_are_legal() {
             let invoked = 1_000 + 10 * n - rng.below(40);
             let returned = Some(1_000 + 10 * n + rng.below(40));
             let client = n % 8;
-            accesses.push(holdfast_sim::history::register::Access {
+            accesses.push(holdfast_sim::clients::history::register::Access {
                 client,
                 action,
                 invoked,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, Term};
 use holdfast_core::support::rng::Rng;
-use holdfast_sim::disk::{Latency, SimDisk};
+use holdfast_sim::hardware::disk::{Latency, SimDisk};
 use holdfast_storage::disk::{Disk, DiskOp, Token};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 

@@ -11,8 +11,8 @@
 use std::sync::Mutex;
 
 use holdfast_core::support::mutant;
+use holdfast_sim::config::SeedConfig;
 use holdfast_sim::mutants::{MUTANTS, Mutant, SEEDS_MAX};
-use holdfast_sim::swarm::SeedConfig;
 use holdfast_sim::world::{RunOptions, run_with};
 
 const OTHER_TEST: &str = "a_mutant_that_changes_answers_changes_the_trace";

@@ -6,9 +6,9 @@ use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_sim::report::{Race, Report, Totals};
-use holdfast_sim::swarm::SeedConfig;
-use holdfast_sim::watchdog::watched;
+use holdfast_sim::config::SeedConfig;
+use holdfast_sim::world::report::{Race, Report, Totals};
+use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
 
 /// The number of seeds without `SIM_SEEDS`.

@@ -44,20 +44,20 @@ use holdfast_member::restore::replay::{Logs, Until};
 use holdfast_member::restore::{check, copy, take_base};
 use holdfast_storage::snapshot::Snapshot;
 
-use super::member::Life;
 use super::{CLUSTER, Phase, World, log_place};
-use crate::checker::{Committed, Seen, equals_model};
-use crate::clock::Moment;
+use crate::cluster::member::Life;
+use crate::config::{SeedConfig, WorkMix};
+use crate::faults::schedule::schedule;
+use crate::hardware::clock::Moment;
+use crate::laws::{Committed, Seen, equals_model};
 use crate::model::Model;
-use crate::nemesis::schedule;
-use crate::swarm::{SeedConfig, WorkMix};
 
+mod client_view;
 mod gaps;
-mod truth;
-mod wall;
+mod wall_clocks;
 
 use gaps::Losses;
-use wall::WallClocks;
+use wall_clocks::WallClocks;
 
 /// Small objects and short pauses, so that a short run has many objects.
 const PACE: Pace = Pace {
@@ -84,7 +84,7 @@ const LAG_MAX: Duration = Duration::from_secs(3);
 const MOMENTS: u64 = 5;
 
 /// The simulated object store, and the data that its checks need.
-pub(super) struct ArchiveChecks {
+pub(crate) struct ArchiveChecks {
     place: Rc<RefCell<Place>>,
     /// The state with which a restored cluster began.
     origin: Option<Model>,
@@ -102,7 +102,7 @@ pub(super) struct ArchiveChecks {
 
 impl ArchiveChecks {
     /// For a run whose faults end after `chaos`.
-    pub(super) fn new(rng: Rng, chaos: Duration) -> ArchiveChecks {
+    pub(crate) fn new(rng: Rng, chaos: Duration) -> ArchiveChecks {
         let clocks = WallClocks::new(rng.fork(11), chaos);
         let losses = Losses::new(rng.fork(12));
         let place = Place {
@@ -147,12 +147,12 @@ impl ArchiveChecks {
     }
 
     /// Whether the cluster was restored from an archive.
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.origin.is_some()
     }
 
     /// Whether the last second has brought more pieces of the log than one writer makes with pauses.
-    pub(super) fn is_written_without_pauses(&self, now: Moment) -> bool {
+    pub(crate) fn is_written_without_pauses(&self, now: Moment) -> bool {
         let (place, now) = (self.place.borrow(), self.clocks.at(now));
         let objects = place.objects.values().map(|(object, _)| object);
         let objects = objects.chain(&place.expired);
@@ -162,12 +162,12 @@ impl ArchiveChecks {
     }
 
     /// Keeps the time of the next entry of the log, if it has one.
-    pub(super) fn remember_time(&mut self, time: Option<u64>) {
+    pub(crate) fn remember_time(&mut self, time: Option<u64>) {
         self.entry_times.extend(time.map(Time));
     }
 
     /// Keeps a command of the log for the checks.
-    pub(super) fn remember(&mut self, at: Index, command: &Command) {
+    pub(crate) fn remember(&mut self, at: Index, command: &Command) {
         self.commands.push((at, command.clone()));
     }
 }
@@ -383,7 +383,7 @@ impl Drop for SimDepot {
 
 impl World {
     /// Connects a starting member to the archive.
-    pub(super) fn archive_of(&self, member: usize, state: &Snapshot) -> Option<Archive> {
+    pub(crate) fn archive_of(&self, member: usize, state: &Snapshot) -> Option<Archive> {
         self.swarm.archives.then(|| {
             let depot = SimDepot { member, place: self.shelf.place.clone(), orders: Vec::new() };
             let retention = Retention { age: Some(KEPT_MS), bytes: None };
@@ -394,13 +394,13 @@ impl World {
     }
 
     /// A member's wall clock. Only seeds with an archive have wall clocks.
-    pub(super) fn wall_clock(&self, member: usize) -> Option<Time> {
+    pub(crate) fn wall_clock(&self, member: usize) -> Option<Time> {
         self.swarm.archives.then(|| self.shelf.clocks.of_member(member, self.now))
     }
 
     /// Lets a member's archiver work after a turn. Returns when it needs the next turn: once by the
     /// member's clock, once by the time of the run.
-    pub(super) fn tend_archive(
+    pub(crate) fn tend_archive(
         &mut self,
         member: usize,
         life: &mut Life,
@@ -414,7 +414,7 @@ impl World {
             place.is_calm = self.phase >= Phase::Heal;
             place.printed = self.options.verbose.then(Vec::new);
             let copied = self.shelf.copies.last().map_or(Moment(0), |(made, _)| *made);
-            if self.now.since(copied) >= truth::COPY_PAUSE {
+            if self.now.since(copied) >= client_view::COPY_PAUSE {
                 self.shelf.copies.push((self.now, place.objects.clone()));
             }
         }
@@ -431,8 +431,8 @@ impl World {
         (deadline, self.shelf.place.borrow().due)
     }
 
-    /// Checks the laws B1 to B5 ([`crate::checker`]).
-    pub(super) fn check_archive(&mut self) {
+    /// Checks the laws B1 to B5 ([`crate::laws`]).
+    pub(crate) fn check_archive(&mut self) {
         if !self.swarm.archives {
             return;
         }
@@ -538,7 +538,7 @@ impl World {
 
     /// Restores a moment into a new cluster, which gets a short run of its own. Its model knows the
     /// past commands. `None` if the archive has no snapshot.
-    pub(super) fn restored_cluster(&self) -> Option<World> {
+    pub(crate) fn restored_cluster(&self) -> Option<World> {
         let objects = self.shelf.place.borrow().objects.clone();
         let mut rng = self.shelf.place.borrow().rng.fork(9);
         let catalog = catalog(&objects);

@@ -18,17 +18,17 @@ use holdfast_core::id::Term;
 use holdfast_core::machine;
 use holdfast_core::node::fact::Fact;
 
-use super::debt::PROMPT;
-use super::member::{Life, Slot};
 use super::{Happening, Phase, SETTLE, SNAPSHOT_MAX, SNAPSHOT_PAUSE, World, member_id, place_of};
-use crate::clock::{Moment, RATE_TRUE};
+use crate::cluster::member::{Life, Slot};
+use crate::cluster::open_requests::PROMPT;
+use crate::hardware::clock::{Moment, RATE_TRUE};
 
 /// The most progress requests that may be open at the end. A client sends one every second.
 const UNHEARD_MAX: u32 = 4;
 
 /// The times at which the cluster recovered.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Liveness {
+pub(crate) struct Liveness {
     healed: Option<Moment>,
     /// The arrival of the last chunk of a snapshot. A majority may need snapshots before it can
     /// commit a write.
@@ -38,20 +38,20 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn healed(&mut self, now: Moment) {
+    pub(crate) fn healed(&mut self, now: Moment) {
         self.healed = Some(now);
     }
 
-    pub(super) fn brought(&mut self, now: Moment) {
+    pub(crate) fn brought(&mut self, now: Moment) {
         self.brought = Some(now);
     }
 
     /// Whether no write has succeeded since the end of the faults.
-    pub(super) fn owes_a_write(&self) -> bool {
+    pub(crate) fn owes_a_write(&self) -> bool {
         self.healed.is_some() && self.write.is_none()
     }
 
-    pub(super) fn answered(&mut self, now: Moment, write: bool) {
+    pub(crate) fn answered(&mut self, now: Moment, write: bool) {
         if write && self.healed.is_some() && self.leader.is_some() {
             self.write.get_or_insert(now);
         }
@@ -60,14 +60,14 @@ impl Liveness {
 
 impl World {
     /// Whether a member is still receiving a snapshot.
-    pub(super) fn brings_snapshot(&self) -> bool {
+    pub(crate) fn brings_snapshot(&self) -> bool {
         self.is_recent(self.liveness.brought)
     }
 
     /// Whether a watching client is behind for a reason of its own. A connection with a small
     /// window can need longer than [`SETTLE`] for a long history. A client that picks members at
     /// random can pick a learner again and again.
-    pub(super) fn awaits_watcher(&self) -> bool {
+    pub(crate) fn awaits_watcher(&self) -> bool {
         (0..self.watchers.len()).filter(|client| !self.is_deaf(*client)).any(|client| {
             let life = self.members[self.watchers[client].member].life.as_ref();
             let refused = life.is_some_and(|life| life.is_learner()).then_some(self.now);
@@ -78,7 +78,7 @@ impl World {
 
     /// Whether the archive is catching up without pauses. Simulated objects are small, so a backlog
     /// of large values can take longer than [`SETTLE`].
-    pub(super) fn fills_archive(&self) -> bool {
+    pub(crate) fn fills_archive(&self) -> bool {
         self.is_recent(self.shelf.is_written_without_pauses(self.now).then_some(self.now))
     }
 
@@ -90,7 +90,7 @@ impl World {
     }
 
     /// Checks V1 and V2.
-    pub(super) fn probe(&mut self) {
+    pub(crate) fn probe(&mut self) {
         if self.agrees_on_leader() {
             self.liveness.leader.get_or_insert(self.now);
         }
@@ -145,7 +145,7 @@ impl World {
     /// V1: a member that is told to campaign does so before its turn ends, unless one of the
     /// reasons below excuses it. Otherwise each transfer of the leadership would take an election
     /// timeout.
-    pub(super) fn check_order(
+    pub(crate) fn check_order(
         &mut self,
         member: usize,
         (life, term): (&Life, Term),
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Checks V2 to V5 at the end of the run.
-    pub(super) fn final_checks(&mut self) {
+    pub(crate) fn final_checks(&mut self) {
         if self.liveness.write.is_none() {
             self.broke("V2", "no write was answered after healing");
         }
@@ -221,9 +221,9 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::SeedConfig;
+    use crate::hardware::network::Quality;
     use crate::model::Model;
-    use crate::network::Quality;
-    use crate::swarm::SeedConfig;
     use crate::world::RunOptions;
 
     #[test]

@@ -31,12 +31,12 @@ use holdfast_member::edge::{CallQuery, Edge, HashChecks};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
-use super::member::OWN;
 use super::{RunOptions, World, member_id};
-use crate::clock::RATE_TRUE;
-use crate::disk::{Latency, SimDisk};
-use crate::network::Quality;
-use crate::swarm::{SeedConfig, WorkMix};
+use crate::cluster::member::OWN;
+use crate::config::{SeedConfig, WorkMix};
+use crate::hardware::clock::RATE_TRUE;
+use crate::hardware::disk::{Latency, SimDisk};
+use crate::hardware::network::Quality;
 
 /// The result of the test.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ pub fn compared_at_start(seed: u64) -> [Result<(), String>; 2] {
 }
 
 /// The settings of a seed, without clients and with good links and clocks.
-pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
+pub(crate) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
     let (drawn, places) = (SeedConfig::draw(seed), members + spares);
     SeedConfig {
         members,
@@ -154,7 +154,7 @@ impl World {
     }
 
     /// Calls `ask` with the first edge of a member.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         member: Option<usize>,
         ask: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>),

@@ -28,15 +28,15 @@ use holdfast_core::store::{Store, View};
 use holdfast_core::{machine, node};
 use holdfast_member::restore::{NewState, copy};
 
-use super::member::OWN;
 use super::rot::quiet;
 use super::{RunOptions, World, member_id};
-use crate::disk::SimDisk;
-use crate::nemesis::Direction;
-use crate::report::Report;
+use crate::cluster::member::OWN;
+use crate::faults::schedule::Direction;
+use crate::hardware::disk::SimDisk;
+use crate::world::report::Report;
 
 /// The laws that only these runs check.
-pub(super) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
+pub(crate) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
 
 /// `Err` says how the law was broken.
 type Kept = Result<(), String>;
@@ -61,7 +61,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 const DOWN: Duration = Duration::from_secs(100_000);
 
 /// Runs the fault of a seed, if it has one, and adds the result to its report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+pub(crate) fn follow(options: &RunOptions, report: &mut Report) {
     let (seed, variant) = (options.seed, options.seed / 6);
     let (law, members, spares) = match seed % 6 {
         0 => ("R20", 1, 3),

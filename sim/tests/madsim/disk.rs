@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_member::driver_loop::DiskQueue;
-use holdfast_sim::disk::SimDisk;
+use holdfast_sim::hardware::disk::SimDisk;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use tokio::sync::Notify;
 

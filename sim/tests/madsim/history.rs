@@ -22,8 +22,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_net::proto::etcdserverpb::{RangeResponse, WatchResponse};
-use holdfast_net::proto::mvccpb::{Event, KeyValue, event::EventType};
-use holdfast_sim::clock::{Moment, RATE_TRUE};
+use holdfast_net::proto::mvccpb::event::EventType;
+use holdfast_net::proto::mvccpb::{Event, KeyValue};
+use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 
 /// The key-value pairs of a state, by key.
 pub type State = BTreeMap<Bytes, KeyValue>;

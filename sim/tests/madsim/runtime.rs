@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 use holdfast_net::runtime::Runtime;
-use holdfast_sim::clock::{Clock, Moment};
+use holdfast_sim::hardware::clock::{Clock, Moment};
 use madsim::net::{TcpListener, TcpStream};
 use madsim::time::TimeHandle;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::time::Instant;
-use holdfast_sim::clock::Moment;
+use holdfast_sim::hardware::clock::Moment;
 
 use crate::history::History;
 use crate::runtime::truth;

@@ -14,7 +14,7 @@ use holdfast_net::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RequestOp, TxnRequest, TxnResponse, request_op,
 };
-use holdfast_sim::clock::{Clock, RATE_TRUE};
+use holdfast_sim::hardware::clock::{Clock, RATE_TRUE};
 use madsim::runtime::Handle;
 
 use crate::client::{Channel, Status};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use holdfast_core::support::rng::Rng;
 use holdfast_net::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use holdfast_net::proto::mvccpb::KeyValue;
-use holdfast_sim::clock::{Moment, RATE_TRUE};
+use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 use madsim::Config;
 use madsim::runtime::Runtime;
 

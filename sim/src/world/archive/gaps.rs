@@ -1,7 +1,7 @@
 //! Decides from the faults of a run whether its archive may have a gap, and empties the archive in
 //! some runs.
 //!
-//! Laws, as [`crate::checker`] lists them:
+//! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
 //!    A member loses its log by a snapshot from the leader, by a full disk, or by the small limit
 //!    that some seeds set.
@@ -21,7 +21,7 @@ use holdfast_core::id::{Index, Term};
 use holdfast_core::support::rng::Rng;
 
 use super::{Life, PACE, Phase, World};
-use crate::clock::Moment;
+use crate::hardware::clock::Moment;
 use crate::world::member_id;
 
 /// The limit for the log that is kept for the archive, in some seeds. Outages exceed it.

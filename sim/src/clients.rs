@@ -1,0 +1,13 @@
+//! The simulated clients: what they send, how they encode it, and what they have learnt.
+//!
+//! [`wire`] and [`http2`] share no code with the server, so that a mistake of the server's encoding
+//! cannot cancel itself out.
+//!
+//! Leaves out the way of a request to a member and back (`traffic.rs`).
+
+pub mod history;
+pub mod http2;
+pub mod pair;
+pub mod tls;
+pub mod wire;
+pub mod workload;

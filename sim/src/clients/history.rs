@@ -1,0 +1,129 @@
+//! The requests of all clients in a run, each with its time and outcome.
+//!
+//! Leaves out watch streams, which have a history of their own ([`crate::clients::workload::watch`]).
+//!
+//! Laws:
+//!  1. The outcome of a record is set once.
+//!  2. An outcome is `Unknown` if the client cannot know whether its request took effect. It is
+//!     `Rejected` only if the refusal proves that the request had no effect.
+
+use holdfast_core::api::query::{Answer, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::Revision;
+
+use crate::hardware::clock::Moment;
+
+pub mod lock;
+pub mod register;
+
+/// The number of a request in its run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpId(pub usize);
+
+/// What a client knows about the result of its request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Nothing yet.
+    Pending,
+    /// The request succeeded, with this answer.
+    Answered(Answer),
+    /// A refusal that proves that nothing was changed.
+    Rejected(Rejection),
+    /// There was no answer, or only an error that leaves the result open.
+    Unknown,
+}
+
+/// One request, with its outcome.
+#[derive(Clone, Debug)]
+pub struct Record {
+    /// The client.
+    pub client: usize,
+    /// The member that got the request.
+    pub member: usize,
+    /// The user whose token came with it.
+    pub user: Option<String>,
+    /// The login that gave that token.
+    pub login: Option<OpId>,
+    /// The request itself.
+    pub query: Query,
+    /// Whether it is a call that the member carries out with several requests
+    /// ([`crate::clients::wire::multi_step`]).
+    pub multi_step: bool,
+    /// The time at which the client sent it.
+    pub invoked: Moment,
+    /// The time at which the client got the outcome.
+    pub returned: Option<Moment>,
+    /// The outcome.
+    pub outcome: Outcome,
+    /// The highest revision that any client knew when this was sent.
+    pub floor: Revision,
+    /// The number of commands that any member had applied when this was sent.
+    pub steps_before: usize,
+    /// The run of the member that sent the answer. The member may have restarted before the answer
+    /// arrives.
+    pub run: u64,
+}
+
+/// All requests of a run.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    records: Vec<Record>,
+    floor: Revision,
+}
+
+impl History {
+    /// Adds a request that a client sends.
+    pub fn invoke(&mut self, record: Record) -> OpId {
+        self.records.push(Record { floor: self.floor, ..record });
+        OpId(self.records.len() - 1)
+    }
+
+    /// Sets the outcome of a request.
+    pub fn complete(&mut self, id: OpId, now: Moment, run: u64, outcome: Outcome) {
+        let record = &mut self.records[id.0];
+        assert_eq!(record.outcome, Outcome::Pending, "request {} has one outcome", id.0);
+        record.returned = Some(now);
+        record.run = run;
+        record.outcome = outcome;
+    }
+
+    /// Notes that a client knows a revision. Later linearizable requests must not get an older one.
+    pub fn raise_floor(&mut self, revision: Revision) {
+        self.floor = self.floor.max(revision);
+    }
+
+    /// One request.
+    pub fn record(&self, id: OpId) -> &Record {
+        &self.records[id.0]
+    }
+
+    /// All requests, in the order in which they were sent.
+    pub fn records(&self) -> &[Record] {
+        &self.records
+    }
+
+    /// The number of requests that succeeded.
+    pub fn completed(&self) -> usize {
+        let answered = |record: &&Record| matches!(record.outcome, Outcome::Answered(_));
+        self.records.iter().filter(answered).count()
+    }
+}
+
+/// The outcome of a refused request.
+pub fn outcome_of_rejection(rejection: Rejection) -> Outcome {
+    match rejection {
+        Rejection::Timeout
+        | Rejection::TimeoutLeaderFail
+        | Rejection::TimeoutConnectionLost
+        | Rejection::TimeoutWaitAppliedIndex
+        | Rejection::LeaderChanged
+        | Rejection::NoLeader
+        | Rejection::NotLeader
+        | Rejection::NotPrimaryLessor
+        | Rejection::NoSpace
+        | Rejection::TooManyRequests
+        | Rejection::NoAnswerMemory
+        | Rejection::Stopped => Outcome::Unknown,
+        _ => Outcome::Rejected(rejection),
+    }
+}

@@ -1,0 +1,352 @@
+//! Runs the edges of a member.
+//!
+//! The first edge has its turns together with the driver. The others have later turns behind the
+//! shipped router, as if they had threads of their own.
+//!
+//! Threads meet only at a mailbox, so the order of their accesses to mailboxes is all that a
+//! scheduler can change. In some turns of the driver, the other edges run between any two accesses
+//! of the router ([`Interleaving`]). In some turns of an edge, the driver runs between the edge's
+//! look into its mailbox and its going to sleep.
+//!
+//! [`super::endpoint`] contains the edge itself.
+//!
+//! Worked example: in its turn, the driver answers a request of edge 1, and wakes this edge. 800 µs
+//! later edge 1 has a turn. It finds the answer in its mailbox, and the published states of three
+//! more turns.
+
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_core::id::{Index, Term};
+use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
+use holdfast_core::time::Instant;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::Edge;
+use holdfast_member::router::{
+    Mailbox, MailboxAccess, MailboxBounds, MailboxContent, Router, SharedMailbox, least_loaded,
+};
+use holdfast_storage::disk::FileName;
+
+use super::endpoint::Front;
+use super::member::{Life, OWN, text_of};
+use crate::clients::history::OpId;
+use crate::hardware::clock::Moment;
+use crate::laws::Seen;
+use crate::world::World;
+
+/// The percentage of turns that are interleaved with the steps of other threads.
+const INTERLEAVED: u64 = 20;
+
+/// The shortest time between two turns of an edge.
+const TURN: Duration = Duration::from_micros(20);
+
+/// The longest time for which an edge is delayed just before it goes to sleep.
+const PREEMPTION: Duration = Duration::from_micros(200);
+
+/// The mailbox of an edge that is not on the driver's thread.
+pub(crate) struct SimMailbox {
+    shared: SharedMailbox,
+    rung: Cell<bool>,
+}
+
+impl SimMailbox {
+    pub(crate) fn new(bounds: MailboxBounds) -> Rc<SimMailbox> {
+        Rc::new(SimMailbox { shared: SharedMailbox::new(bounds), rung: Cell::new(false) })
+    }
+
+    /// Delivers the content of the mailbox to the edge. Returns whether there was any.
+    pub(crate) fn take_up(&self, now: Instant, edge: &mut Edge) -> bool {
+        let mut taken = MailboxContent::default();
+        let has_taken = self.shared.take(&mut taken);
+        taken.deliver(now, edge);
+        has_taken
+    }
+}
+
+/// The router's access to a mailbox, around which the other threads may run.
+struct Access {
+    mailbox: Rc<SimMailbox>,
+    interleaving: Rc<RefCell<Option<Interleaving>>>,
+}
+
+impl MailboxAccess for Access {
+    fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool) {
+        let run_others = || self.interleaving.borrow_mut().iter_mut().for_each(Interleaving::run);
+        run_others();
+        let wakes = self.mailbox.shared.with(fill);
+        run_others();
+        if wakes {
+            self.mailbox.rung.set(true);
+        }
+    }
+}
+
+/// The other edges, while they run between the steps of the router.
+struct Interleaving {
+    further: Vec<Further>,
+    rng: Rng,
+    now: Instant,
+    /// What the edges would have served, in the order of time.
+    looks: Vec<Look>,
+}
+
+/// The last entry of the state, and the term, with which an edge would answer a request now.
+struct Look {
+    edge: usize,
+    applied: Index,
+    term: Term,
+}
+
+impl Look {
+    fn at(place: usize, edge: &Edge) -> Look {
+        let applied = edge.snapshot().mark().applied.index;
+        Look { edge: place, applied, term: edge.status().term }
+    }
+}
+
+impl Interleaving {
+    /// Lets a few edges, drawn at random, do what they do before they handle a request.
+    fn run(&mut self) {
+        for _ in 0..self.rng.below(3) {
+            let place = self.rng.below(self.further.len() as u64) as usize;
+            let further = &mut self.further[place];
+            further.rest();
+            further.mailbox.rung.set(false);
+            let (has_taken, attentive) = further.front.with_edge(|edge| {
+                let has_taken = further.mailbox.take_up(self.now, edge);
+                self.looks.push(Look::at(place + 1, edge));
+                (has_taken, edge.is_attentive())
+            });
+            // An edge that has found nothing sleeps again, and depends on being woken.
+            further.is_busy |= has_taken;
+            further.resting = Some(attentive);
+        }
+    }
+}
+
+/// An edge that is not on the driver's thread.
+pub(crate) struct Further {
+    pub front: Front,
+    pub mailbox: Rc<SimMailbox>,
+    /// Its requests, until the driver's next turn.
+    offered: Vec<DriverInput>,
+    /// The time of its next turn.
+    due: Moment,
+    /// Whether it has found work that needs another turn.
+    is_busy: bool,
+    /// Whether it wants to be woken for states, if it has not told its mailbox yet.
+    resting: Option<bool>,
+}
+
+impl Further {
+    /// Does the last step of the edge's turn, if that is still to do.
+    fn rest(&mut self) {
+        if let Some(attentive) = self.resting.take() {
+            self.is_busy |= !self.mailbox.shared.with(|mailbox| mailbox.rest(attentive));
+        }
+    }
+}
+
+/// All edges of a member.
+pub(crate) struct Edges {
+    pub first: Front,
+    further: Vec<Further>,
+    pub router: Router,
+    /// Has the other edges while the router works in an interleaved turn.
+    interleaving: Rc<RefCell<Option<Interleaving>>>,
+    rng: Rng,
+    /// Whether the driver's turn has saved a checkpoint, or published another member's.
+    pub has_checkpoint: bool,
+}
+
+impl Edges {
+    pub(crate) fn new(first: Front, further: Vec<(Front, Rc<SimMailbox>)>, rng: Rng) -> Edges {
+        let interleaving = Rc::new(RefCell::new(None));
+        let accesses = further.iter().map(|(_, mailbox)| -> Rc<dyn MailboxAccess> {
+            Rc::new(Access { mailbox: mailbox.clone(), interleaving: interleaving.clone() })
+        });
+        let router = Router::new(accesses.collect());
+        let further = further.into_iter().map(|(front, mailbox)| {
+            let (offered, due) = (Vec::new(), Moment::NEVER);
+            Further { front, mailbox, offered, due, is_busy: false, resting: None }
+        });
+        Edges {
+            first,
+            further: further.collect(),
+            router,
+            interleaving,
+            rng,
+            has_checkpoint: false,
+        }
+    }
+
+    /// Decides whether the other edges run between the router's steps, until
+    /// [`World::end_routing`].
+    pub(crate) fn begin_routing(&mut self, now: Instant) {
+        if !self.further.is_empty() && self.rng.chance(INTERLEAVED) {
+            let (further, rng) = (std::mem::take(&mut self.further), Rng::new(self.rng.next()));
+            self.interleaving.replace(Some(Interleaving { further, rng, now, looks: Vec::new() }));
+        }
+    }
+
+    /// The edge that gets the request or stream number `n`.
+    pub(crate) fn place_of(&self, n: usize) -> usize {
+        n % (1 + self.further.len())
+    }
+
+    /// The edge that gets a new connection.
+    pub(crate) fn place_of_connection(&self) -> usize {
+        least_loaded(self.fronts().map(|(_, front)| match front {
+            Front::Served(served) => served.held().2,
+            Front::Direct(_) => 0,
+        }))
+    }
+
+    pub(crate) fn front(&mut self, place: usize) -> &mut Front {
+        match place.checked_sub(1) {
+            None => &mut self.first,
+            Some(further) => &mut self.further[further].front,
+        }
+    }
+
+    pub(crate) fn fronts(&self) -> impl Iterator<Item = (usize, &Front)> {
+        let further = self.further.iter().map(|further| &further.front);
+        std::iter::once(&self.first).chain(further).enumerate()
+    }
+
+    pub(crate) fn fronts_mut(&mut self) -> impl Iterator<Item = (usize, &mut Front)> {
+        let further = self.further.iter_mut().map(|further| &mut further.front);
+        std::iter::once(&mut self.first).chain(further).enumerate()
+    }
+
+    /// Moves the requests of the other edges to the driver's inbox.
+    pub(crate) fn collect_offered(&mut self, inbox: &mut Vec<DriverInput>) {
+        self.further.iter_mut().for_each(|further| inbox.append(&mut further.offered));
+    }
+
+    /// Whether the other edges have requests for the driver.
+    pub(crate) fn has_offered(&self) -> bool {
+        self.further.iter().any(|further| !further.offered.is_empty())
+    }
+
+    /// The earliest next step of the other edges.
+    pub(crate) fn next_due(&self, now: Moment) -> Moment {
+        let due = |further: &Further| match further.resting {
+            Some(_) => further.due.min(now.after(PREEMPTION)),
+            None => further.due,
+        };
+        self.further.iter().map(due).min().unwrap_or(Moment::NEVER)
+    }
+}
+
+impl World {
+    /// Schedules a turn for an edge that has received something.
+    pub(crate) fn poke_edge(&mut self, member: usize, place: usize) {
+        if place == 0 {
+            return self.poke(member);
+        }
+        let delay = Duration::from_nanos(5_000 + self.edge_delay(member));
+        let due = self.now.after(delay);
+        if let Some(life) = &mut self.members[member].life {
+            let further = &mut life.edges.further[place - 1];
+            further.due = further.due.min(due);
+            let due = further.due;
+            self.wake(member, due);
+        }
+    }
+
+    /// Draws the delay, in nanoseconds, until a woken thread runs.
+    fn edge_delay(&mut self, member: usize) -> u64 {
+        let longest = self.swarm.edge_delay.as_nanos() as u64;
+        let rng = &mut self.members[member].rng;
+        if rng.chance(20) { rng.below(longest + 1) } else { rng.below(60_000) }
+    }
+
+    /// Ends the router's work, and shows the checkers what the edges would have served meanwhile.
+    pub(crate) fn end_routing(&mut self, member: usize, edges: &mut Edges) {
+        let Some(Interleaving { further, mut looks, .. }) = edges.interleaving.take() else {
+            return;
+        };
+        edges.further = further;
+        if !looks.is_empty() {
+            looks.push(edges.first.with_edge(|edge| Look::at(0, edge)));
+        }
+        for Look { edge, applied, term } in looks {
+            self.see(&Seen::EdgeLooked { member, edge, applied, term });
+        }
+    }
+
+    /// Runs the turns of the other edges that are due.
+    pub(crate) fn run_edges(&mut self, member: usize, life: &mut Life, now: Instant) {
+        let Edges { further, rng, .. } = &mut life.edges;
+        for (place, further) in further.iter_mut().enumerate() {
+            further.rest();
+            if further.mailbox.rung.take() | std::mem::take(&mut further.is_busy) {
+                let due = self.now.after(Duration::from_nanos(self.edge_delay(member)));
+                further.due = further.due.min(due);
+            }
+            if further.due > self.now {
+                continue;
+            }
+            let ran = catch_unwind(AssertUnwindSafe(|| self.run_edge(member, further, now)));
+            if let Err(panic) = ran {
+                let what = text_of(&*panic);
+                self.broke("P0", format!("edge {} of member {member} panics: {what}", place + 1));
+            }
+            // Otherwise the driver has its next turn first.
+            if !rng.chance(INTERLEAVED) {
+                further.rest();
+            }
+            if std::mem::take(&mut further.is_busy) {
+                further.due = self.now.after(TURN);
+            }
+        }
+        if std::mem::take(&mut life.edges.has_checkpoint) {
+            self.show_files(member, life);
+        }
+    }
+
+    fn run_edge(&mut self, member: usize, further: &mut Further, now: Instant) {
+        let Further { front, mailbox, offered, .. } = further;
+        front.with_edge(|edge| mailbox.take_up(now, edge));
+        front.collect(now, offered, &mut self.requests);
+        self.deliver(member, front, now);
+        further.resting = Some(front.with_edge(|edge| edge.is_attentive()));
+        further.is_busy = front.is_woken() || !offered.is_empty();
+        further.due = self.members[member].clock.when(front.deadline()).max(self.now.after(TURN));
+    }
+
+    /// Shows the checkers which files the other edges keep, and when they will run next.
+    fn show_files(&mut self, member: usize, life: &mut Life) {
+        let newest = life.driver.engine().snapshot();
+        let used: Vec<FileName> = newest.value_files().cloned().collect();
+        for (place, Further { front, due, .. }) in life.edges.further.iter_mut().enumerate() {
+            let kept: Vec<FileName> =
+                front.with_edge(|edge| edge.snapshot().value_files().cloned().collect());
+            let (edge, until) = (place + 1, *due);
+            self.see(&Seen::EdgeWaits { member, edge, until, kept: &kept, used: &used });
+        }
+    }
+
+    /// Sends the answers of an edge.
+    pub(crate) fn deliver(&mut self, member: usize, front: &mut Front, now: Instant) {
+        match front {
+            Front::Direct(direct) => {
+                let mut answers = Vec::new();
+                direct.edge.take_answers(now, &mut answers);
+                for (call, answered) in answers {
+                    if call != OWN {
+                        let op = OpId(call.0 as usize);
+                        self.show_compaction(op, &answered, direct.edge.snapshot());
+                        self.send_answer(member, op, answered);
+                    }
+                }
+                self.serve_watches(member, direct, now);
+            }
+            Front::Served(served) => served.deliver(now),
+        }
+    }
+}

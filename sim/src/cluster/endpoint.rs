@@ -1,0 +1,106 @@
+//! The part of a member between its driver and its clients.
+//!
+//! This is an edge alone, or an edge with the shipped sessions and HTTP/2 transport.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::api::query::Query;
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{WatchRequest, WatchStreamId};
+use holdfast_member::auth::Credential;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::{CallQuery, Edge};
+use holdfast_net::call::StreamId;
+
+use super::grpc_server::Served;
+use crate::clients::history::OpId;
+use crate::laws::Requests;
+
+/// An edge, with or without HTTP/2.
+pub(crate) enum Front {
+    /// Clients call the edge directly.
+    Direct(Box<Direct>),
+    /// Clients use HTTP/2.
+    Served(Box<Served>),
+}
+
+/// An edge that clients call directly, with their waiting requests.
+pub(crate) struct Direct {
+    pub edge: Edge,
+    /// Requests for the next turn.
+    pub asks: Vec<(OpId, Query, Credential)>,
+    /// Requests of watch streams for the next turn.
+    pub watch_asks: Vec<(WatchStreamId, bool, Vec<WatchRequest>)>,
+    /// The client and the stream number of each watch stream.
+    pub streams: BTreeMap<WatchStreamId, (usize, u64)>,
+    /// Watch streams with slow clients.
+    pub blocked: BTreeSet<WatchStreamId>,
+}
+
+impl Direct {
+    pub(crate) fn new(edge: Edge) -> Direct {
+        Direct {
+            edge,
+            asks: Vec::new(),
+            watch_asks: Vec::new(),
+            streams: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+        }
+    }
+
+    /// Passes the waiting requests to the edge, and notes the client request behind each request of
+    /// the edge.
+    fn collect(&mut self, now: Instant, inbox: &mut Vec<DriverInput>, requests: &mut Requests) {
+        let before = inbox.len();
+        for (op, query, by) in std::mem::take(&mut self.asks) {
+            let call = StreamId(op.0 as u64);
+            self.edge.ask(now, CallQuery { call, query, by }, inbox);
+        }
+        self.edge.flush(now, inbox);
+        for event in &inbox[before..] {
+            if let DriverInput::Request(request) = event
+                && let Some(call) = self.edge.asker(request.id)
+            {
+                requests.ops.insert(request.id, OpId(call.0 as usize));
+            }
+        }
+    }
+}
+
+impl Front {
+    /// Begins a turn: passes the clients' requests to the driver.
+    pub(crate) fn collect(
+        &mut self,
+        now: Instant,
+        inbox: &mut Vec<DriverInput>,
+        requests: &mut Requests,
+    ) {
+        match self {
+            Front::Direct(direct) => direct.collect(now, inbox, requests),
+            Front::Served(served) => {
+                served.run(now);
+                served.collect(inbox, requests);
+            }
+        }
+    }
+
+    pub(crate) fn with_edge<T>(&mut self, look: impl FnOnce(&mut Edge) -> T) -> T {
+        match self {
+            Front::Direct(direct) => look(&mut direct.edge),
+            Front::Served(served) => served.with_edge(look),
+        }
+    }
+
+    /// Whether the task of a connection was woken.
+    pub(crate) fn is_woken(&self) -> bool {
+        matches!(self, Front::Served(served) if served.is_woken())
+    }
+
+    /// The time at which the edge needs a turn, even if nothing arrives.
+    pub(crate) fn deadline(&self) -> Instant {
+        match self {
+            Front::Direct(direct) => direct.edge.deadline(),
+            Front::Served(served) => served.deadline(),
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Simulates the traffic between members, with connections, greetings and the shipped codec.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_core::api::membership::PeerRefusal;
+use holdfast_core::history::Introduction;
+use holdfast_core::id::MemberId;
+use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
+use holdfast_member::driver::DriverInput;
+use holdfast_net::peer::codec;
+use holdfast_net::peer::frame::FrameReader;
+
+use super::member::Armed;
+use crate::hardware::clock::Moment;
+use crate::laws::Seen;
+use crate::world::report::Race;
+use crate::world::{Happening, World, member_id, place_of};
+
+/// The interval at which two unconnected members try to connect.
+const REDIAL: Duration = Duration::from_millis(150);
+
+/// The largest frame that a member accepts.
+const FRAME_MAX: usize = 64 << 20;
+
+impl World {
+    /// Two members try to connect. The next try is scheduled, whether this one succeeds or not.
+    pub(crate) fn dial(&mut self, a: usize, b: usize) {
+        let jitter = Duration::from_micros(self.chance.below(100_000));
+        self.after(REDIAL + jitter, Happening::Dial { a, b });
+        let up = |world: &World, n: usize| {
+            let slot = &world.members[n];
+            slot.life.is_some() && slot.paused_until <= world.now
+        };
+        let possible = up(self, a) && up(self, b) && !self.network.is_cut(a, b);
+        if self.network.connection(a, b).up || !possible || !self.shake_hands(a, b) {
+            return;
+        }
+        let connection = self.network.set_connection(a, b, true).number;
+        for (at, peer) in [(a, b), (b, a)] {
+            let life = self.members[peer].life.as_ref().expect("it is up");
+            let mut hello = life.driver.hello();
+            // One start in 16 claims to be an older release, so the others write older formats.
+            hello.reads_changes = hello.incarnation.0 % 16 != 1;
+            let [arrival, _] = self.network.link(peer, at).send(self.now, 64);
+            let when = arrival.unwrap_or(self.now.after(Duration::from_millis(3)));
+            self.at(when, Happening::Greet { at, peer, connection, hello });
+        }
+    }
+
+    /// Two running members introduce themselves, as in the shipped handshake. Returns whether both
+    /// accept. A member that refuses the other tells it the reason.
+    fn shake_hands(&mut self, a: usize, b: usize) -> bool {
+        let [of_a, of_b] = [a, b].map(|member| {
+            let slot = &self.members[member];
+            let birth = slot.life.as_ref().expect("it is up").driver.engine().birth();
+            Introduction {
+                peer: member_id(member),
+                birth,
+                standing: Some(slot.admission.standing()),
+            }
+        });
+        let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, told)| {
+            let why = self.members[at].admission.objection(&told);
+            self.hand_over(at, DriverInput::Met(told));
+            why.map(|why| (at, peer, why))
+        });
+        for (at, peer, why) in refusals.into_iter().flatten() {
+            if why != PeerRefusal::Unknown {
+                self.members[peer].admission.refused_by(member_id(at));
+                self.hand_over(peer, DriverInput::Refused { peer: member_id(at), why });
+            }
+        }
+        refusals == [None, None]
+    }
+
+    fn hand_over(&mut self, member: usize, input: DriverInput) {
+        self.members[member].life.as_mut().expect("it is up").inbox.push(input);
+        self.poke(member);
+    }
+
+    /// After a membership change, a member closes its connections to removed members.
+    pub(crate) fn part_with_strangers(&mut self, member: usize) {
+        for peer in (0..self.members.len()).filter(|peer| *peer != member) {
+            if self.members[member].admission.membership().removed.contains(&member_id(peer)) {
+                self.disconnect(member, peer);
+            }
+        }
+    }
+
+    pub(crate) fn greet(&mut self, at: usize, peer: usize, connection: u64, hello: PeerHello) {
+        if self.network.connection(at, peer).number != connection {
+            return;
+        }
+        let slot = &mut self.members[at];
+        let Some(life) = &mut slot.life else { return };
+        slot.greeted.insert(peer, connection);
+        life.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
+        self.poke(at);
+    }
+
+    pub(crate) fn broken(&mut self, at: usize, peer: usize, connection: u64) {
+        if self.network.connection(at, peer).number != connection {
+            return;
+        }
+        let slot = &mut self.members[at];
+        slot.greeted.remove(&peer);
+        let Some(life) = &mut slot.life else { return };
+        life.inbox.push(DriverInput::Disconnected { peer: member_id(peer) });
+        self.poke(at);
+        let delay = Duration::from_micros(100 + self.chance.below(5_000));
+        self.after(delay, Happening::DialLost { at, peer });
+    }
+
+    /// A member that has lost a connection dials again. If only the process of the peer has ended,
+    /// its machine refuses the connection. Sometimes a healthy peer is refused, too, as by a proxy.
+    pub(crate) fn dial_lost(&mut self, at: usize, peer: usize) {
+        let slot = &self.members[peer];
+        let has_ended = slot.life.is_none() && slot.has_power && !self.network.is_cut(at, peer);
+        let is_refused = has_ended || self.chance.below(20) == 0;
+        if let Some(life) = self.members[at].life.as_mut().filter(|_| is_refused) {
+            life.inbox.push(DriverInput::Ended { peer: member_id(peer) });
+            self.poke(at);
+        }
+    }
+
+    /// Breaks a connection. Its ends notice that at different times.
+    pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
+        if !self.network.connection(a, b).up {
+            return;
+        }
+        let connection = self.network.set_connection(a, b, false).number;
+        for (at, peer) in [(a, b), (b, a)] {
+            // Nobody closes the connections of a machine without power. The other end notices its
+            // silence.
+            let most = if self.members[peer].has_power { 50_000 } else { 5_000_000 };
+            let delay = Duration::from_micros(500 + self.chance.below(most));
+            self.after(delay, Happening::Broken { at, peer, connection });
+        }
+    }
+
+    pub(crate) fn disconnect_all(&mut self, member: usize) {
+        for peer in (0..self.members.len()).filter(|peer| *peer != member) {
+            self.disconnect(member, peer);
+        }
+    }
+
+    /// A member sends a message.
+    pub(crate) fn send(&mut self, from: usize, to: MemberId, message: &Message) {
+        self.see(&Seen::Said { member: from, to, message });
+        if asks_for_a_read(message)
+            && let Some(lasts) = self.members[from].pause_after_read.take()
+        {
+            self.pause(from, self.now.after(lasts));
+        }
+        let Some(place) = place_of(to).filter(|place| *place < self.members.len()) else {
+            return self.broke("P2", format!("member {from} sends to {to}, which does not exist"));
+        };
+        let connection = self.network.connection(from, place);
+        if !connection.up {
+            return;
+        }
+        let mut frame = BytesMut::new();
+        codec::encode_frame(message, &mut frame);
+        let frame = frame.freeze();
+        self.counts.messages += 1;
+        if matches!(message, Message::Raft(raft) if raft.kind == RaftKind::TimeoutNow) {
+            self.race(Race::Transfer);
+        }
+        // A real connection never duplicates a message, and nobody sends a forwarded proposal
+        // again. A second copy would be a second request. Raft must tolerate copies of all other
+        // messages.
+        let once = matches!(message, Message::Raft(raft) if raft.kind == RaftKind::Propose);
+        let [first, again] = self.network.link(from, place).send(self.now, frame.len());
+        for when in [first, again.filter(|_| !once)].into_iter().flatten() {
+            let (connection, frame) = (connection.number, frame.clone());
+            self.at(when, Happening::Arrive { from, to: place, connection, frame });
+        }
+    }
+
+    /// A message arrives. The member accepts it if it has received a greeting on the same
+    /// connection.
+    pub(crate) fn arrive(&mut self, from: usize, to: usize, connection: u64, frame: &Bytes) {
+        let current = self.network.connection(from, to);
+        let slot = &mut self.members[to];
+        let greeted = slot.greeted.get(&from) == Some(&connection);
+        let Some(life) = slot.life.as_mut().filter(|_| current.up && greeted) else { return };
+        let Some(message) = decode(frame) else {
+            return self.broke("P2", format!("what member {from} sent cannot be read"));
+        };
+        if let Message::Raft(raft) = &message
+            && raft.kind == RaftKind::TimeoutNow
+            && raft.term == life.driver.output.status.term
+        {
+            slot.ordered = Some(raft.term);
+        }
+        if let Message::Raft(raft) = &message {
+            slot.reads.note(raft, (from, connection, frame));
+        }
+        if self.members[from].wiped {
+            self.see(&Seen::AcceptedFromWiped { member: to, from });
+        }
+        let slot = &mut self.members[to];
+        let Some(life) = slot.life.as_mut() else { return };
+        let chunk = matches!(&message, Message::Transfer(Transfer::Chunk { .. }));
+        life.inbox.push(DriverInput::Message { from: member_id(from), message });
+        if chunk {
+            self.liveness.brought(self.now);
+            slot.chunks += 1;
+            let number = slot.life_number;
+            if let Some(Armed { power, lasts, .. }) = slot.armed.filter(|armed| armed.receiving) {
+                slot.armed = None;
+                let happening = Happening::Crash { member: to, life: number, power, lasts };
+                let delay = Duration::from_micros(self.chance.below(20_000));
+                self.after(delay, happening);
+            }
+        }
+        self.poke(to);
+    }
+
+    /// The messages of the last confirmed read arrive at a leader again and again, as if they had
+    /// been delayed.
+    pub(crate) fn repeat_reads(&mut self, leader: usize, lasts: Duration) {
+        let pause = self.swarm.limits.election_timeout / 2;
+        let round = self.members[leader].reads.last_answered().to_vec();
+        let mut at = pause;
+        while at < lasts {
+            for (from, connection, frame) in &round {
+                let (from, connection, frame) = (*from, *connection, frame.clone());
+                self.after(at, Happening::Arrive { from, to: leader, connection, frame });
+                at += Duration::from_micros(300);
+            }
+            at += pause;
+        }
+    }
+
+    /// Pauses a member's process until the time `until`.
+    pub(crate) fn pause(&mut self, member: usize, until: Moment) {
+        let slot = &mut self.members[member];
+        slot.paused_until = slot.paused_until.max(until);
+        slot.shown.hindered(until);
+        self.wake(member, until);
+    }
+}
+
+/// The most messages that are kept of one read: the request, and an answer of each member.
+const ROUND_MAX: usize = 8;
+
+/// Received messages, each with its sender and connection.
+type Came = Vec<(usize, u64, Bytes)>;
+
+/// The messages of the last two reads that other members have asked a leader to confirm: the
+/// request, and the answers to the leader's heartbeats.
+#[derive(Default)]
+pub(crate) struct ReadRounds {
+    context: Bytes,
+    last: Came,
+    before: Came,
+}
+
+impl ReadRounds {
+    fn note(&mut self, raft: &RaftMessage, (from, connection, frame): (usize, u64, &Bytes)) {
+        let came = (from, connection, frame.clone());
+        let answers = raft.kind == RaftKind::HeartbeatResponse && !raft.context.is_empty();
+        let asked = raft.entries.first().filter(|_| raft.kind == RaftKind::ReadIndex);
+        if let Some(entry) = asked.filter(|entry| entry.data != self.context) {
+            self.context = entry.data.clone();
+            self.before = std::mem::replace(&mut self.last, vec![came]);
+        } else if answers && raft.context == self.context && self.last.len() < ROUND_MAX {
+            self.last.push(came);
+        }
+    }
+
+    /// The messages of the newer read that has an answer.
+    fn last_answered(&self) -> &[(usize, u64, Bytes)] {
+        if self.last.len() > 1 { &self.last } else { &self.before }
+    }
+}
+
+/// Whether a message asks other members to confirm a read.
+fn asks_for_a_read(message: &Message) -> bool {
+    let Message::Raft(raft) = message else { return false };
+    let round = raft.kind == RaftKind::Heartbeat && !raft.context.is_empty();
+    raft.kind == RaftKind::ReadIndex || round
+}
+
+fn decode(frame: &[u8]) -> Option<Message> {
+    let mut reader = FrameReader::new(FRAME_MAX);
+    reader.push(frame);
+    let frame = reader.pop().ok()??;
+    codec::decode(&frame).ok()
+}
+
+/// A readable description of a message.
+pub(crate) fn describe(frame: &[u8]) -> String {
+    match decode(frame) {
+        Some(Message::Raft(m)) => format!(
+            "{:?} {} log {} +{} commit {} {}",
+            m.kind,
+            m.term,
+            m.log,
+            m.entries.len(),
+            m.commit,
+            if m.reject { "no" } else { "" }
+        ),
+        Some(Message::Transfer(Transfer::Chunk { number, file, offset, data })) => {
+            format!("Chunk {number} file {file} {offset}+{}", data.len())
+        }
+        Some(other) => format!("{other:?}"),
+        None => format!("{} bytes that cannot be read", frame.len()),
+    }
+}

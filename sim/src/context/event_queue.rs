@@ -1,0 +1,71 @@
+//! The queue of future events. Every event of a run passes through it, in order of time.
+//!
+//! Laws:
+//!  1. Of simultaneous events the one with the lowest tie comes first. If the ties are equal too,
+//!     the event that was inserted first comes first.
+//!  2. The heap moves only keys, because the events are several times as large.
+//!
+//! The caller draws the ties.
+//!
+//! Worked example: after `insert(5, tie 9, a)`, `insert(5, tie 2, b)` and `insert(4, tie 7, c)`,
+//! `pop` returns c, b, a.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use crate::hardware::clock::Moment;
+use crate::world::Happening;
+
+/// The queue of future events.
+#[derive(Default)]
+pub(crate) struct Agenda {
+    /// The keys: time, tie, number of insertions, and index in `places`.
+    order: BinaryHeap<Reverse<(Moment, u64, u64, usize)>>,
+    places: Vec<Option<Happening>>,
+    free: Vec<usize>,
+    inserted: u64,
+}
+
+impl Agenda {
+    pub(crate) fn insert(&mut self, when: Moment, tie: u64, happening: Happening) {
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.places.push(None);
+            self.places.len() - 1
+        });
+        self.places[place] = Some(happening);
+        self.inserted += 1;
+        self.order.push(Reverse((when, tie, self.inserted, place)));
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<(Moment, Happening)> {
+        let Reverse((when, _, _, place)) = self.order.pop()?;
+        self.free.push(place);
+        Some((when, self.places[place].take().expect("a key has its happening")))
+    }
+
+    /// The next event, unless it is later than `end`.
+    pub(crate) fn pop_until(&mut self, end: Moment) -> Option<(Moment, Happening)> {
+        let Reverse((when, ..)) = self.order.peek()?;
+        if *when <= end { self.pop() } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instants_then_ties_then_arrival_decide_the_order() {
+        let mut agenda = Agenda::default();
+        let places = [(5, 9), (5, 2), (4, 7), (5, 2), (6, 0)];
+        for (n, (when, tie)) in places.into_iter().enumerate() {
+            agenda.insert(Moment(when), tie, Happening::Begin(n));
+        }
+        let mut next = || agenda.pop().map(|(when, happening)| (when.0, happening.key().1));
+        assert_eq!([next(), next(), next()], [Some((4, 2)), Some((5, 1)), Some((5, 3))]);
+        agenda.insert(Moment(5), 8, Happening::Begin(7));
+        let mut next = || agenda.pop().map(|(when, happening)| (when.0, happening.key().1));
+        assert_eq!([next(), next(), next()], [Some((5, 7)), Some((5, 0)), Some((6, 4))]);
+        assert_eq!(next(), None);
+    }
+}

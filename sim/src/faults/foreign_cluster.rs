@@ -1,0 +1,81 @@
+//! A member of another cluster that is a copy of one of this cluster's members.
+//!
+//! It has the same ids and the same birth, but another cluster id. It connects to a member, and
+//! sends a proposal if the shipped handshake accepts it.
+//!
+//! Nobody ever answers the copy, so it does nothing else.
+//!
+//! Worked example: the copy of m1 introduces itself to m0 as m1 of the cluster `bad`. The link code
+//! of m0 refuses it.
+
+use holdfast_core::api::request::{Identity, Op, Put};
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
+use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
+use holdfast_member::driver::DriverInput;
+use holdfast_net::peer::link::{Link, LinkEvent, LocalPeer, Role};
+
+use crate::world::{CLUSTER, World, member_id};
+
+/// The other cluster.
+const OTHER: ClusterId = ClusterId(0x0bad_c1a5);
+
+impl World {
+    /// The copy of a member connects to another member.
+    pub(crate) fn stranger(&mut self, at: usize, copy: usize) {
+        let (own, peer) = (member_id(at), member_id(copy));
+        let Some(life) = &self.members[at].life else { return };
+        let Some(birth) = self.members[at].admission.membership().births.get(&peer).copied() else {
+            return;
+        };
+        if own == peer {
+            return;
+        }
+        let last = life.driver.hello().last;
+        let incarnation = Incarnation(self.chance.next() | 1);
+        let told = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
+        let urls = Vec::new;
+        let local =
+            LocalPeer { cluster: CLUSTER, member: own, hello: life.driver.hello(), urls: urls() };
+        let mut here = Link::new(Role::Acceptor, local, None);
+        let local = LocalPeer { cluster: OTHER, member: peer, hello: told, urls: urls() };
+        let mut there = Link::new(Role::Dialer, local, Some(own));
+        let (mut heard, mut ignored) = (Vec::new(), Vec::new());
+        here.receive(&there.take_output(), &mut heard);
+        there.receive(&here.take_output(), &mut ignored);
+        let refused = there.send(&self.foreign_put(at, copy)).is_err();
+        self.counts.strangers_refused += u64::from(refused);
+        here.receive(&there.take_output(), &mut heard);
+        let objection = self.members[at].admission.membership().refusal(peer, birth);
+        let Some(life) = self.members[at].life.as_mut().filter(|_| objection.is_none()) else {
+            return;
+        };
+        for event in heard {
+            if let LinkEvent::Message(message) = event {
+                life.inbox.push(DriverInput::Message { from: peer, message });
+            }
+        }
+        self.poke(at);
+    }
+
+    /// A proposal with a request from the other cluster.
+    fn foreign_put(&mut self, at: usize, copy: usize) -> Message {
+        let (from, to) = (member_id(copy), member_id(at));
+        let (incarnation, sequence) = (Incarnation(self.chance.next() | 1), 1);
+        let put = Put {
+            key: "k/of-another-cluster".into(),
+            value: "x".into(),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        let id = RequestId { member: from, incarnation, sequence };
+        let command = Command { id, identity: Identity::default(), op: Op::Put(put) };
+        let data = codec::encode_entry(&[command]);
+        let entries = vec![Entry { at: Position::default(), kind: EntryKind::Normal, data }];
+        let plain = RaftMessage::new(RaftKind::Propose, from, to, Term(0));
+        Message::Raft(RaftMessage { entries, ..plain })
+    }
+}

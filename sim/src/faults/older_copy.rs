@@ -1,0 +1,247 @@
+//! The fault in which a member's disk becomes an older copy of itself.
+//!
+//! This happens when somebody restores a volume snapshot. The member then lacks entries that it has
+//! acknowledged, and votes that it has given.
+//!
+//! ARCHITECTURE.md says in which cases no acknowledged write may be lost. So a member may restart
+//! with its copy in these cases:
+//!  1. The other members have committed an entry since the member stopped, in its term or in a
+//!     later one. Then a majority without this member has everything, and is in a term in which the
+//!     member has promised nothing.
+//!  2. The leader of the member's term still leads, and is the first to contact the member. It
+//!     tells the member which entries it lacks. Until then the member can reach no other member.
+//!     After another restart, one of the two cases must be true again.
+//!
+//! Otherwise the member waits. If the faults end before it has returned, it gets its newest disk
+//! again, and nothing has happened. R3 forgets the earlier votes and terms of the member. All other
+//! laws remain.
+//!
+//! Leaves out cases for which nothing is promised: older copies on a majority of the members, and
+//! copies from before a membership change.
+//!
+//! Worked example: m2 has acknowledged the entry 90 of term 4, which only m0 has too. m2 returns
+//! with a log up to entry 40 of term 3, and connects to the leader m0, which tells it of entry 90.
+//! Then m0 loses its power. m1 asks m2 for its vote, and m2 refuses. m0 leads again when it has
+//! returned.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::status::Role;
+use holdfast_core::id::{MemberId, Position, Term};
+
+use crate::cluster::member::Slot;
+use crate::config::RngPurpose;
+use crate::faults::schedule::Direction;
+use crate::hardware::disk::SimDisk;
+use crate::laws::Seen;
+use crate::world::{Happening, Phase, World, member_id};
+
+/// The interval between two checks whether a member may return, or may connect to all members.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// An older copy of a member's disk, and the promises that the copy lacks.
+pub(crate) struct OlderCopy {
+    /// The copy. While the member uses the copy, this is the disk that it has replaced.
+    disk: Arc<SimDisk>,
+    /// The members when the copy was made, and whether each was a learner.
+    voters: Vec<(MemberId, bool)>,
+    /// The member's term and the end of its log when it stopped to use the copy.
+    promised: Option<(Term, Position)>,
+    /// Whether the member has started with the copy.
+    has_run: bool,
+    /// The links that are cut for this fault.
+    cuts: Vec<(usize, usize)>,
+    /// Whether the leader crashes as soon as the member knows which entries it lacks.
+    early: bool,
+}
+
+impl Slot {
+    /// Whether the member uses an older copy of its disk, and has not caught up yet.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.older_copy.as_ref().is_some_and(|copy| copy.promised.is_some())
+    }
+}
+
+impl World {
+    /// Copies a member's disk while it restarts after a power failure.
+    pub(crate) fn copy_disk(&mut self, member: usize) {
+        if self.phase != Phase::Chaos || !self.may_copy(member) {
+            return;
+        }
+        self.crash(member, true, Duration::from_millis(50));
+        let disks = RngPurpose::Disks.rng(self.swarm.seed).fork(2_000 + member as u64);
+        let voters = self.who_votes();
+        let slot = &mut self.members[member];
+        let disk = Arc::new(slot.disk.copied(disks));
+        let (promised, has_run, cuts, early) = (None, false, Vec::new(), false);
+        slot.older_copy = Some(OlderCopy { disk, voters, promised, has_run, cuts, early });
+        self.say(|| format!("m{member}'s disk is copied"));
+    }
+
+    /// Whether a member's disk may be copied. The member must be one of at least three voters, and
+    /// must know the present membership. No other member may have lost data.
+    fn may_copy(&self, member: usize) -> bool {
+        let slot = &self.members[member];
+        let all = self.model.members();
+        let voters = all.values().filter(|member| !member.is_learner);
+        let is_voter = all.get(&member_id(member)).is_some_and(|member| !member.is_learner);
+        let other = self.members.iter().any(|slot| slot.older_copy.is_some());
+        let lost =
+            self.members.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
+        let known = slot
+            .admission
+            .membership()
+            .members
+            .values()
+            .map(|member| (member.id, member.is_learner));
+        let lives = slot.life.is_some() && !slot.wiped && !slot.forced;
+        let alone = !other && !lost;
+        is_voter && voters.count() > 2 && alone && lives && known.eq(self.who_votes())
+    }
+
+    fn who_votes(&self) -> Vec<(MemberId, bool)> {
+        let all = self.model.members().values();
+        all.map(|member| (member.id, member.is_learner)).collect()
+    }
+
+    fn copied_member(&self) -> Option<usize> {
+        self.members.iter().position(|slot| slot.older_copy.is_some())
+    }
+
+    /// The copy is old enough to be used. Before an early return, another follower is cut off.
+    pub(crate) fn end_of_copy(&mut self, place: usize, early: bool) {
+        let Some(member) = self.copied_member() else { return };
+        if early && let Some(absent) = self.another_follower(member) {
+            let cuts = self.around(absent, Direction::Both);
+            self.cut(&cuts);
+            let copy = self.members[member].older_copy.as_mut().expect("it was just found");
+            (copy.cuts, copy.early) = (cuts, true);
+        }
+        let delay = Duration::from_millis(if early { self.chance.between(200, 900) } else { 0 });
+        self.after(delay, Happening::Flap { fault: place, on: false });
+    }
+
+    fn another_follower(&self, member: usize) -> Option<usize> {
+        let leader = self.leader_of(None)?;
+        let voters = self.who_votes();
+        let votes = |n: &usize| voters.contains(&(member_id(*n), false));
+        (0..self.members.len()).find(|n| *n != member && *n != leader && votes(n))
+    }
+
+    /// The leader of the latest term that has one. With `term`, only if it is the leader of that
+    /// term.
+    fn leader_of(&self, term: Option<Term>) -> Option<usize> {
+        let leads = |n: usize| {
+            let slot = &self.members[n];
+            let status = slot.life.as_ref()?.driver.output.status;
+            let awake = slot.paused_until <= self.now;
+            (status.role == Role::Leader && awake).then_some((status.term, n))
+        };
+        let (latest, leader) = (0..self.members.len()).filter_map(leads).max()?;
+        (term.is_none_or(|term| term == latest)).then_some(leader)
+    }
+
+    /// Replaces the disk by the copy, or checks whether a member with a copy has caught up.
+    pub(crate) fn tend_copy(&mut self, place: usize) {
+        let Some(member) = self.copied_member() else { return };
+        let slot = &self.members[member];
+        let copy = slot.older_copy.as_ref().expect("it was just found");
+        let Some((term, last)) = copy.promised else {
+            return self.replace_disk(member, place);
+        };
+        let has_all = slot.life.as_ref().is_some_and(|life| {
+            let durable = life.driver.node().durable_last();
+            copy.has_run && durable >= last && durable.term >= term
+        });
+        if slot.over || has_all || (copy.has_run && self.is_outrun(term, last)) {
+            return self.forget_copy(member);
+        }
+        if self.phase > Phase::Chaos || self.leader_of(Some(term)).is_none() {
+            // Without the leader that knows the missing entries, the cluster needs the follower
+            // that was cut off.
+            let copy = self.members[member].older_copy.as_mut().expect("it was just found");
+            let own = |link: &(usize, usize)| link.0 == member || link.1 == member;
+            let (kept, others) = std::mem::take(&mut copy.cuts).into_iter().partition(own);
+            copy.cuts = kept;
+            self.mend(&others);
+        }
+        self.after(LOOK_EVERY, Happening::Flap { fault: place, on: false });
+    }
+
+    fn replace_disk(&mut self, member: usize, place: usize) {
+        let slot = &self.members[member];
+        let lost = |slot: &Slot| slot.wiped || slot.forced;
+        let fit = !slot.over && !self.members.iter().any(lost) && self.phase == Phase::Chaos;
+        let Some(life) = slot.life.as_ref().filter(|_| fit) else {
+            return self.forget_copy(member);
+        };
+        let status = life.driver.output.status;
+        self.say(|| format!("m{member} gets an older copy of its disk"));
+        self.members[member].power_failures_left = 0;
+        self.crash(member, true, Duration::from_millis(50));
+        let slot = &mut self.members[member];
+        let copy = slot.older_copy.as_mut().expect("it has one");
+        copy.promised = Some((status.term, status.last));
+        copy.disk.replace(&slot.disk);
+        std::mem::swap(&mut slot.disk, &mut copy.disk);
+        self.after(LOOK_EVERY, Happening::Flap { fault: place, on: false });
+    }
+
+    /// Whether a member may start now. It may have to wait if its disk is an older copy.
+    pub(crate) fn may_return(&mut self, member: usize) -> bool {
+        let Some(copy) = &self.members[member].older_copy else { return true };
+        let Some((term, last)) = copy.promised else { return true };
+        let is_late = self.phase != Phase::Chaos || copy.voters != self.who_votes();
+        if !copy.has_run && is_late {
+            let slot = &mut self.members[member];
+            let copy = slot.older_copy.as_mut().expect("it was just looked at");
+            copy.disk.replace(&slot.disk);
+            std::mem::swap(&mut slot.disk, &mut copy.disk);
+            self.forget_copy(member);
+            return true;
+        }
+        if !self.is_outrun(term, last) {
+            let Some(leader) = self.leader_of(Some(term)) else { return false };
+            let mut cuts = self.around(member, Direction::Both);
+            cuts.retain(|link| *link != (member, leader) && *link != (leader, member));
+            self.cut(&cuts);
+            let copy = self.members[member].older_copy.as_mut().expect("it was just looked at");
+            copy.cuts.extend(cuts);
+        }
+        let copy = self.members[member].older_copy.as_mut().expect("it was just looked at");
+        if !std::mem::replace(&mut copy.has_run, true) {
+            self.counts.older_copies += 1;
+            self.see(&Seen::Restored { member });
+        }
+        true
+    }
+
+    /// Whether the others have committed an entry after the last one that the member could have
+    /// acknowledged.
+    fn is_outrun(&self, term: Term, last: Position) -> bool {
+        let promised = Position { term, index: last.index };
+        self.log.last().is_some_and(|entry| entry.at > promised)
+    }
+
+    /// The leader has told a member which entries it lacks. The member may now connect to all
+    /// members.
+    pub(crate) fn reminded(&mut self, member: usize) {
+        let Some(copy) = &mut self.members[member].older_copy else { return };
+        let (cuts, early) = (std::mem::take(&mut copy.cuts), std::mem::take(&mut copy.early));
+        self.mend(&cuts);
+        self.counts.reminded += 1;
+        if let Some(leader) = self.leader_of(None).filter(|_| early && self.phase == Phase::Chaos) {
+            let life = self.members[leader].life_number;
+            let lasts = Duration::from_millis(self.chance.between(1_500, 6_000));
+            self.at(self.now, Happening::Crash { member: leader, life, power: true, lasts });
+        }
+    }
+
+    /// Ends the fault. The member is like all others again.
+    fn forget_copy(&mut self, member: usize) {
+        if let Some(copy) = self.members[member].older_copy.take() {
+            self.mend(&copy.cuts);
+        }
+    }
+}

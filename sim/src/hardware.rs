@@ -1,0 +1,8 @@
+//! The simulated machines: clocks, disks, network links, and the byte streams of connections.
+//!
+//! The head of each module lists the faults that it can have.
+
+pub mod clock;
+pub mod disk;
+pub mod network;
+pub mod pipe;

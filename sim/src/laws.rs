@@ -1,0 +1,644 @@
+//! The laws: rules that every run of the simulator must keep. This file lists them all.
+//!
+//! Most laws have a checker in a file of its own, such as `laws/raft/r1_one_leader.rs`. The simulator
+//! shows each event to all checkers, as [`Seen`]. They also get the [`Scene`]: the committed log,
+//! and a model of etcd that has applied the same log ([`crate::model`], called the oracle in
+//! messages). A checker reports a broken law at once, so a run stops at the first wrong event.
+//!
+//! | id | law |
+//! |---|---|
+//! | R1 | Each term has at most one leader. |
+//! | R2 | A committed log entry never changes. |
+//! | R3 | A member never returns to an earlier term, and votes for one candidate in a term. |
+//! | R5 | Members that have applied the same entries have the same state, in every table. |
+//! | R6 | A member recovers from every crash, with the state that the log describes. |
+//! | R7 | The log of each new leader contains all acknowledged writes. |
+//! | R8 | Members apply only commands that a client or the cluster itself has requested. |
+//! | R9 | Each request is applied at most once, and a member applies every entry in order. |
+//! | R10 | Learners and removed members never vote, and the id of a removed member never returns. |
+//! | R11 | A majority of the current voters commits each entry. Voters change one at a time. |
+//! | R12 | A member that has lost its data is ignored by the others, never leads, and stops. |
+//! | R13 | A member removes all other members only if the operator has ordered that. |
+//! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. |
+//! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. |
+//! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. |
+//! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. |
+//! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. |
+//! | K2 | A member's answers never go back to an older revision or term while it runs. |
+//! | K3 | Each option of a range request has the same effect as in etcd. |
+//! | K4 | A serializable read returns the exact state of the revision in its header. |
+//! | K5 | A read at an old revision returns exactly that revision, or is rightly refused. |
+//! | K6 | Exactly the transactions that could write a key twice are refused for that reason. |
+//! | K7 | HashKV returns the hash of the history that it names, on every member. |
+//! | K9 | An answer from a member's own state shows exactly the revision in its header. |
+//! | K10 | A physical compaction is always answered, but not before the member has done it. |
+//! | W1 | A watcher receives revisions in ascending order. |
+//! | W2 | A watcher receives each event at most once. |
+//! | W3 | A watcher misses no event. |
+//! | W4 | All events of a revision arrive in one response, or in fragments marked as such. |
+//! | W5 | A watcher can resume on any member, after the last revision that it received. |
+//! | W6 | A progress notification at a revision follows all events up to that revision. |
+//! | W7 | An event contains the right key-value pair and the right previous pair. |
+//! | W9 | A watch that starts at a future revision receives nothing before that revision. |
+//! | W0 | The responses on a watch stream follow etcd's protocol. |
+//! | A1 | A command takes effect only if its user has the permission at that point of the log. |
+//! | A2 | A member reports that the data of the members differ exactly if they do. |
+//! | A3 | A member answers NOSPACE exactly if a write needs space that the member does not have. |
+//! | A4 | A watch is refused exactly if its user may not read the keys when the watch is created. |
+//! | A5 | Reads, lease renewals and maintenance calls need the permission in the member's state. |
+//! | A6 | A login succeeds exactly if the password is right. |
+//! | A7 | Every edge accepts a token exactly as long as the token is valid. |
+//! | L1 | A lease never expires early. |
+//! | L2 | A lease that nobody renews expires in time. |
+//! | L3 | When a lease ends, all its keys are deleted at one revision. |
+//! | L4 | A new leader gives each lease at least its TTL, or the remaining time noted in the log. |
+//! | L5 | A lease renewal succeeds only if the lease exists. |
+//! | L6 | At most one client with a live lease holds a lock, and writes of former holders fail. |
+//! | L9 | Clients are told the right remaining time of a lease, also after an election. |
+//! | L10 | A lease that reuses the id of an earlier lease has its own time and its own keys. |
+//! | B1 | Each moment that an archive offers can be restored, and is what clients saw then. |
+//! | B2 | If archive objects are lost, damaged or duplicated, a restore fails or is right. |
+//! | B3 | The archive is complete once faults have ended. |
+//! | B4 | The archive keeps all objects that a restore within the retention time needs. |
+//! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. |
+//! | B6 | An archive that is emptied begins again, and a gap is counted. |
+//! | D1 | A superblock, or the final name of a file, refers only to durable data. |
+//! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
+//! | E1 | No edge serves an older state or term than another edge of its member has served. |
+//! | E2 | An idle edge keeps no file that its member has given up. |
+//! | U1 | The records that a member has applied and not saved stay within their limit. |
+//! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. |
+//! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. |
+//! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. |
+//! | V1 | After the faults have ended, all members soon know the same leader. |
+//! | V2 | After the faults have ended, a write soon succeeds. |
+//! | V3 | At the end of a run, all members have applied the whole log. |
+//! | V4 | At the end of a run, no member has owed an answer for longer than a second. |
+//! | V5 | At the end of a run, each watcher has received all its events. |
+//! | V6 | Clients can decode all watch responses that they receive over HTTP/2. |
+//! | P0 | No member panics. |
+//! | P1 | No member stops because of an error. |
+//! | P2 | Members send only messages that can be decoded, and only to members that exist. |
+//!
+//! K2 also reports an answer with a revision that no member has reached. A3 also checks the count
+//! of the stored bytes. R6 and R7 check that a member that has removed all others (R13) still has
+//! all data.
+//!
+//! These rules have no law of their own, because other laws cover them:
+//!  - A watch can start at a compacted revision, or at a later one: W5 and V5.
+//!  - Slow watchers do not delay others: W3, and V5, during which one client reads nothing.
+//!  - Watchers survive membership changes: W3, W5 and V5.
+//!  - Restarts and defragmentation change no data: R5, R6 and K7.
+//!  - Lease grants and revocations are linearizable: K1, which finds them in the log.
+//!  - A key is attached only to a lease that exists: K1 and L3.
+
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
+use std::fmt;
+
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::id::{Index, MemberId, Position, RequestId, Term};
+use holdfast_core::message::Message;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::store::View;
+use holdfast_storage::disk::FileName;
+
+use crate::clients::history::{History, OpId};
+use crate::clients::http2::Note;
+use crate::clients::workload::watch::{Notice, WatchSpec};
+use crate::config::SeedConfig;
+use crate::hardware::clock::Moment;
+use crate::model::Model;
+use auth::{a1_rights, a4_watch_rights, a5_local_rights, a6_logins, a7_tokens_end};
+use edge::{e1_edges_in_step, e2_idle_edges};
+use http2::{h1_one_answer, h2_protocol, h3_nothing_stuck};
+use kv::{
+    k1_strict_serializability, k1b_register_search, k2_monotonic_revisions, k3_range_options,
+    k4_past_states, k5_old_revisions, k6_duplicate_keys, k7_hash_kv, k9_named_state,
+    k10_carried_out,
+};
+use lease::{
+    l1_not_early, l2_does_expire, l3_keys_together, l4_new_leader_ttl, l5_keepalive_alive,
+    l6_locks_guard, l9_time_left, l10_granted_anew,
+};
+use raft::{
+    r1_one_leader, r2_committed_stays, r3_term_and_vote, r5_equal_states, r6_recovery,
+    r7_acknowledged_survives, r8_nothing_unasked, r9_applied_once, r10_who_votes,
+    r11_majorities_meet, r12_lost_data,
+};
+use storage::{a2_divergence, a3_space, d1_durable_first, u1_unsaved_bounded};
+use watch::{
+    w1_order, w2_once, w3_none_missing, w4_whole_revisions, w5_resume, w6_progress, w7_exact_pairs,
+    w9_future_start,
+};
+
+mod auth;
+mod edge;
+mod http2;
+pub mod kv;
+mod lease;
+mod possible_states;
+mod raft;
+#[cfg(test)]
+mod script;
+mod state_comparison;
+mod storage;
+#[cfg(test)]
+mod trial;
+mod watch;
+
+pub use state_comparison::equals_model;
+
+/// Laws that compare commands with the requests or the clock of this run. They skip commands that a
+/// restored cluster has from its archive.
+const OF_THIS_RUN: [&str; 2] = ["L10", "R8"];
+
+/// A law that was broken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The id of the law.
+    pub checker: &'static str,
+    /// The time at which the checker noticed it.
+    pub at: Moment,
+    /// A sentence with the observed and the expected result.
+    pub what: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}: {}", self.checker, self.at, self.what)
+    }
+}
+
+/// An entry of the committed log, as the first member that applied it had it.
+#[derive(Clone, Debug)]
+pub struct Committed {
+    /// Its index and term.
+    pub at: Position,
+    /// CRC-32 of kind and data.
+    pub digest: u32,
+    /// The number of commands in all earlier entries.
+    pub steps_before: usize,
+    /// The number of commands in this entry and all earlier ones.
+    pub steps_after: usize,
+    /// The time at which a member first applied it.
+    pub when: Moment,
+}
+
+/// The state of the run that checkers may use.
+pub struct Scene<'a> {
+    /// The true time. The clocks of the members may differ from it.
+    pub now: Moment,
+    /// The seed's configuration.
+    pub swarm: &'a SeedConfig,
+    /// The model of etcd, which has applied the committed log.
+    pub model: &'a Model,
+    /// The committed log, from index 1 on.
+    pub log: &'a [Committed],
+    /// The requests of all clients, with their outcomes.
+    pub history: &'a History,
+    /// The client requests that belong to the commands of the log.
+    pub requests: &'a Requests,
+    /// The lowest rate that any member's clock has at any time of this run.
+    pub slowest: u64,
+    /// The number of comparisons that the checker has made for this event. A law that never
+    /// compares anything proves nothing.
+    pub comparisons: Cell<u64>,
+    /// The digest of the published state, once a checker has computed it.
+    pub digest: OnceCell<Result<u32, String>>,
+}
+
+impl Scene<'_> {
+    /// Counts a comparison.
+    fn compared(&self) {
+        self.comparisons.set(self.comparisons.get() + 1);
+    }
+
+    /// The digest of the published state. It is kept, because A2 and R5 both use it.
+    fn digest(&self, shown: &dyn View) -> Result<u32, String> {
+        self.digest.get_or_init(|| state_comparison::digest(shown)).clone()
+    }
+}
+
+/// Connects the requests of the history with the commands of the log.
+#[derive(Clone, Debug, Default)]
+pub struct Requests {
+    /// The client request of each request id.
+    pub ops: BTreeMap<RequestId, OpId>,
+    /// The command of each request, as an index into the model's steps.
+    pub steps: BTreeMap<OpId, usize>,
+}
+
+/// Read access to a member's log.
+pub trait Terms {
+    /// The term of the entry at `index`, or `None` if the log does not have this entry.
+    fn term_at(&self, index: Index) -> Option<Term>;
+    /// The last entry that the checkpoint covers.
+    fn checkpoint(&self) -> Index;
+    /// Its entries above the checkpoint, each with the CRC-32 of kind and data.
+    fn entries(&self) -> Vec<(Position, u32)>;
+}
+
+/// An event of a run.
+pub enum Seen<'a> {
+    /// A member's process recovered from its disk.
+    Booted {
+        /// The member.
+        member: usize,
+        /// The term that it found on its disk.
+        term: Term,
+        /// Its log at this time.
+        terms: &'a dyn Terms,
+        /// Its recovered state.
+        view: &'a dyn View,
+    },
+    /// A member could not recover.
+    BootFailed {
+        /// The member.
+        member: usize,
+        /// The error.
+        why: &'a str,
+    },
+    /// A member has lost its disk, and will start with an empty one.
+    Wiped {
+        /// The member.
+        member: usize,
+    },
+    /// A member starts with an older copy of its disk, which lacks its latest votes and
+    /// acknowledgements.
+    Restored {
+        /// The member.
+        member: usize,
+    },
+    /// A member accepts a message from a member that has lost its disk.
+    AcceptedFromWiped {
+        /// The member.
+        member: usize,
+        /// The sender.
+        from: usize,
+    },
+    /// A member writes a superblock, or gives a file its final name.
+    DurabilityChecked {
+        /// The member.
+        member: usize,
+        /// Whether all data that it refers to were durable. The error names data that were not.
+        finding: &'a Result<(), String>,
+    },
+    /// All other members are lost, and the operator forces this one to continue alone.
+    Forced {
+        /// The member.
+        member: usize,
+    },
+    /// A member warns its operator.
+    Warned {
+        /// The member.
+        member: usize,
+        /// The warning.
+        text: &'a str,
+    },
+    /// A member stopped.
+    Stopped {
+        /// The member.
+        member: usize,
+    },
+    /// A member's core reports a fact.
+    Fact {
+        /// The member.
+        member: usize,
+        /// The fact.
+        fact: &'a Fact,
+    },
+    /// A member has become the leader.
+    Elected {
+        /// The member.
+        member: usize,
+        /// The term.
+        term: Term,
+        /// Its log at this time.
+        terms: &'a dyn Terms,
+    },
+    /// A member leads at the end of a turn.
+    Leads {
+        /// The member.
+        member: usize,
+        /// The term.
+        term: Term,
+        /// The last entry that it has committed.
+        commit: Index,
+        /// The last entry that is durable on its disk.
+        durable: Index,
+        /// Its log at this time.
+        terms: &'a dyn Terms,
+    },
+    /// A member is the first to apply a command. The model has just applied it too.
+    Committed {
+        /// The id of its request.
+        id: RequestId,
+        /// The user.
+        who: &'a Identity,
+        /// The operation.
+        op: &'a Op,
+        /// Its index among the model's steps.
+        step: usize,
+        /// The position of its entry.
+        at: Position,
+    },
+    /// A member sends a message to another member.
+    Said {
+        /// The member.
+        member: usize,
+        /// The receiver.
+        to: MemberId,
+        /// The message.
+        message: &'a Message,
+    },
+    /// A member publishes a new state.
+    Published {
+        /// The member.
+        member: usize,
+        /// The state.
+        view: &'a dyn View,
+        /// Whether the state comes from another member's snapshot.
+        restored: bool,
+    },
+    /// An edge has looked into its mailbox, as it does before it handles a request.
+    EdgeLooked {
+        /// The member.
+        member: usize,
+        /// The number of the edge.
+        edge: usize,
+        /// The last entry of the state from which the edge would answer.
+        applied: Index,
+        /// The term that the answer would have.
+        term: Term,
+    },
+    /// An edge waits for its next turn, after its member has got a new checkpoint.
+    EdgeWaits {
+        /// The member.
+        member: usize,
+        /// The number of the edge.
+        edge: usize,
+        /// The time of that turn, unless a client or the driver wakes the edge before.
+        until: Moment,
+        /// The value files of the edge's state.
+        kept: &'a [FileName],
+        /// The value files of the member's newest state.
+        used: &'a [FileName],
+    },
+    /// A member answers a write. The answer may not reach the client.
+    Replied {
+        /// The request.
+        op: OpId,
+    },
+    /// A member answers a physical compaction. The answer may not reach the client.
+    CarriedOut {
+        /// The request.
+        op: OpId,
+        /// The state from which the member's edge reads.
+        view: &'a dyn View,
+    },
+    /// A member refuses a physical compaction, because its revision is already compacted.
+    CompactedBefore {
+        /// The request.
+        op: OpId,
+        /// The state from which the member's edge reads.
+        view: &'a dyn View,
+    },
+    /// A client is told that its request was refused. [`Seen::Returned`] follows with the outcome.
+    Refused {
+        /// The request.
+        op: OpId,
+        /// The reason.
+        rejection: Rejection,
+    },
+    /// A member's disk becomes full, or is full when the member starts.
+    Full {
+        /// The member.
+        member: usize,
+    },
+    /// A client sends a request.
+    Asked {
+        /// The request.
+        op: OpId,
+    },
+    /// A client learns the outcome of its request, or gives up.
+    Returned {
+        /// The request.
+        op: OpId,
+    },
+    /// A client asks a member to create a watcher.
+    WatchAsked {
+        /// The watcher.
+        spec: &'a WatchSpec,
+        /// The number of the client's stream.
+        stream: u64,
+        /// The member.
+        member: usize,
+        /// The user whose token came with the stream.
+        user: Option<&'a str>,
+        /// The login that gave that token.
+        login: Option<OpId>,
+    },
+    /// A watcher learns something.
+    Noticed {
+        /// The watcher.
+        spec: &'a WatchSpec,
+        /// The content.
+        notice: &'a Notice,
+    },
+    /// Something happens on an HTTP/2 connection whose client keeps the protocol.
+    Line {
+        /// The number of the connection.
+        connection: u64,
+        /// The server.
+        member: usize,
+        /// The event.
+        note: &'a Note,
+    },
+    /// The resources that a member still holds after all its calls have ended.
+    Emptied {
+        /// The member.
+        member: usize,
+        /// Calls that wait for their last reply.
+        calls: usize,
+        /// Open watch streams.
+        watches: usize,
+        /// Open connections, or 0 if the member has not been told to end them.
+        connections: usize,
+    },
+    /// Faults have ended, and clients send no new requests.
+    Quiet,
+    /// The run is over. Members have had time to catch up after the last fault.
+    Settled,
+    /// The linearizability search has examined all registers.
+    Searched {
+        /// The number of searched histories. The error names a register that is not linearizable.
+        found: &'a Result<k1b_register_search::Searched, String>,
+    },
+}
+
+/// The operation of a put, a transaction or a lease grant.
+fn op_of(query: &Query) -> Option<Op> {
+    Some(match query {
+        Query::Write(Write::Put(put)) => Op::Put(put.clone()),
+        Query::Txn(txn) => Op::Txn(txn.clone()),
+        Query::Write(Write::LeaseGrant { id, ttl }) => Op::LeaseGrant { id: *id, ttl: *ttl },
+        _ => return None,
+    })
+}
+
+/// Checks one law.
+pub trait Checker {
+    /// The id of the law.
+    fn id(&self) -> &'static str;
+
+    /// Examines an event.
+    ///
+    /// # Errors
+    /// A sentence that describes how the event breaks the law.
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
+}
+
+/// The id itself, if such a law exists.
+pub fn law_named(id: &str) -> Option<&'static str> {
+    Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
+}
+
+/// Laws without a checker. The simulator itself detects when they are broken.
+const LAWS_WITHOUT_CHECKER: [&str; 21] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22",
+    "V1", "V2", "V3", "V4", "V5", "V6",
+];
+
+/// All checkers of a run.
+pub struct Checkers {
+    /// Each checker, with the number of its comparisons.
+    all: Vec<(Box<dyn Checker>, u64)>,
+    /// The only law that is checked, or `None` for all.
+    only: Option<&'static str>,
+    /// Whether the run continues after a violation.
+    go_on: bool,
+    /// The first violation of each law, if the run continues after violations. A broken law is not
+    /// checked again.
+    pub broken: BTreeMap<&'static str, Violation>,
+}
+
+impl Checkers {
+    /// The checkers of all laws, or of one.
+    pub fn new(only: Option<&'static str>) -> Checkers {
+        // The order matters, because the first violation ends the run. L3 comes before R6, whose
+        // message would be less precise.
+        let all: Vec<Box<dyn Checker>> = vec![
+            // For the same reason, R10 and R11 come before R1 and R2.
+            Box::new(r10_who_votes::WhoVotes::default()),
+            Box::new(r11_majorities_meet::QuorumsMeet::default()),
+            Box::new(r12_lost_data::LostIsLost::default()),
+            Box::new(r1_one_leader::OneLeader::default()),
+            Box::new(r3_term_and_vote::NoStepBack::default()),
+            Box::new(r7_acknowledged_survives::AcknowledgedSurvives::default()),
+            Box::new(r2_committed_stays::CommittedStays),
+            Box::new(r8_nothing_unasked::Validity),
+            Box::new(r9_applied_once::Once::default()),
+            Box::new(l1_not_early::NeverEarly::default()),
+            Box::new(l3_keys_together::AllAtOnce::default()),
+            Box::new(l4_new_leader_ttl::NeverShortened::default()),
+            Box::new(l5_keepalive_alive::AcknowledgedLives::default()),
+            Box::new(l6_locks_guard::Fenced::default()),
+            Box::new(l9_time_left::TimeLeft::default()),
+            Box::new(l10_granted_anew::OwnLife::default()),
+            Box::new(r6_recovery::ReplayEqual::default()),
+            Box::new(r5_equal_states::EqualState::default()),
+            // A1 comes before K1, which would also report every wrong answer.
+            Box::new(a1_rights::Rights),
+            Box::new(a4_watch_rights::RightToWatch::default()),
+            Box::new(a5_local_rights::RightToCall::default()),
+            Box::new(a6_logins::Logins::default()),
+            Box::new(a7_tokens_end::TokensEnd::default()),
+            // So do K3, K5 and K6.
+            Box::new(k3_range_options::RangesMeanWhatTheySay),
+            Box::new(k5_old_revisions::OldRevisions),
+            Box::new(k6_duplicate_keys::WritesOnce),
+            Box::new(k1_strict_serializability::Witness),
+            Box::new(k2_monotonic_revisions::Monotonic::default()),
+            Box::new(k4_past_states::PastState),
+            Box::new(k7_hash_kv::TrueHash::default()),
+            Box::new(k9_named_state::NamedState::default()),
+            Box::new(k10_carried_out::CarriedOut::default()),
+            Box::new(w1_order::Ordered::default()),
+            Box::new(w2_once::Unique::default()),
+            Box::new(w5_resume::Resumable::default()),
+            Box::new(w4_whole_revisions::Atomic::default()),
+            Box::new(w3_none_missing::Reliable::default()),
+            Box::new(w6_progress::Progress::default()),
+            Box::new(w7_exact_pairs::Content),
+            Box::new(w9_future_start::SilentUntilStart::default()),
+            Box::new(u1_unsaved_bounded::UnsavedBounded::default()),
+            Box::new(a3_space::OnlyWhatAdds::default()),
+            Box::new(a2_divergence::CorruptIffParted::default()),
+            Box::new(l2_does_expire::Expires::default()),
+            Box::new(h1_one_answer::OneAnswer::default()),
+            Box::new(h2_protocol::Rules::default()),
+            Box::new(h3_nothing_stuck::NothingStuck::default()),
+            Box::new(k1b_register_search::Search),
+            Box::new(d1_durable_first::DurableFirst),
+            Box::new(e1_edges_in_step::InStep::default()),
+            Box::new(e2_idle_edges::LetGo),
+        ];
+        let all = all.into_iter().filter(|checker| only.is_none_or(|id| id == checker.id()));
+        let all = all.map(|checker| (checker, 0)).collect();
+        Checkers { all, only, go_on: false, broken: BTreeMap::new() }
+    }
+
+    /// Sets whether the run continues after a violation. Then the first violation of each law is
+    /// kept.
+    pub fn continue_after_violation(self, go_on: bool) -> Checkers {
+        Checkers { go_on, ..self }
+    }
+
+    /// The ids of the laws that are checked in this run.
+    pub fn ids(&self) -> impl Iterator<Item = &'static str> + '_ {
+        self.all.iter().map(|(checker, _)| checker.id())
+    }
+
+    /// Whether the law `id` is checked in this run.
+    pub fn listens_to(&self, id: &str) -> bool {
+        self.only.is_none_or(|only| only == id)
+    }
+
+    /// The number of comparisons that each law has made.
+    pub fn compared(&self) -> BTreeMap<&'static str, u64> {
+        self.all.iter().map(|(checker, compared)| (checker.id(), *compared)).collect()
+    }
+
+    /// Shows an event to every checker. `is_past` marks an event from before this run: a restored
+    /// cluster does not know its time or its request.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn see(
+        &mut self,
+        scene: &Scene<'_>,
+        seen: &Seen<'_>,
+        is_past: bool,
+    ) -> Result<(), Violation> {
+        for (checker, compared) in &mut self.all {
+            if is_past && OF_THIS_RUN.contains(&checker.id()) {
+                continue;
+            }
+            if !self.broken.is_empty() && self.broken.contains_key(checker.id()) {
+                continue;
+            }
+            scene.comparisons.set(0);
+            let seen = checker.see(scene, seen);
+            *compared += scene.comparisons.get();
+            let (checker, at) = (checker.id(), scene.now);
+            match seen.map_err(|what| Violation { checker, at, what }) {
+                Err(violation) if self.go_on => drop(self.broken.insert(checker, violation)),
+                seen => seen?,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! A4: a watch is refused exactly if its user may not read the keys when the watch is created.
+//!
+//! The permissions in the member's state decide, and the refusal names the right reason.
+//!
+//! A member may lag. So its state may be any that it had between the request and the answer
+//! (`laws/possible_states.rs`).
+//!
+//! A watch continues when its user loses the permission later. W3 and V5 check that, because they
+//! ignore permissions.
+//!
+//! Worked example: `u1` asks m2 to watch `k/`. m2 has applied entry 40 then, and entry 44 when it
+//! answers. If entry 42 revokes the permission of `u1`, both answers are right. If m2 had already
+//! applied entry 42, only a refusal would be right.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use holdfast_core::api::rejection::Rejection;
+
+use crate::clients::workload::watch::{Notice, WatchSpec};
+use crate::laws::possible_states::{Newest, PossibleStates};
+use crate::laws::{Checker, Scene, Seen};
+use crate::model::auth::Users;
+
+/// A request to create a watch that has no answer yet.
+struct Asked {
+    spec: WatchSpec,
+    user: Option<String>,
+    span: PossibleStates,
+}
+
+/// The members' states, and the open requests.
+#[derive(Default)]
+pub(in crate::laws) struct RightToWatch {
+    newest: Newest,
+    /// The present stream of each client, with its open requests in order.
+    asked: BTreeMap<usize, (u64, VecDeque<Asked>)>,
+}
+
+impl Checker for RightToWatch {
+    fn id(&self) -> &'static str {
+        "A4"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        let waiting = self.asked.values_mut().flat_map(|(_, asked)| asked);
+        self.newest.see(seen, waiting.map(|asked| &mut asked.span));
+        match seen {
+            Seen::WatchAsked { spec, stream, member, user, .. } => {
+                let asked = self.asked.entry(spec.id.0).or_default();
+                if asked.0 != *stream {
+                    *asked = (*stream, VecDeque::new());
+                }
+                let (spec, user) = ((*spec).clone(), user.map(str::to_owned));
+                asked.1.push_back(Asked { spec, user, span: self.newest.open(*member) });
+            }
+            Seen::Noticed { spec, notice: Notice::Created { .. } } => {
+                return self.judged(scene, spec, None);
+            }
+            Seen::Noticed { spec, notice: Notice::Refused(reason) } => {
+                return self.judged(scene, spec, Some(reason));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl RightToWatch {
+    fn judged(
+        &mut self,
+        scene: &Scene<'_>,
+        spec: &WatchSpec,
+        refusal: Option<&str>,
+    ) -> Result<(), String> {
+        let first = self.asked.get_mut(&spec.id.0).and_then(|(_, asked)| asked.pop_front());
+        let Some(asked) = first.filter(|asked| asked.spec == *spec) else {
+            return Err(format!("{:?} is judged and was not asked for", spec.id));
+        };
+        let span = self.newest.close(scene, asked.span);
+        let mut states = scene.model.users_between(*span.start(), *span.end());
+        let user = asked.user.as_deref();
+        // A7 checks tokens.
+        if !refusal.is_some_and(|why| why.ends_with(Rejection::InvalidAuthToken.text())) {
+            scene.compared();
+        }
+        if states.any(|users| is_right(users, (user, spec), refusal)) {
+            return Ok(());
+        }
+        let who = user.unwrap_or("nobody");
+        let verdict = refusal.unwrap_or("nothing against it");
+        Err(format!(
+            "{:?} of {who} on {:?} is answered with {verdict:?}, which its member's tables after {span:?} \
+             commands never say",
+            spec.id, spec.keys
+        ))
+    }
+}
+
+/// Whether an answer is right in this state. Any refusal of a token counts as right, because the
+/// state does not contain tokens.
+fn is_right(
+    users: &Users,
+    (user, spec): (Option<&str>, &WatchSpec),
+    refusal: Option<&str>,
+) -> bool {
+    let Some(reason) = refusal else {
+        return users.may_read(user.unwrap_or_default(), &spec.keys);
+    };
+    let is = |rejection: Rejection| reason.ends_with(rejection.text());
+    users.enabled()
+        && match user {
+            None => is(Rejection::UserEmpty),
+            Some(user) => {
+                is(Rejection::InvalidAuthToken)
+                    || is(Rejection::PermissionDenied) && !users.may_read(user, &spec.keys)
+            }
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::api::key_range::KeyRange;
+
+    use super::*;
+    use crate::laws::trial::{watch, with_users};
+
+    #[test]
+    fn a_refusal_needs_a_reason_and_a_watch_needs_none() {
+        let single = |key: &'static str| watch(KeyRange::single(key));
+        let (may, may_not) = (single("k/1"), single("x"));
+        let denied =
+            Some("rpc error: code = PermissionDenied desc = etcdserver: permission denied");
+        let nameless = Some("etcdserver: user name is empty");
+        let (on, off) = (with_users(true), with_users(false));
+        for (model, user, spec, refusal, right) in [
+            (&on, Some("u"), &may, None, true),
+            (&on, Some("u"), &may, denied, false),
+            (&on, Some("u"), &may_not, None, false),
+            (&on, Some("u"), &may_not, denied, true),
+            (&on, None, &may, None, false),
+            (&on, None, &may, nameless, true),
+            (&on, Some("u"), &may, nameless, false),
+            (&off, None, &may_not, None, true),
+            (&off, Some("u"), &may_not, denied, false),
+        ] {
+            let found = is_right(model.users(), (user, spec), refusal);
+            assert_eq!(found, right, "{user:?} {:?} {refusal:?}", spec.keys);
+        }
+    }
+}

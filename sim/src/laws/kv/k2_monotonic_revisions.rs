@@ -1,0 +1,142 @@
+//! K2: a member's answers never go back to an older revision or term while it runs.
+//!
+//! This holds for all its clients and all its edges together. No answer has a revision that does
+//! not exist yet.
+//!
+//! Answers to concurrent requests may come in any order. So an answer is compared only with answers
+//! that had arrived before its request was sent.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::id::{Revision, Term};
+
+use crate::clients::history::{OpId, Outcome};
+use crate::laws::{Checker, Scene, Seen};
+
+/// The newest revision and term in the answers of one run of a member.
+#[derive(Clone, Copy, Default)]
+struct Told {
+    run: u64,
+    revision: Revision,
+    term: Term,
+}
+
+/// The newest answers of the members.
+#[derive(Default)]
+pub(in crate::laws) struct Monotonic {
+    /// The newest answers of each member.
+    newest: BTreeMap<usize, Told>,
+    /// For each open request, the newest answers of its member when it was sent.
+    asked: BTreeMap<OpId, Told>,
+}
+
+impl Checker for Monotonic {
+    fn id(&self) -> &'static str {
+        "K2"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Asked { op } => {
+                if let Some(told) = self.newest.get(&scene.history.record(*op).member) {
+                    self.asked.insert(*op, *told);
+                }
+                Ok(())
+            }
+            Seen::Returned { op } => self.returned(scene, *op),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Monotonic {
+    fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Result<(), String> {
+        let before = self.asked.remove(&op);
+        let record = scene.history.record(op);
+        let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
+        let revision = answer.header.revision;
+        let newest = scene.model.revision();
+        scene.compared();
+        if revision > newest {
+            return Err(format!("request {} is told {revision}, ahead of {newest}", op.0));
+        }
+        // As in etcd, the headers of these answers have no revision.
+        if matches!(
+            record.query,
+            Query::MemberList { .. }
+                | Query::Write(Write::MemberAdd { .. } | Write::MemberChange(_))
+                | Query::MoveLeader { .. }
+                | Query::Defragment
+        ) {
+            return Ok(());
+        }
+        let term = answer.header.term;
+        if let Some(told) = before.filter(|told| told.run == record.run)
+            && (revision < told.revision || term < told.term)
+        {
+            let member = record.member;
+            return Err(format!(
+                "request {} is told {revision} in {term} by member {member}, which had told {} in {}",
+                op.0, told.revision, told.term
+            ));
+        }
+        let told = self.newest.entry(record.member).or_default();
+        if told.run <= record.run {
+            let since = if told.run == record.run { *told } else { Told::default() };
+            let (revision, term) = (revision.max(since.revision), term.max(since.term));
+            *told = Told { run: record.run, revision, term };
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::api::query::{Answer, AnswerBody, Header, RangeAnswer};
+    use holdfast_core::api::request::Range;
+
+    use super::*;
+    use crate::laws::trial::{Trial, all, answered, put};
+
+    /// The checker's verdict on the last of several answers of one member, which have these
+    /// revisions. The newest revision is 3.
+    fn told(revisions: &[i64]) -> Result<(), String> {
+        let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
+        trial.commit(put("a", "x"));
+        trial.commit(put("a", "y"));
+        let mut verdict = Ok(());
+        for revision in revisions {
+            verdict.expect("only the last is wrong");
+            let op = trial.ask(Query::Range(Range::of(all())));
+            trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");
+            let body = AnswerBody::Range(RangeAnswer::default());
+            trial.answer(op, answered(Revision(*revision), body));
+            verdict = trial.see(&mut checker, &Seen::Returned { op });
+        }
+        verdict
+    }
+
+    #[test]
+    fn nor_does_its_term_go_back() {
+        let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
+        let mut told = |term| {
+            let op = trial.ask(Query::Status);
+            trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");
+            let body = AnswerBody::Status(Default::default());
+            let header = Header { revision: Revision(1), term: Term(term) };
+            trial.answer(op, Outcome::Answered(Answer { header, body }));
+            trial.see(&mut checker, &Seen::Returned { op })
+        };
+        told(4).expect("it is the first");
+        told(5).expect("there was an election");
+        assert!(told(4).is_err(), "it goes back");
+    }
+
+    #[test]
+    fn a_member_does_not_go_back_and_is_not_ahead() {
+        told(&[2, 2, 3]).expect("it goes on");
+        assert!(told(&[3, 2]).is_err(), "it goes back");
+        assert!(told(&[4]).is_err(), "there is no such revision");
+    }
+}

@@ -1,0 +1,68 @@
+//! K4: a serializable read returns the exact state of the revision in its header, which may be old.
+
+use holdfast_core::api::query::{AnswerBody, Query};
+
+use crate::clients::history::Outcome;
+use crate::laws::{Checker, Scene, Seen};
+
+/// Has no state.
+pub(in crate::laws) struct PastState;
+
+impl Checker for PastState {
+    fn id(&self) -> &'static str {
+        "K4"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        let Seen::Returned { op } = seen else { return Ok(()) };
+        let record = scene.history.record(*op);
+        let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
+        let revision = answer.header.revision;
+        let expected = match &record.query {
+            Query::Range(range) if range.serializable => {
+                AnswerBody::Range(scene.model.range(revision, range))
+            }
+            Query::Txn(txn) if txn.is_serializable() => {
+                AnswerBody::Txn(scene.model.read_txn(revision, txn))
+            }
+            _ => return Ok(()),
+        };
+        scene.compared();
+        if expected == answer.body {
+            return Ok(());
+        }
+        Err(format!(
+            "request {} ({:?}) at {revision} is told {:?}, the oracle {expected:?}",
+            op.0, record.query, answer.body
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::api::request::Range;
+    use holdfast_core::id::Revision;
+
+    use super::*;
+    use crate::laws::trial::{Trial, all, answered, put};
+
+    /// The checker's verdict on an answer that has the revision `told` and the keys of the revision
+    /// `shown`.
+    fn read(told: i64, shown: i64) -> Result<(), String> {
+        let mut trial = Trial::default();
+        trial.commit(put("a", "x"));
+        trial.commit(put("a", "y"));
+        let range = Range { serializable: true, ..Range::of(all()) };
+        let body = AnswerBody::Range(trial.model.range(Revision(shown), &range));
+        let op = trial.ask(Query::Range(range));
+        trial.answer(op, answered(Revision(told), body));
+        trial.see(&mut PastState, &Seen::Returned { op })
+    }
+
+    #[test]
+    fn an_old_answer_is_of_the_revision_that_it_names() {
+        read(2, 2).expect("it may be old");
+        read(3, 3).expect("or new");
+        assert!(read(3, 2).is_err() && read(2, 3).is_err());
+    }
+}

@@ -1,0 +1,98 @@
+//! Finds all ranges in a client's answer, together with the model's results, for K3 and K5.
+//!
+//! It leaves out transaction answers that have another form than the model's, because K1 reports
+//! them.
+
+use holdfast_core::api::query::{AnswerBody, OpAnswer, Query, RangeAnswer, TxnAnswer};
+use holdfast_core::api::request::{Range, Txn, TxnOp};
+use holdfast_core::id::Revision;
+
+use crate::clients::history::{OpId, Outcome};
+use crate::laws::Scene;
+
+/// One range of an answer.
+pub(in crate::laws) struct Told {
+    /// The request.
+    pub range: Range,
+    /// The result that the client got.
+    pub answer: RangeAnswer,
+    /// The model's result.
+    pub expected: RangeAnswer,
+}
+
+/// All ranges in the answer of a request.
+pub(in crate::laws) fn told(scene: &Scene<'_>, op: OpId) -> Vec<Told> {
+    let record = scene.history.record(op);
+    let Outcome::Answered(answer) = &record.outcome else { return Vec::new() };
+    let revision = answer.header.revision;
+    // The model has no such state. K1 and K2 report this.
+    if revision > scene.model.revision() {
+        return Vec::new();
+    }
+    let mut all = Vec::new();
+    match (&record.query, &answer.body) {
+        (Query::Range(range), AnswerBody::Range(told)) => {
+            let expected = scene.model.range(revision, range);
+            all.push(Told { range: range.clone(), answer: told.clone(), expected });
+        }
+        (Query::Txn(txn), AnswerBody::Txn(told)) => {
+            if let Some(expected) = expected(scene, (op, revision), txn) {
+                of_txn(txn, (told, &expected), &mut all);
+            }
+        }
+        _ => {}
+    }
+    all
+}
+
+/// The model's answer to a transaction: the result in the log, or for a transaction of reads the
+/// result at its revision.
+fn expected(scene: &Scene<'_>, (op, read_at): (OpId, Revision), txn: &Txn) -> Option<TxnAnswer> {
+    if txn.is_read_only() {
+        return Some(scene.model.read_txn(read_at, txn));
+    }
+    let step = scene.requests.steps.get(&op)?;
+    match &scene.model.steps()[*step].verdict {
+        Ok((_, AnswerBody::Txn(expected))) => Some(expected.clone()),
+        _ => None,
+    }
+}
+
+fn of_txn(txn: &Txn, (told, expected): (&TxnAnswer, &TxnAnswer), all: &mut Vec<Told>) {
+    if told.succeeded != expected.succeeded {
+        return;
+    }
+    let branch = if told.succeeded { &txn.success } else { &txn.failure };
+    for ((op, told), expected) in branch.iter().zip(&told.ops).zip(&expected.ops) {
+        match (op, told, expected) {
+            (TxnOp::Range(range), OpAnswer::Range(_, answer), OpAnswer::Range(_, expected)) => {
+                let (answer, expected) = (answer.clone(), expected.clone());
+                all.push(Told { range: range.clone(), answer, expected });
+            }
+            (TxnOp::Txn(inner), OpAnswer::Txn(told), OpAnswer::Txn(expected)) => {
+                of_txn(inner, (told, expected), all);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The revisions of all ranges in a request, including both branches of each transaction.
+pub(in crate::laws) fn named(query: &Query) -> Vec<i64> {
+    fn of_txn(txn: &Txn, all: &mut Vec<i64>) {
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Range(range) => all.push(range.revision),
+                TxnOp::Txn(inner) => of_txn(inner, all),
+                TxnOp::Put(_) | TxnOp::DeleteRange(_) => {}
+            }
+        }
+    }
+    let mut all = Vec::new();
+    match query {
+        Query::Range(range) => all.push(range.revision),
+        Query::Txn(txn) => of_txn(txn, &mut all),
+        _ => {}
+    }
+    all
+}

@@ -1,0 +1,78 @@
+//! L1: a lease never expires early.
+//!
+//! Its TTL counts from the time at which the client *sent* the last grant or renewal that was
+//! confirmed. Time is measured with the true clock. The TTL is shortened by the highest drift that
+//! a member's clock may have.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::request::Op;
+use holdfast_core::id::LeaseId;
+
+use crate::clients::history::{Outcome, Record};
+use crate::hardware::clock::{Moment, RATE_TRUE};
+use crate::laws::{Checker, Scene, Seen};
+
+/// The time until which each lease must live, and the end of the last lease with the same id.
+#[derive(Default)]
+pub(in crate::laws) struct NeverEarly {
+    promised: BTreeMap<i64, Moment>,
+    ended: BTreeMap<i64, Moment>,
+}
+
+/// The lease that an answer grants or renews, and the time until which it must live.
+pub(in crate::laws) fn promise(scene: &Scene<'_>, record: &Record) -> Option<(LeaseId, Moment)> {
+    let Outcome::Answered(answer) = &record.outcome else { return None };
+    let (AnswerBody::LeaseGrant { id, ttl } | AnswerBody::LeaseKeepAlive { id, ttl }) =
+        &answer.body
+    else {
+        return None;
+    };
+    let ttl = Duration::from_secs(u64::try_from(*ttl).ok().filter(|ttl| *ttl > 0)?);
+    let shortest = ttl * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
+    Some((*id, record.invoked.after(shortest)))
+}
+
+impl Checker for NeverEarly {
+    fn id(&self) -> &'static str {
+        "L1"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Returned { op } => {
+                let record = scene.history.record(*op);
+                if let Some((id, until)) = promise(scene, record) {
+                    // A request that was sent before that end may have renewed the lease that
+                    // ended.
+                    if self.ended.get(&id.0).is_none_or(|ended| record.invoked > *ended) {
+                        let promised = self.promised.entry(id.0).or_default();
+                        *promised = (*promised).max(until);
+                    }
+                }
+                Ok(())
+            }
+            Seen::Committed {
+                op: op @ (Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. }),
+                step,
+                ..
+            } => {
+                if scene.model.steps()[*step].verdict.is_err() {
+                    return Ok(()); // the lease still exists
+                }
+                self.ended.insert(id.0, scene.now);
+                let promised = self.promised.remove(&id.0);
+                let expired = matches!(op, Op::LeaseExpire { .. });
+                let Some(until) = promised.filter(|_| expired) else { return Ok(()) };
+                scene.compared();
+                match scene.now < until {
+                    true => Err(format!("lease {id} was promised until {until}")),
+                    false => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+}

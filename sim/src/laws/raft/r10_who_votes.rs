@@ -1,0 +1,107 @@
+//! R10: only voters take part in elections, and the id of a removed member never returns.
+//!
+//! Nobody asks learners and removed members for a vote. They win no election, and their votes do
+//! not count (thesis 4.2). As in etcd, a removed id cannot be added again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::id::{MemberId, Term};
+use holdfast_core::message::{Message, RaftKind};
+use holdfast_core::node::fact::Fact;
+
+use super::voters::{Configs, Voters, is_quorum};
+use crate::laws::{Checker, Scene, Seen};
+use crate::world::member_id;
+
+/// The granted votes, and the ids that each member knows to be removed.
+#[derive(Default)]
+pub(in crate::laws) struct WhoVotes {
+    configs: Configs,
+    votes: BTreeMap<(MemberId, Term), BTreeSet<MemberId>>,
+    removed: BTreeMap<usize, BTreeSet<MemberId>>,
+    /// The voters whom a member asks in its present term. The requests wait until its own vote is
+    /// durable, and the member may apply a membership change meanwhile.
+    asked: BTreeMap<usize, Voters>,
+}
+
+impl Checker for WhoVotes {
+    fn id(&self) -> &'static str {
+        "R10"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        self.configs.see(scene, seen);
+        match seen {
+            Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
+                RaftKind::RequestVote => self.asked(scene, *member, *to),
+                RaftKind::RequestVoteResponse if !message.reject => {
+                    let votes = self.votes.entry((*to, message.term)).or_default();
+                    votes.insert(member_id(*member));
+                    Ok(())
+                }
+                _ => Ok(()),
+            },
+            Seen::Elected { member, term, .. } => self.elected(scene, *member, *term),
+            Seen::Fact { member, fact: Fact::BecameRole { .. } } => {
+                self.asked.insert(*member, self.configs.of(scene, *member)[0].clone());
+                Ok(())
+            }
+            Seen::Fact { member, fact: Fact::MembersChanged { change, .. } } => {
+                self.changed(scene, *member, change)
+            }
+            Seen::Booted { member, .. } => {
+                self.removed.remove(member); // it applies the changes again
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl WhoVotes {
+    fn asked(&self, scene: &Scene<'_>, member: usize, to: MemberId) -> Result<(), String> {
+        scene.compared();
+        let asked = self.asked.get(&member);
+        match self.configs.of(scene, member).into_iter().chain(asked).any(|one| one.contains(&to)) {
+            true => Ok(()),
+            false => Err(format!("member {member} asks {to} for its vote, which has none")),
+        }
+    }
+
+    fn elected(&self, scene: &Scene<'_>, member: usize, term: Term) -> Result<(), String> {
+        scene.compared();
+        let own = member_id(member);
+        let given = self.votes.get(&(own, term));
+        let has = |id| id == own || given.is_some_and(|given| given.contains(&id));
+        let configs = self.configs.of(scene, member);
+        if configs.iter().any(|voters| voters.contains(&own) && is_quorum(voters, has)) {
+            return Ok(());
+        }
+        let voters = configs[1];
+        Err(format!("member {member} leads in {term} by the votes of {given:?} of {voters:?}"))
+    }
+
+    fn changed(
+        &mut self,
+        scene: &Scene<'_>,
+        member: usize,
+        change: &MemberChange,
+    ) -> Result<(), String> {
+        let removed = self.removed.entry(member).or_default();
+        match change {
+            MemberChange::Remove { id } => {
+                removed.insert(*id);
+                Ok(())
+            }
+            MemberChange::Add { id, .. } => {
+                scene.compared();
+                match removed.contains(id) {
+                    true => Err(format!("member {member} takes {id} back, which was removed")),
+                    false => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+}

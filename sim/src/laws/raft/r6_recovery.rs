@@ -1,0 +1,66 @@
+//! R6: a member recovers from every crash, with the state that the log describes.
+//!
+//! The log attaches to the checkpoint, and both together give the same state as applying the whole
+//! log from its beginning. The model does that.
+
+use holdfast_core::store::View;
+
+use crate::laws::{Checker, Scene, Seen, state_comparison};
+
+/// Counts the states that the members have published.
+#[derive(Default)]
+pub(in crate::laws) struct ReplayEqual {
+    published: u64,
+}
+
+/// One of so many published states is compared.
+const EVERY: u64 = 8;
+
+impl Checker for ReplayEqual {
+    fn id(&self) -> &'static str {
+        "R6"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::BootFailed { member, why } => {
+                Err(format!("member {member} cannot recover: {why}"))
+            }
+            Seen::Published { member, view, restored } => {
+                self.published += 1;
+                if !restored && !self.published.is_multiple_of(EVERY) {
+                    return Ok(());
+                }
+                compare(scene, *member, *view)
+            }
+            Seen::Booted { member, view, .. } => compare(scene, *member, *view),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Compares all data if the member has applied the whole log. The model keeps only its newest
+/// state, so for a member that lags only the revision and the compacted revision are compared.
+fn compare(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    let mark = view.mark();
+    let index = mark.applied.index.0 as usize;
+    if index == scene.log.len() {
+        scene.compared();
+        return state_comparison::equals_model(view, scene.model).map_err(|what| {
+            format!("the state of member {member} after {} is wrong: {what}", mark.applied)
+        });
+    }
+    let Some(place) = index.checked_sub(1) else { return Ok(()) };
+    let Some(entry) = scene.log.get(place) else {
+        return Err(format!("member {member} has applied {}, beyond the log", mark.applied));
+    };
+    let Some(step) = entry.steps_after.checked_sub(1) else { return Ok(()) };
+    let step = &scene.model.steps()[step];
+    if (step.revision, step.compacted) != (mark.revision, mark.compacted) {
+        return Err(format!(
+            "member {member} after {} is at {} compacted {}, replay says {} compacted {}",
+            mark.applied, mark.revision, mark.compacted, step.revision, step.compacted
+        ));
+    }
+    Ok(())
+}

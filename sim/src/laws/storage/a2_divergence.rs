@@ -1,0 +1,92 @@
+//! A2: a member reports that the data of the members differ exactly if they do.
+//!
+//! Members notice this by digests in the log, and by comparing hashes. The checker compares their
+//! published states. A member also must not refuse a request because of corrupt data while the
+//! states are equal.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::{Index, MemberId, Position};
+use holdfast_core::node::fact::Fact;
+use holdfast_core::store::View;
+
+use crate::clients::history::Outcome;
+use crate::laws::{Checker, Scene, Seen};
+
+/// The digests of published states, the first difference, and the first reports of the members.
+#[derive(Default)]
+pub(in crate::laws) struct CorruptIffParted {
+    states: BTreeMap<Position, (u32, usize)>,
+    differ: Option<Position>,
+    said: Option<(usize, MemberId, Index)>,
+    /// The first warning, which comes from comparing hashes.
+    warned: Option<(usize, String)>,
+}
+
+/// States are compared at each index that is a multiple of this.
+const EVERY: u64 = 32;
+
+impl Checker for CorruptIffParted {
+    fn id(&self) -> &'static str {
+        "A2"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Fact { member, fact: Fact::Parted { from, at } } => {
+                self.said.get_or_insert((*member, *from, *at));
+            }
+            Seen::Warned { member, text } => {
+                self.warned.get_or_insert((*member, (*text).to_string()));
+            }
+            Seen::Published { member, view, .. } => {
+                let applied = view.mark().applied;
+                if self.differ.is_none() && applied.index.0.is_multiple_of(EVERY) {
+                    self.note(scene, *member, *view)?;
+                }
+            }
+            Seen::Returned { op } => {
+                let record = scene.history.record(*op);
+                if record.outcome == Outcome::Rejected(Rejection::Corrupt) && self.differ.is_none()
+                {
+                    return Err(format!("{:?} was refused as if data were lost", record.query));
+                }
+            }
+            Seen::Settled => {
+                scene.compared();
+                return self.judge();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl CorruptIffParted {
+    fn note(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+        let applied = view.mark().applied;
+        let digest = scene.digest(view)?;
+        let (first, _) = *self.states.entry(applied).or_insert((digest, member));
+        if first != digest {
+            self.differ = Some(applied);
+        }
+        Ok(())
+    }
+
+    fn judge(&self) -> Result<(), String> {
+        if let (Some((member, text)), None) = (&self.warned, self.differ) {
+            return Err(format!("member {member} warns, and all states were equal: {text}"));
+        }
+        match (self.said, self.differ) {
+            (Some((member, from, at)), None) => Err(format!(
+                "member {member} says that its data parted from {from}'s at entry {at}, and all \
+                 states were equal"
+            )),
+            (None, Some(at)) => {
+                Err(format!("the states after {at} differ, and nobody has said so"))
+            }
+            _ => Ok(()),
+        }
+    }
+}

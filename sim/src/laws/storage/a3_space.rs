@@ -1,0 +1,203 @@
+//! A3: a member answers NOSPACE exactly if a write needs space that the member does not have.
+//!
+//! Its count of the stored bytes is right.
+//!
+//! Laws:
+//!  1. Only puts, transactions with a put, and lease grants are refused for lack of space.
+//!  2. If a refused command is in the log, the alarm was raised at that point, or the command
+//!     exceeded the quota of the member that received it. If it is not in the log, the stored bytes
+//!     had at some time been high enough for that, or the member's disk had been full.
+//!  3. A member does not confirm a command that exceeds its quota.
+//!  4. At the end of a run, a running member that has space again has cleared the alarm that it had
+//!     raised itself.
+//!  5. When a member has applied the whole log, it has the same alarms as the model. Its count of
+//!     stored bytes is at least the size of the readable data, and not much higher.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::{Alarm, AlarmKind};
+use holdfast_core::id::MemberId;
+use holdfast_core::machine;
+use holdfast_core::store::View;
+
+use crate::clients::history::{OpId, Outcome};
+use crate::laws::{Checker, Scene, Seen};
+use crate::model::space::{cost, slack};
+use crate::world::member_id;
+
+/// The members' disks and alarms, and the highest number of stored bytes so far.
+#[derive(Default)]
+pub(in crate::laws) struct OnlyWhatAdds {
+    full: BTreeSet<usize>,
+    published: u64,
+    most: u64,
+    /// Members that have raised their own alarm.
+    raised: BTreeSet<MemberId>,
+    /// Members whose alarm an operator has raised. It stays until somebody clears it, even if the
+    /// member raises it again.
+    raised_by_operator: BTreeSet<MemberId>,
+    running: BTreeSet<usize>,
+}
+
+/// Law 5 is checked for one of so many published states.
+const EVERY: u64 = 4;
+
+impl Checker for OnlyWhatAdds {
+    fn id(&self) -> &'static str {
+        "A3"
+    }
+
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Full { member } => {
+                self.full.insert(*member);
+                Ok(())
+            }
+            Seen::Booted { member, .. } => {
+                self.running.insert(*member);
+                Ok(())
+            }
+            Seen::Stopped { member } => {
+                self.running.remove(member);
+                Ok(())
+            }
+            Seen::Settled => self.cleared(scene),
+            Seen::Committed { step, op, .. } => {
+                if scene.model.steps()[*step].verdict.is_ok() {
+                    self.note(op);
+                }
+                self.most = self.most.max(scene.model.steps()[*step].stored);
+                Ok(())
+            }
+            Seen::Returned { op } => done(scene, *op),
+            Seen::Refused { op, rejection: Rejection::NoSpace } => self.refused(scene, *op),
+            Seen::Published { member, view, .. } => {
+                self.published += 1;
+                if self.published.is_multiple_of(EVERY) {
+                    return counts(scene, *member, *view);
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl OnlyWhatAdds {
+    /// Notes who has raised an alarm.
+    fn note(&mut self, op: &Op) {
+        match op {
+            Op::Alarm(AlarmOp::Raise { member, kind: AlarmKind::NoSpace, automatic: true })
+                if !self.raised_by_operator.contains(member) =>
+            {
+                self.raised.insert(*member);
+            }
+            Op::Alarm(AlarmOp::Raise { member, kind: AlarmKind::NoSpace, automatic: false }) => {
+                self.raised.remove(member);
+                self.raised_by_operator.insert(*member);
+            }
+            Op::Alarm(AlarmOp::Clear { member, kind: AlarmKind::NoSpace }) => {
+                self.raised.remove(member);
+                self.raised_by_operator.remove(member);
+            }
+            _ => {}
+        }
+    }
+
+    /// Law 4.
+    fn cleared(&self, scene: &Scene<'_>) -> Result<(), String> {
+        let stored = scene.model.steps().last().map_or(0, |last| last.stored);
+        for member in self.running.iter().copied() {
+            let id = member_id(member);
+            let alarm = Alarm { member: id, kind: AlarmKind::NoSpace };
+            let quota = scene.swarm.quotas[member].filter(|_| self.raised.contains(&id));
+            let has_room = quota.is_some_and(|quota| stored + slack(stored) < quota - quota / 8);
+            if !has_room {
+                continue;
+            }
+            scene.compared();
+            if scene.model.alarms().contains(&alarm) {
+                return Err(format!(
+                    "member {member} has a quota of {quota:?}, {stored} bytes are stored, and it has not cleared its alarm"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn refused(&self, scene: &Scene<'_>, id: OpId) -> Result<(), String> {
+        scene.compared();
+        let record = scene.history.record(id);
+        let refused = |why: String| {
+            let (member, query) = (record.member, &record.query);
+            Err(format!("request {} to member {member} has no space, {why}: {query:?}", id.0))
+        };
+        let quota = scene.swarm.quotas[record.member];
+        let crosses = |cost: u64, stored: u64| {
+            quota.is_some_and(|quota| stored + slack(stored) + cost >= quota)
+        };
+        let Some(step) = scene.requests.steps.get(&id) else {
+            let cost = match crate::laws::op_of(&record.query) {
+                Some(op) => cost(&op),
+                None => 0,
+            };
+            return match cost {
+                0 => refused("and adds nothing".into()),
+                _ if self.full.contains(&record.member) || crosses(cost, self.most) => Ok(()),
+                _ => refused(format!("with a quota of {quota:?} and at most {}", self.most)),
+            };
+        };
+        let done = &scene.model.steps()[*step];
+        let before = step.checked_sub(1).map_or(0, |before| scene.model.steps()[before].stored);
+        match &done.verdict {
+            Err(Rejection::NoSpace) => Ok(()),
+            _ if crosses(cost(&done.op), before) => Ok(()),
+            _ => refused(format!("with a quota of {quota:?}, {before} stored and no alarm")),
+        }
+    }
+}
+
+/// Law 3.
+fn done(scene: &Scene<'_>, id: OpId) -> Result<(), String> {
+    let record = scene.history.record(id);
+    let step = scene.requests.steps.get(&id);
+    let (Some(quota), Some(step), Outcome::Answered(_)) =
+        (scene.swarm.quotas[record.member], step, &record.outcome)
+    else {
+        return Ok(());
+    };
+    let before = step.checked_sub(1).map_or(0, |before| scene.model.steps()[before].stored);
+    let cost = cost(&scene.model.steps()[*step].op);
+    if cost == 0 {
+        return Ok(());
+    }
+    scene.compared();
+    match before + cost >= quota {
+        true => Err(format!(
+            "request {} costs {cost} bytes where {before} were stored, and member {} does it with a quota of {quota}",
+            id.0, record.member
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Law 5.
+fn counts(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    let at_end = view.mark().applied.index.0 as usize == scene.log.len();
+    let Some(last) = scene.model.steps().last().filter(|_| at_end) else { return Ok(()) };
+    let alarms: Vec<Alarm> = machine::alarms(view);
+    if alarms.iter().ne(scene.model.alarms()) {
+        let wanted = scene.model.alarms();
+        return Err(format!("member {member} has the alarms {alarms:?}, replay says {wanted:?}"));
+    }
+    let (counted, readable) = (machine::stored_bytes(view), last.stored);
+    if counted < readable || counted > readable + slack(counted) {
+        return Err(format!(
+            "member {member} counts {counted} bytes as stored, {readable} can be read"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,13 @@
+//! Earlier paths of public items, so that programs that use these paths keep compiling.
+
+pub use crate::clients::{history, http2 as caller, pair, tls, wire, workload};
+pub use crate::config as swarm;
+pub use crate::faults::{schedule as nemesis, shrink};
+pub use crate::hardware::{clock, disk, network, pipe};
+pub use crate::world::{report, watchdog};
+
+/// Now [`crate::laws`].
+pub mod checker {
+    pub use crate::laws::kv::k1b_register_search;
+    pub use crate::laws::*;
+}

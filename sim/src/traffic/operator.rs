@@ -1,0 +1,266 @@
+//! The simulated operator, who changes the membership of the running cluster.
+//!
+//! The operator pursues one goal after the other, and knows only the answers of members. It sends
+//! each request to a random running member, repeats failed requests, and gives up a goal after some
+//! time.
+//!
+//! Leaves out when a goal comes up, which the schedule of faults decides.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::support::rng::Rng;
+use holdfast_member::auth::Credential;
+
+use crate::clients::history::{OpId, Outcome, Record};
+use crate::clients::workload::users::Account;
+use crate::laws::Seen;
+use crate::world::{Happening, Phase, World, member_id};
+
+/// A goal of the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// Adds a new member as a learner, promotes it, and removes this member.
+    Replace(usize),
+    /// Adds a new voter.
+    Grow,
+    /// Removes this member.
+    Remove(usize),
+    /// Changes the peer URLs of this member.
+    Move(usize),
+    /// Removes this member, which has lost its data, and adds a new one.
+    Renew(usize),
+    /// Adds a new member as a learner, and promotes it.
+    Enlarge,
+    /// Tries to add a removed member again, which must fail.
+    Return,
+}
+
+/// One request of a goal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Add { place: usize, learner: bool },
+    Promote(usize),
+    Remove(usize),
+    Move(usize),
+    Return(usize),
+}
+
+/// The number of failed requests after which the operator gives up a goal.
+const PATIENCE: u32 = 12;
+
+/// The operator.
+#[derive(Debug)]
+pub(crate) struct Operator {
+    rng: Rng,
+    pub goals: VecDeque<Goal>,
+    steps: VecDeque<Step>,
+    failures: u32,
+    pub waits_for: Option<OpId>,
+}
+
+impl Operator {
+    pub fn new(rng: Rng) -> Operator {
+        Operator {
+            rng,
+            goals: VecDeque::new(),
+            steps: VecDeque::new(),
+            failures: 0,
+            waits_for: None,
+        }
+    }
+
+    /// Whether the operator has no goal in progress.
+    pub fn is_idle(&self) -> bool {
+        self.steps.is_empty() && self.waits_for.is_none()
+    }
+}
+
+impl World {
+    /// The operator's number as a client, which is the last one.
+    pub(crate) fn operator_client(&self) -> usize {
+        self.clients.len() + self.watchers.len()
+    }
+
+    /// The operator makes its next step.
+    pub(crate) fn operate(&mut self) {
+        if self.phase > Phase::Heal {
+            return;
+        }
+        let pause = Duration::from_millis(100 + self.operator.rng.below(700));
+        self.after(pause, Happening::Operate);
+        if self.operator.waits_for.is_some() {
+            return;
+        }
+        if self.operator.steps.is_empty() && self.phase == Phase::Chaos {
+            let Some(goal) = self.operator.goals.pop_front() else { return };
+            self.operator.failures = 0;
+            self.operator.steps = self.steps_of(goal).into();
+        }
+        let Some(step) = self.operator.steps.front().copied() else { return };
+        let query = query_of(step);
+        let living: Vec<usize> = (0..self.members.len()).filter(|n| self.may_serve(*n)).collect();
+        if living.is_empty() {
+            return;
+        }
+        let member = living[self.operator.rng.below(living.len() as u64) as usize];
+        let (by, user) = self.operator_credential();
+        let login = self.clients[0].account.as_ref().and_then(|account| account.login);
+        let op = self.history.invoke(Record {
+            client: self.operator_client(),
+            member,
+            user,
+            login,
+            query,
+            multi_step: false,
+            invoked: self.now,
+            returned: None,
+            outcome: Outcome::Pending,
+            floor: holdfast_core::id::Revision(0),
+            steps_before: self.model.steps().len(),
+            run: 0,
+        });
+        self.see(&Seen::Asked { op });
+        self.say(|| format!("operator asks m{member} for {step:?}"));
+        self.operator.waits_for = Some(op);
+        match self.swarm.transport.is_some() {
+            true => self.call(op, &by),
+            false => self.after(Duration::from_millis(2), Happening::Ask { op, by }),
+        }
+        self.after(Duration::from_secs(8), Happening::Patience { op });
+    }
+
+    /// The token of client 0, who is root, if it has one.
+    fn operator_credential(&self) -> (Credential, Option<String>) {
+        let account = self.clients[0].account.as_ref();
+        let by = account.map_or(Credential::None, Account::credential);
+        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
+        (by, user)
+    }
+
+    /// Whether a member is running and is not a learner, which would refuse all requests.
+    fn may_serve(&self, member: usize) -> bool {
+        let life = self.members[member].life.as_ref();
+        life.is_some_and(|life| !life.is_learner())
+    }
+
+    fn steps_of(&mut self, goal: Goal) -> Vec<Step> {
+        let spare = self.spare();
+        let lost = self
+            .members
+            .iter()
+            .any(|slot| slot.wiped && self.model.members().contains_key(&member_id(slot.number)));
+        let voters = self.model.members().values().filter(|member| !member.is_learner).count();
+        let removed = self.model.removed().iter().rev().find_map(|id| crate::world::place_of(*id));
+        match (goal, spare) {
+            (Goal::Renew(place), Some(spare)) => vec![
+                Step::Remove(place),
+                Step::Add { place: spare, learner: true },
+                Step::Promote(spare),
+            ],
+            // A member that has lost its data must be replaced first.
+            _ if lost => Vec::new(),
+            (Goal::Enlarge, Some(place)) => {
+                vec![Step::Add { place, learner: true }, Step::Promote(place)]
+            }
+            (Goal::Replace(target), Some(place)) => vec![
+                Step::Add { place, learner: true },
+                Step::Promote(place),
+                Step::Remove(self.someone(target)),
+            ],
+            (Goal::Grow, Some(place)) => vec![Step::Add { place, learner: false }],
+            (Goal::Remove(target), _) if voters > 2 => vec![Step::Remove(self.someone(target))],
+            (Goal::Move(target), _) => vec![Step::Move(self.someone(target))],
+            (Goal::Return, _) => removed.map(Step::Return).into_iter().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The index of a member that can still be added.
+    pub(crate) fn spare(&self) -> Option<usize> {
+        (0..self.members.len())
+            .find(|n| !self.members[*n].started && !self.model.removed().contains(&member_id(*n)))
+    }
+
+    /// The wanted member if it belongs to the cluster, otherwise a voter.
+    fn someone(&self, wanted: usize) -> usize {
+        let all = self.model.members();
+        if all.contains_key(&member_id(wanted)) {
+            return wanted;
+        }
+        let voter = all.values().find(|member| !member.is_learner);
+        voter.and_then(|member| crate::world::place_of(member.id)).unwrap_or(wanted)
+    }
+
+    /// Handles the outcome of the operator's request.
+    pub(crate) fn operated(&mut self, outcome: &Outcome) {
+        self.operator.waits_for = None;
+        let Some(step) = self.operator.steps.front().copied() else { return };
+        self.say(|| format!("operator: {step:?} {}", told(outcome)));
+        let done = match (step, outcome) {
+            (_, Outcome::Answered(_)) => {
+                self.counts.members_changed += 1;
+                true
+            }
+            (Step::Add { .. }, Outcome::Rejected(why)) => *why == Rejection::MemberExists,
+            (Step::Promote(_), Outcome::Rejected(why)) => *why == Rejection::MemberNotLearner,
+            (Step::Remove(_), Outcome::Rejected(why)) => *why == Rejection::MemberNotFound,
+            _ => false,
+        };
+        if let Step::Add { place, .. } = step
+            && (done || *outcome == Outcome::Unknown)
+        {
+            // If the outcome is unknown, the member may have been added. At the end of a run, all
+            // members must run.
+            self.start_spare(place);
+        }
+        if done {
+            self.operator.failures = 0;
+            self.operator.steps.pop_front();
+            return;
+        }
+        self.operator.failures += 1;
+        if self.operator.failures > PATIENCE || matches!(step, Step::Return(_) | Step::Move(_)) {
+            self.operator.steps.clear();
+        }
+    }
+
+    /// Starts a new member with an empty disk.
+    pub(crate) fn start_spare(&mut self, place: usize) {
+        let slot = &mut self.members[place];
+        if !slot.started {
+            slot.started = true;
+            self.schedule_boot(place, Duration::from_millis(50));
+        }
+    }
+}
+
+fn told(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Answered(_) => "done".to_string(),
+        Outcome::Rejected(why) => format!("refused: {why}"),
+        Outcome::Unknown | Outcome::Pending => "nobody knows".to_string(),
+    }
+}
+
+fn query_of(step: Step) -> Query {
+    let urls = |place: usize| vec![format!("http://m{place}:2380")];
+    let change = match step {
+        Step::Add { place, learner } => {
+            return Query::Write(Write::MemberAdd { peer_urls: urls(place), is_learner: learner });
+        }
+        Step::Return(place) => {
+            return Query::Write(Write::MemberAdd { peer_urls: urls(place), is_learner: true });
+        }
+        Step::Promote(place) => MemberChange::Promote { id: member_id(place) },
+        Step::Remove(place) => MemberChange::Remove { id: member_id(place) },
+        Step::Move(place) => {
+            let peer_urls = vec![format!("http://m{place}:2380"), format!("http://moved{place}:1")];
+            MemberChange::Update { id: member_id(place), peer_urls }
+        }
+    };
+    Query::Write(Write::MemberChange(change))
+}

@@ -1,0 +1,192 @@
+//! Judges the archive by what clients were told, at the simulator's true time. Nothing here is
+//! learned from the archive.
+//!
+//! Laws, as [`crate::laws`] lists them:
+//!  - B1: the state restored for a time has every write that was answered before that time, and
+//!    none that was sent after it. This also holds for a copy of the archive from the middle of the
+//!    run, as it would be found after the loss of the cluster. Such a copy may refuse the time.
+//!  - B5: an archive without a gap restores every acknowledged revision, and every time, from its
+//!    first snapshot on and within the retention time.
+//!
+//! Times are compared with the tolerance of the members' clocks. A time at which a clock had jumped
+//! may be refused, but must not be restored wrongly.
+//!
+//! Worked example: a put is answered at second 10, and the archive is copied at second 11, before
+//! it has the put. The copy must refuse second 10.8.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use holdfast_archive::history::{History, Object, Target};
+use holdfast_archive::time::Time;
+use holdfast_core::api::request::Op;
+use holdfast_core::id::{Position, Revision};
+use holdfast_core::support::rng::Rng;
+
+use super::wall_clocks::{BEHIND_MAX, JUMP_MIN};
+use super::{KEPT_MS, Objects, WRONG, World, catalog, log_place, segment};
+use crate::clients::history::Outcome;
+use crate::hardware::clock::Moment;
+
+/// The number of times that are looked up in the archive, and in each copy of it.
+const TIMES: u64 = 6;
+
+/// The pause between two copies of the archive.
+pub(super) const COPY_PAUSE: Duration = Duration::from_secs(7);
+
+/// After this number of milliseconds without a fault, the archive must have a moment.
+const ARCHIVED_MS: u64 = 8_000;
+
+/// A request that is in the log, as its client has seen it.
+struct Told {
+    /// Its command, as an index into the model's steps.
+    step: usize,
+    sent: Time,
+    /// When the answer arrived, and the revision in it.
+    answer: Option<(Time, Revision)>,
+}
+
+impl World {
+    fn true_time(&self, moment: Moment) -> Time {
+        self.shelf.clocks.at(moment)
+    }
+
+    fn told(&self) -> impl Iterator<Item = Told> {
+        // A restore ignores changes of members, and their entries have no time.
+        let is_restored = |step: usize| !matches!(self.model.steps()[step].op, Op::Member(_));
+        let steps = self.requests.steps.iter().filter(move |(_, step)| is_restored(**step));
+        steps.map(|(op, step)| {
+            let record = self.history.record(*op);
+            let answer = match (&record.outcome, record.returned) {
+                (Outcome::Answered(answer), Some(returned)) => {
+                    Some((self.true_time(returned), answer.header.revision))
+                }
+                _ => None,
+            };
+            Told { step: *step, sent: self.true_time(record.invoked), answer }
+        })
+    }
+
+    /// Checks that the state after the entry `last` is one that clients can have seen at `time`.
+    pub(super) fn judge_time(&self, time: Time, last: Position) -> Result<(), String> {
+        let steps = log_place(last.index).map_or(0, |place| self.log[place].steps_after);
+        for Told { step, sent, answer } in self.told() {
+            if step < steps && sent.since(time) > BEHIND_MAX {
+                return Err(format!("{WRONG}entry {last} has a request that was sent at {sent}"));
+            }
+            if let Some((answered, revision)) = answer.filter(|one| step >= steps && one.0 < time) {
+                let revision = revision.0;
+                return Err(format!(
+                    "{WRONG}it ends with entry {last}, and lacks a request that was answered at \
+                     {answered} with revision {revision}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a jump of a clock may have left a time without entries of known times.
+    pub(super) fn is_in_jump(&self, time: Time) -> bool {
+        let Some(jump) = &self.shelf.clocks.jump else { return false };
+        let [from, until] = [jump.during.start, jump.during.end].map(|one| self.true_time(one));
+        let (times, now) = (&self.shelf.entry_times, self.true_time(self.now));
+        let is_ahead = |time: &Time| time.since(now) > JUMP_MIN / 2;
+        let first = times.iter().position(|time| *time >= Time(from.0 - BEHIND_MAX));
+        let before = times[..first.unwrap_or(times.len())].last().map_or(0, |time| time.0);
+        let last = times.iter().rposition(is_ahead).map_or(0, |last| last + 1);
+        let after = times[last..].iter().find(|time| **time >= until).unwrap_or(&now);
+        (before.saturating_sub(BEHIND_MAX)..=after.0 + BEHIND_MAX).contains(&time.0)
+    }
+
+    /// Looks up a time, and judges the entry that the archive names. `Ok(Err(..))` is a refusal.
+    fn look_up(
+        &self,
+        (objects, history): (&Objects, &History),
+        time: Time,
+        now: Time,
+    ) -> Result<Result<(), String>, String> {
+        match history.locate(time, now, &|log: &Object| segment(objects, log)) {
+            Ok(found) => self.judge_time(time, found.last).map(Ok),
+            Err(why) => Ok(Err(why)),
+        }
+    }
+
+    /// Checks B1 for the last seconds before each copy of the archive.
+    pub(super) fn check_copies(&self, rng: &mut Rng) -> Result<(), String> {
+        for (made, objects) in &self.shelf.copies {
+            let catalog = catalog(objects);
+            // An earlier timeline is that of another run.
+            let Some(history) = catalog.history(self.shelf.timeline) else { continue };
+            let now = self.true_time(*made);
+            let end = history.stretches().last().map_or(now, |last| last.last.time.min(now));
+            let times = (1..TIMES).map(|_| Time(now.0 - rng.below(6_000)));
+            for time in times.chain([end]) {
+                let judged = self.look_up((objects, history), time, now);
+                drop(judged.map_err(|why| format!("{time} in the archive of {now}: {why}"))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The true times that the archive must have, unless it has a gap.
+    fn owed_times(&self) -> Option<RangeInclusive<u64>> {
+        let now = self.true_time(self.now).0;
+        let begun = *self.shelf.place.borrow().begun.get(&self.shelf.timeline)?;
+        Some(begun.0.max(now - KEPT_MS) + BEHIND_MAX..=now - ARCHIVED_MS)
+            .filter(|times| !times.is_empty())
+    }
+
+    /// The revisions that clients were told, for the requests that the archive must have.
+    fn owed_revisions(&self) -> Vec<Revision> {
+        let Some(times) = self.owed_times() else { return Vec::new() };
+        let owed = self.told().filter_map(|Told { step, sent, answer }| {
+            let (answered, revision) = answer?;
+            // The answer to a call of several steps may name a later revision.
+            let is_own = revision == self.model.steps()[step].revision;
+            (is_own && times.contains(&sent.0) && times.contains(&answered.0)).then_some(revision)
+        });
+        owed.collect()
+    }
+
+    /// Checks B5, and B1 for the times that it looks up. The error names the law.
+    pub(super) fn check_owed(
+        &self,
+        (objects, history): (&Objects, &History),
+        rng: &mut Rng,
+    ) -> Result<(), (&'static str, String)> {
+        let Some(times) = self.owed_times() else { return Ok(()) };
+        let stretches = history.stretches();
+        // The last stretch is always owed. So a gap excuses only what lies before it.
+        let excused =
+            stretches.last().filter(|_| self.may_have_gap(&stretches)).map(|last| last.first);
+        for revision in self.owed_revisions() {
+            let has = stretches
+                .iter()
+                .any(|one| (one.first.revision..=one.last.revision).contains(&revision));
+            if !has && excused.is_none_or(|first| first.revision <= revision) {
+                let revision = revision.0;
+                return Err(("B5", format!("the acknowledged revision {revision} is missing")));
+            }
+        }
+        let now = self.true_time(self.now);
+        let drawn = (1..TIMES).map(|_| rng.between(*times.start(), *times.end()));
+        for time in drawn.chain([*times.end()]).map(Time) {
+            let judged = self.look_up((objects, history), time, now);
+            let found = judged.map_err(|why| ("B1", format!("{time}: {why}")))?;
+            let is_owed = !self.is_in_jump(time) && excused.is_none_or(|first| first.time <= time);
+            if let (Err(why), true) = (found, is_owed) {
+                return Err(("B5", format!("{time} is refused: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// An acknowledged revision that the archive must have and offers.
+    pub(super) fn acknowledged(&self, history: &History, rng: &mut Rng) -> Option<Target> {
+        let owed = self.owed_revisions();
+        let revision = *owed.get(rng.below(owed.len().max(1) as u64) as usize)?;
+        let stretches = history.stretches();
+        let mut offered = stretches.iter().map(|one| one.first.revision..=one.last.revision);
+        offered.any(|one| one.contains(&revision)).then_some(Target::Revision(revision))
+    }
+}
