@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use holdfast_core::api::status::Role;
 
-use crate::cluster::member::{Armed, Life};
+use crate::cluster::member::{PlannedCrash, Process};
 use crate::hardware::clock::Moment;
 use crate::hardware::network::Quality;
 use crate::laws::Seen;
 use crate::traffic::operator::Goal;
 use crate::world::report::{Race, Trouble};
-use crate::world::{Happening, Phase, World, place_of};
+use crate::world::{Event, Phase, World, place_of};
 use schedule::{Direction, Fault, FaultKind, MemberOrder, Target, Then, When};
 
 /// An active fault, with the state to restore when it ends.
@@ -42,14 +42,14 @@ impl World {
     /// The member that a target means now.
     fn resolve(&self, target: Target) -> usize {
         let leads = |n: &usize| {
-            let life = self.members[*n].life.as_ref()?;
-            let status = life.driver.output.status;
+            let process = self.members[*n].process.as_ref()?;
+            let status = process.driver.output.status;
             (status.role == Role::Leader).then_some((status.term, *n))
         };
         let leader = (0..self.members.len()).filter_map(|n| leads(&n)).max().map(|(_, n)| n);
-        let living = (0..self.members.len()).find(|n| self.members[*n].life.is_some());
+        let running = (0..self.members.len()).find(|n| self.members[*n].process.is_some());
         let there = |member: usize| match self.members[member].over {
-            true => living.unwrap_or(member),
+            true => running.unwrap_or(member),
             false => member,
         };
         match target {
@@ -57,7 +57,7 @@ impl World {
             Target::Leader(member) => leader.unwrap_or(there(member)),
             Target::Follower(member) if leader == Some(there(member)) => {
                 let others = (1..self.members.len()).map(|n| (member + n) % self.members.len());
-                let mut others = others.filter(|n| self.members[*n].life.is_some());
+                let mut others = others.filter(|n| self.members[*n].process.is_some());
                 others.next().unwrap_or(there(member))
             }
             Target::Follower(member) => there(member),
@@ -68,7 +68,7 @@ impl World {
     fn trouble(&self) -> Trouble {
         let mut started = self.members.iter().filter(|slot| slot.started && !slot.over);
         Trouble {
-            // A member that has its turn now has no `life` in its slot, so only `is_down` tells
+            // A member that has its turn now has no `process` in its slot, so only `is_down` tells
             // whether it runs.
             crash: started.any(|slot| slot.is_down),
             partition: self.active.values().any(|active| !active.cuts.is_empty()),
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Counts an operation that may happen during a fault.
-    pub(crate) fn race(&mut self, race: Race) {
+    pub(crate) fn count_race(&mut self, race: Race) {
         let trouble = self.trouble();
         self.counts.races.note(race, trouble);
     }
@@ -103,18 +103,20 @@ impl World {
                 return;
             }
             FaultKind::Stranger { target, copy } => {
-                return self.stranger(self.resolve(target), copy);
+                return self.connect_foreign_member(self.resolve(target), copy);
             }
             FaultKind::Reset { a, b } => return self.disconnect(a, b),
-            FaultKind::Sever { target } => return self.cut_lines(self.resolve(target)),
-            FaultKind::Leave { target } => return self.leave(self.resolve(target), fault.lasts),
-            FaultKind::Members(order) => return self.order(order),
+            FaultKind::Sever { target } => return self.break_connections(self.resolve(target)),
+            FaultKind::Leave { target } => {
+                return self.begin_shutdown(self.resolve(target), fault.lasts);
+            }
+            FaultKind::Members(order) => return self.give_order(order),
             FaultKind::Wipe { target } => return self.wipe(self.resolve(target), fault.lasts),
             FaultKind::ForceNew { target } => {
                 return self.force_new(self.resolve(target), fault.lasts);
             }
             FaultKind::Flap { .. } => {
-                self.after(Duration::ZERO, Happening::Flap { fault: place, on: true });
+                self.after(Duration::ZERO, Event::FaultStep { fault: place, on: true });
                 return;
             }
             _ => self.begin_lasting(fault),
@@ -123,11 +125,11 @@ impl World {
             self.network.link(*from, *to).cut();
         }
         self.active.insert(place, active);
-        self.after(fault.lasts, Happening::End(place));
+        self.after(fault.lasts, Event::EndFault(place));
         if matches!(fault.kind, FaultKind::Storm | FaultKind::OlderCopy { .. }) {
             self.after(
                 self.swarm.limits.election_timeout,
-                Happening::Flap { fault: place, on: true },
+                Event::FaultStep { fault: place, on: true },
             );
         }
     }
@@ -145,13 +147,14 @@ impl World {
             When::Now => self.crash(member, power, fault.lasts),
             When::Writing | When::Receiving => {
                 let receiving = when == When::Receiving;
-                self.members[member].armed = Some(Armed { power, lasts: fault.lasts, receiving });
+                self.members[member].planned_crash =
+                    Some(PlannedCrash { power, lasts: fault.lasts, receiving });
             }
         }
     }
 
     /// Gives the operator a new goal.
-    fn order(&mut self, order: MemberOrder) {
+    fn give_order(&mut self, order: MemberOrder) {
         let goal = match order {
             MemberOrder::Replace(target) => Goal::Replace(self.resolve(target)),
             MemberOrder::Remove(target) => Goal::Remove(self.resolve(target)),
@@ -166,7 +169,7 @@ impl World {
         match fault.kind {
             FaultKind::Isolate { target, direction } => {
                 let member = self.resolve(target);
-                Active { member, cuts: self.around(member, direction), ..Active::default() }
+                Active { member, cuts: self.links_around(member, direction), ..Active::default() }
             }
             FaultKind::Split { side } => {
                 let inside = |n: usize| side & (1 << n) != 0;
@@ -204,25 +207,25 @@ impl World {
                 for client in self.clients.iter_mut().step_by(2) {
                     client.member = member;
                 }
-                let cuts = self.around(member, Direction::Both);
+                let cuts = self.links_around(member, Direction::Both);
                 Active { member, cuts, clock: true, ..Active::default() }
             }
             FaultKind::Storm => {
                 let member = self.resolve(Target::Leader(0));
-                let cuts = self.around(member, Direction::Both);
+                let cuts = self.links_around(member, Direction::Both);
                 Active { member, cuts, ..Active::default() }
             }
             FaultKind::OlderCopy { target, .. } => {
                 let member = self.resolve(target);
-                let cuts = self.around(member, Direction::Both);
+                let cuts = self.links_around(member, Direction::Both);
                 Active { member, cuts, ..Active::default() }
             }
             FaultKind::LeftBehind { target, both, then } => {
                 let member = self.resolve(target);
-                let mut cuts = self.around(member, Direction::Both);
+                let mut cuts = self.links_around(member, Direction::Both);
                 if both {
                     let other = self.resolve(Target::Follower((member + 1) % self.members.len()));
-                    cuts.extend(self.around(other, Direction::Both));
+                    cuts.extend(self.links_around(other, Direction::Both));
                     cuts.sort_unstable();
                     cuts.dedup();
                 }
@@ -233,7 +236,7 @@ impl World {
     }
 
     /// The links between a member and all others.
-    pub(crate) fn around(&self, member: usize, direction: Direction) -> Vec<(usize, usize)> {
+    pub(crate) fn links_around(&self, member: usize, direction: Direction) -> Vec<(usize, usize)> {
         let peers = (0..self.members.len()).filter(|peer| *peer != member);
         peers
             .flat_map(|peer| match direction {
@@ -248,7 +251,7 @@ impl World {
         let now = self.now;
         self.members[member].clock.set_rate(now, rate);
         // The timers were set for the old rate, so the member needs a turn soon.
-        self.poke(member);
+        self.wake_soon(member);
     }
 
     pub(crate) fn end_fault(&mut self, place: usize) {
@@ -285,7 +288,8 @@ impl World {
         match active.then {
             Some(Then::Crash) => {
                 let lasts = Duration::from_millis(200);
-                self.members[member].armed = Some(Armed { power: true, lasts, receiving: true });
+                self.members[member].planned_crash =
+                    Some(PlannedCrash { power: true, lasts, receiving: true });
             }
             Some(Then::Stall) => self.members[member].stalls = Some(place),
             Some(Then::Nothing) | None => {}
@@ -295,24 +299,24 @@ impl World {
     /// A member that installs a snapshot is cut off, and its disk becomes slow.
     pub(crate) fn stall(&mut self, member: usize, place: usize) {
         self.say(|| format!("m{member} installs a snapshot, and is cut off"));
-        let cuts = self.around(member, Direction::Both);
+        let cuts = self.links_around(member, Direction::Both);
         for (from, to) in &cuts {
             self.network.link(*from, *to).cut();
         }
         self.members[member].disk.set_slowdown(300);
         self.active.insert(place, Active { member, cuts, disk: true, ..Active::default() });
-        self.after(self.swarm.limits.election_timeout * 4, Happening::End(place));
+        self.after(self.swarm.limits.election_timeout * 4, Event::EndFault(place));
     }
 
     /// The next step of a fault with several steps. `Flap` cuts off a member and reconnects it, at
     /// intervals of about an election timeout.
-    pub(crate) fn flap(&mut self, place: usize, on: bool) {
+    pub(crate) fn step_fault(&mut self, place: usize, on: bool) {
         let fault = self.faults[place];
         let target = match fault.kind {
             FaultKind::Flap { target } => target,
             FaultKind::OlderCopy { .. } if on => return self.copy(place),
-            FaultKind::OlderCopy { .. } => return self.tend_copy(place),
-            _ => return self.gust(place),
+            FaultKind::OlderCopy { .. } => return self.advance_copy(place),
+            _ => return self.cut_power_of_voter(place),
         };
         if !on {
             self.end_fault(place);
@@ -323,7 +327,7 @@ impl World {
         }
         if on {
             let member = self.resolve(target);
-            let cuts = self.around(member, Direction::Both);
+            let cuts = self.links_around(member, Direction::Both);
             for (from, to) in &cuts {
                 self.network.link(*from, *to).cut();
             }
@@ -331,7 +335,7 @@ impl World {
         }
         let timeout = self.swarm.limits.election_timeout.as_millis() as u64;
         let delay = Duration::from_millis(self.chance.between(timeout / 2, timeout * 3 / 2));
-        self.after(delay, Happening::Flap { fault: place, on: !on });
+        self.after(delay, Event::FaultStep { fault: place, on: !on });
     }
 
     /// Reconnects a member that was cut off, and copies its disk while it restarts.
@@ -355,7 +359,7 @@ impl World {
     }
 
     /// One of the members that elect a leader loses its power for a moment.
-    fn gust(&mut self, place: usize) {
+    fn cut_power_of_voter(&mut self, place: usize) {
         let Some(active) = self.active.get(&place).filter(|_| self.phase == Phase::Chaos) else {
             return;
         };
@@ -364,14 +368,14 @@ impl World {
         let lasts = Duration::from_millis(self.chance.between(1, 40));
         if self.chance.chance(50) {
             // It crashes during its next write, which probably saves a vote.
-            let armed = Armed { power: true, lasts, receiving: false };
-            self.members[struck].armed = Some(armed);
+            let planned_crash = PlannedCrash { power: true, lasts, receiving: false };
+            self.members[struck].planned_crash = Some(planned_crash);
         } else {
             self.crash(struck, true, lasts);
         }
         let timeout = self.swarm.limits.election_timeout.as_millis() as u64;
         let delay = Duration::from_millis(self.chance.between(20, timeout / 2));
-        self.after(delay, Happening::Flap { fault: place, on: true });
+        self.after(delay, Event::FaultStep { fault: place, on: true });
     }
 
     /// Ends all faults, and restarts all members that can return.
@@ -384,14 +388,14 @@ impl World {
         for link in &mut self.client_links {
             link.set_quality(Quality::calm());
         }
-        self.calm_lines();
+        self.calm_connections();
         let new: Vec<usize> = self.model.members().keys().filter_map(|id| place_of(*id)).collect();
         for place in new {
             self.start_spare(place);
         }
         for member in 0..self.members.len() {
             let slot = &mut self.members[member];
-            slot.armed = None;
+            slot.planned_crash = None;
             slot.stalls = None;
             slot.pause_after_read = None;
             slot.power_failures_left = 0;
@@ -399,16 +403,16 @@ impl World {
             slot.disk.set_slowdown(1);
             slot.disk.set_calm();
             slot.paused_until = Moment(0);
-            if slot.life.as_deref().is_some_and(Life::is_stopping) {
+            if slot.process.as_deref().is_some_and(Process::is_stopping) {
                 self.crash(member, false, Duration::from_millis(20));
-            } else if slot.life.is_none() {
+            } else if slot.process.is_none() {
                 self.schedule_boot(member, Duration::from_millis(20));
             } else {
-                self.poke(member);
+                self.wake_soon(member);
             }
         }
         self.liveness.healed(self.now);
-        self.after(Duration::from_millis(50), Happening::Probe);
-        self.after(HEAL, Happening::Phase(Phase::Settle));
+        self.after(Duration::from_millis(50), Event::Probe);
+        self.after(HEAL, Event::Phase(Phase::Settle));
     }
 }

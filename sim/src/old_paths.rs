@@ -1,6 +1,6 @@
 //! Earlier paths of public items, so that programs that use these paths keep compiling.
 
-pub use crate::clients::{history, http2 as caller, pair, tls, wire, workload};
+pub use crate::clients::{history, http2 as caller, pair, tls, wire};
 pub use crate::config as swarm;
 pub use crate::faults::{schedule as nemesis, shrink};
 pub use crate::hardware::{clock, disk, network, pipe};
@@ -10,4 +10,19 @@ pub use crate::world::{report, watchdog};
 pub mod checker {
     pub use crate::laws::kv::k1b_register_search;
     pub use crate::laws::*;
+}
+
+/// Now [`crate::clients::workload`].
+pub mod workload {
+    pub use crate::clients::workload::{KnownRevisions as Told, *};
+
+    /// Now [`crate::clients::workload::lock`].
+    pub mod lock {
+        pub use crate::clients::workload::lock::{LockResult as Told, result_of as told, *};
+    }
+
+    /// Now [`crate::clients::workload::watch`].
+    pub mod watch {
+        pub use crate::clients::workload::watch::{ReceivedEvent as Told, *};
+    }
 }

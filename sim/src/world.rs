@@ -8,7 +8,7 @@
 //!  - Chaos: members start, and faults begin and end.
 //!  - Heal: all faults end, and the links are fast.
 //!  - Settle: clients finish their requests and send no new ones. Leases expire.
-//!  - Parting: final checks. Then the client connections end, if there are any.
+//!  - Closing: final checks. Then the client connections end, if there are any.
 //!
 //! Laws:
 //!  1. A seeded random number orders simultaneous events, so that nothing relies on a certain
@@ -62,12 +62,12 @@ pub(crate) use crate::cluster::member::TOKEN_TTL;
 use crate::cluster::peers;
 use crate::context::answer_hash;
 use crate::context::connection_event::ConnectionEvent;
-use crate::context::event_queue::Agenda;
+use crate::context::event_queue::EventQueue;
 use crate::faults;
-use crate::traffic::connections::Lines;
+use crate::traffic::connections::Connections;
 use crate::traffic::operator::Operator;
 use crate::traffic::watches;
-use archive::ArchiveChecks;
+use archive::SimArchive;
 use liveness::Liveness;
 
 /// The options of a run.
@@ -87,11 +87,11 @@ pub struct RunOptions {
 
 /// A future event.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum Event {
     /// A member has a turn.
     Turn { member: usize, ticket: u64 },
     /// A disk operation ends.
-    Disk { member: usize, life: u64, token: Token },
+    Disk { member: usize, process: u64, token: Token },
     /// A message arrives at a member.
     Arrive { from: usize, to: usize, connection: u64, frame: Bytes },
     /// Two members try to connect.
@@ -103,27 +103,27 @@ pub(crate) enum Happening {
     /// A member dials a peer whose connection has broken.
     DialLost { at: usize, peer: usize },
     /// A member starts.
-    Boot { member: usize, life: u64 },
+    Boot { member: usize, process: u64 },
     /// A member crashes, as a fault has ordered before.
-    Crash { member: usize, life: u64, power: bool, lasts: Duration },
+    Crash { member: usize, process: u64, power: bool, lasts: Duration },
     /// A fault begins.
-    Begin(usize),
+    BeginFault(usize),
     /// A fault ends.
-    End(usize),
+    EndFault(usize),
     /// The next step of a fault that has several steps.
-    Flap { fault: usize, on: bool },
+    FaultStep { fault: usize, on: bool },
     /// A request arrives at its member.
-    Ask { op: OpId, by: Credential },
+    Request { op: OpId, by: Credential },
     /// An answer arrives at its client.
     Answer { op: OpId, run: u64, answered: Box<Answered> },
     /// A client sends its next request.
-    Think { client: usize },
+    NextRequest { client: usize },
     /// A client gives up a request, if it has no answer yet.
-    Patience { op: OpId },
+    Timeout { op: OpId },
     /// Requests of a watch stream arrive at the member.
-    WatchAsk { client: usize, stream: u64, open: bool, requests: Vec<WatchRequest> },
+    WatchRequests { client: usize, stream: u64, open: bool, requests: Vec<WatchRequest> },
     /// A response of a watch stream arrives at the client.
-    WatchTell { client: usize, stream: u64, response: Box<WatchResponse> },
+    WatchResponse { client: usize, stream: u64, response: Box<WatchResponse> },
     /// A client learns that its watch stream has broken.
     WatchBroken { client: usize, stream: u64 },
     /// A watching client makes its next step.
@@ -133,7 +133,7 @@ pub(crate) enum Happening {
     /// Checks whether the cluster has recovered from the faults.
     Probe,
     /// An event on a client's HTTP/2 connection.
-    Line(ConnectionEvent),
+    Connection(ConnectionEvent),
     /// The operator makes its next step.
     Operate,
 }
@@ -148,7 +148,7 @@ pub(crate) enum Phase {
     /// Clients send no new requests.
     Settle,
     /// All requests have ended, and client connections end.
-    Parting,
+    Closing,
     /// The end of the run.
     Over,
 }
@@ -159,7 +159,7 @@ pub(crate) struct World {
     pub(crate) swarm: SeedConfig,
     pub(crate) phase: Phase,
     pub(crate) now: Moment,
-    pub(crate) agenda: Agenda,
+    pub(crate) queue: EventQueue,
     pub(crate) ties: Rng,
     /// Draws times and choices of the simulator itself.
     pub(crate) chance: Rng,
@@ -175,14 +175,14 @@ pub(crate) struct World {
     pub(crate) watchers: Vec<WatchClient>,
     pub(crate) operator: Operator,
     pub(crate) streams: Vec<watches::StreamState>,
-    pub(crate) lines: Lines,
+    pub(crate) connections: Connections,
     pub(crate) history: History,
     pub(crate) model: Model,
     pub(crate) log: Vec<Committed>,
     pub(crate) requests: Requests,
     pub(crate) checkers: Checkers,
     pub(crate) liveness: Liveness,
-    pub(crate) shelf: ArchiveChecks,
+    pub(crate) archive: SimArchive,
     pub(crate) counts: Counts,
     pub(crate) trace: u64,
     pub(crate) violation: Option<Violation>,
@@ -246,7 +246,7 @@ impl World {
         World {
             phase: Phase::Chaos,
             now: Moment(0),
-            agenda: Agenda::default(),
+            queue: EventQueue::default(),
             ties: RngPurpose::Ties.rng(seed),
             chance: RngPurpose::Ties.rng(seed).fork(1),
             members: members.collect(),
@@ -261,13 +261,13 @@ impl World {
             watchers: (0..swarm.work.watchers).map(|n| WatchClient::new(&swarm, n)).collect(),
             operator: Operator::new(RngPurpose::Membership.rng(seed).fork(1)),
             streams: vec![watches::StreamState::default(); swarm.work.watchers],
-            lines: Lines::new(seed),
+            connections: Connections::new(seed),
             history: History::default(),
             log: Vec::new(),
             requests: Requests::default(),
             checkers: Checkers::new(options.only).continue_after_violation(options.all),
             liveness: Liveness::default(),
-            shelf: ArchiveChecks::new(RngPurpose::Archive.rng(seed).fork(1), swarm.chaos),
+            archive: SimArchive::new(RngPurpose::Archive.rng(seed).fork(1), swarm.chaos),
             counts: Counts { over_http2: swarm.transport.is_some().into(), ..Counts::default() },
             trace: 0xcbf2_9ce4_8422_2325,
             violation: None,
@@ -279,12 +279,12 @@ impl World {
     pub(crate) fn run(mut self) -> Report {
         self.prepare();
         while self.phase != Phase::Over && self.violation.is_none() {
-            let Some((when, happening)) = self.agenda.pop() else { break };
+            let Some((when, event)) = self.queue.pop() else { break };
             self.now = when;
             self.counts.events += 1;
-            self.handle(happening);
+            self.handle(event);
         }
-        let is_archived = self.swarm.archives && !self.shelf.is_restored();
+        let is_archived = self.swarm.archives && !self.archive.is_restored();
         let next = match is_archived && self.violation.is_none() {
             true => self.restored_cluster(),
             false => None,
@@ -300,98 +300,98 @@ impl World {
         for member in 0..self.members.len() {
             if member < self.swarm.members {
                 let delay = Duration::from_micros(self.chance.below(300_000));
-                self.after(delay, Happening::Boot { member, life: 0 });
+                self.after(delay, Event::Boot { member, process: 0 });
             }
             for b in member + 1..self.members.len() {
-                self.after(Duration::from_millis(5), Happening::Dial { a: member, b });
+                self.after(Duration::from_millis(5), Event::Dial { a: member, b });
             }
         }
         for client in 0..self.clients.len() {
             let delay = Duration::from_micros(500_000 + self.chance.below(500_000));
-            self.after(delay, Happening::Think { client });
+            self.after(delay, Event::NextRequest { client });
         }
         for client in 0..self.watchers.len() {
             let delay = Duration::from_micros(500_000 + self.chance.below(1_500_000));
-            self.after(delay, Happening::WatchAct { client });
+            self.after(delay, Event::WatchAct { client });
         }
-        self.after(Duration::from_secs(2), Happening::Operate);
+        self.after(Duration::from_secs(2), Event::Operate);
         for (place, fault) in self.faults.clone().iter().enumerate() {
             if !self.options.mask.0.contains(&fault.ordinal) {
-                self.at(fault.at, Happening::Begin(place));
+                self.at(fault.at, Event::BeginFault(place));
             }
         }
         if let Some(mix) = &self.swarm.transport {
             let first = mix.hostile.map(|every| every + Duration::from_secs(1));
             self.after(Duration::from_secs(5), ConnectionEvent::KeepAlive);
             if let Some(first) = first {
-                self.after(first, ConnectionEvent::Provoke);
+                self.after(first, ConnectionEvent::HostileConnect);
             }
         }
-        self.after(self.swarm.chaos, Happening::Phase(Phase::Heal));
+        self.after(self.swarm.chaos, Event::Phase(Phase::Heal));
     }
 
-    pub(crate) fn handle(&mut self, happening: Happening) {
-        self.note(&happening);
-        match happening {
-            Happening::Turn { member, ticket } => self.turn(member, ticket),
-            Happening::Disk { member, life, token } => self.disk_done(member, life, token),
-            Happening::Arrive { from, to, connection, frame } => {
+    pub(crate) fn handle(&mut self, event: Event) {
+        self.note(&event);
+        match event {
+            Event::Turn { member, ticket } => self.turn(member, ticket),
+            Event::Disk { member, process, token } => self.disk_done(member, process, token),
+            Event::Arrive { from, to, connection, frame } => {
                 self.arrive(from, to, connection, &frame);
             }
-            Happening::Dial { a, b } => self.dial(a, b),
-            Happening::Greet { at, peer, connection, hello } => {
+            Event::Dial { a, b } => self.dial(a, b),
+            Event::Greet { at, peer, connection, hello } => {
                 self.greet(at, peer, connection, hello);
             }
-            Happening::Broken { at, peer, connection } => self.broken(at, peer, connection),
-            Happening::DialLost { at, peer } => self.dial_lost(at, peer),
-            Happening::Boot { member, life } => self.boot(member, life),
-            Happening::Crash { member, life, power, lasts } => {
+            Event::Broken { at, peer, connection } => self.broken(at, peer, connection),
+            Event::DialLost { at, peer } => self.dial_lost(at, peer),
+            Event::Boot { member, process } => self.boot(member, process),
+            Event::Crash { member, process, power, lasts } => {
                 // A crash that was ordered before the end of the faults does not happen after it.
-                if self.members[member].lives(life) && self.phase < Phase::Heal {
+                if self.members[member].is_running(process) && self.phase < Phase::Heal {
                     self.crash(member, power, lasts);
                 }
             }
-            Happening::Begin(fault) => self.begin_fault(fault),
-            Happening::End(fault) => self.end_fault(fault),
-            Happening::Flap { fault, on } => self.flap(fault, on),
-            Happening::Ask { op, by } => self.ask_arrives(op, by),
-            Happening::Answer { op, run, answered } => self.answer_arrives(op, run, *answered),
-            Happening::Think { client } => self.think(client),
-            Happening::Patience { op } => self.patience_ends(op),
-            Happening::WatchAsk { client, stream, open, requests } => {
-                self.watch_asked(client, stream, open, requests);
+            Event::BeginFault(fault) => self.begin_fault(fault),
+            Event::EndFault(fault) => self.end_fault(fault),
+            Event::FaultStep { fault, on } => self.step_fault(fault, on),
+            Event::Request { op, by } => self.request_arrives(op, by),
+            Event::Answer { op, run, answered } => self.answer_arrives(op, run, *answered),
+            Event::NextRequest { client } => self.send_request(client),
+            Event::Timeout { op } => self.request_times_out(op),
+            Event::WatchRequests { client, stream, open, requests } => {
+                self.watch_requests_arrive(client, stream, open, requests);
             }
-            Happening::WatchTell { client, stream, response } => {
-                self.watch_told(client, stream, &response);
+            Event::WatchResponse { client, stream, response } => {
+                self.watch_response_arrives(client, stream, &response);
             }
-            Happening::WatchBroken { client, stream } => self.watch_broken(client, stream),
-            Happening::WatchAct { client } => self.watch_act(client),
-            Happening::Phase(phase) => self.enter(phase),
-            Happening::Probe => self.probe(),
-            Happening::Line(doing) => self.do_on_line(doing),
-            Happening::Operate => self.operate(),
+            Event::WatchBroken { client, stream } => self.watch_broken(client, stream),
+            Event::WatchAct { client } => self.watch_act(client),
+            Event::Phase(phase) => self.enter(phase),
+            Event::Probe => self.probe(),
+            Event::Connection(event) => self.handle_connection_event(event),
+            Event::Operate => self.operate(),
         }
     }
 
-    pub(crate) fn at(&mut self, when: Moment, happening: impl Into<Happening>) {
+    pub(crate) fn at(&mut self, when: Moment, event: impl Into<Event>) {
         if when == Moment::NEVER {
             return;
         }
-        self.agenda.insert(when.max(self.now), self.ties.next(), happening.into());
+        self.queue.insert(when.max(self.now), self.ties.next(), event.into());
     }
 
-    pub(crate) fn after(&mut self, delay: Duration, happening: impl Into<Happening>) {
-        self.at(self.now.after(delay), happening);
+    pub(crate) fn after(&mut self, delay: Duration, event: impl Into<Event>) {
+        self.at(self.now.after(delay), event);
     }
 
     /// Adds an event to the trace.
-    pub(crate) fn note(&mut self, happening: &Happening) {
-        let (kind, a, b) = happening.key();
+    pub(crate) fn note(&mut self, event: &Event) {
+        let (kind, a, b) = event.key();
         for number in [self.now.0, kind, a, b] {
             self.trace_number(number);
         }
         if self.options.verbose {
-            println!("{} {}", self.now, happening.line());
+            println!("{} {}", self.now, event.describe());
         }
     }
 
@@ -451,11 +451,11 @@ impl World {
         if phase == Phase::Settle && early && self.now < Moment(0).after(self.swarm.chaos * 2) {
             // Faults have blocked the clients for long. They continue until the run has tested
             // enough.
-            return self.after(Duration::from_secs(1), Happening::Phase(phase));
+            return self.after(Duration::from_secs(1), Event::Phase(phase));
         }
         let is_busy = || self.brings_snapshot() || self.awaits_watcher() || self.fills_archive();
-        if phase == Phase::Parting && is_busy() {
-            return self.after(SNAPSHOT_PAUSE, Happening::Phase(phase));
+        if phase == Phase::Closing && is_busy() {
+            return self.after(SNAPSHOT_PAUSE, Event::Phase(phase));
         }
         self.phase = phase;
         match phase {
@@ -463,18 +463,18 @@ impl World {
             Phase::Heal => self.heal(),
             Phase::Settle => {
                 if self.swarm.transport.is_some() {
-                    self.after(SETTLE / 2, ConnectionEvent::Farewell { stage: 0 });
+                    self.after(SETTLE / 2, ConnectionEvent::EndAll { stage: 0 });
                 }
-                self.after(SETTLE, Happening::Phase(Phase::Parting));
+                self.after(SETTLE, Event::Phase(Phase::Closing));
                 self.see(&Seen::Quiet);
             }
-            Phase::Parting => {
+            Phase::Closing => {
                 self.final_checks();
                 self.check_archive();
                 self.see(&Seen::Settled);
                 self.search_registers();
                 match self.swarm.transport.is_some() {
-                    true => self.farewell(1),
+                    true => self.end_connections(1),
                     false => self.phase = Phase::Over,
                 }
             }
@@ -549,52 +549,52 @@ pub(crate) fn log_place(index: Index) -> Option<usize> {
     index.0.checked_sub(1).map(|place| place as usize)
 }
 
-impl Happening {
+impl Event {
     /// The numbers that represent the event in the trace.
     pub(crate) fn key(&self) -> (u64, u64, u64) {
         let pair = |a: usize, b: usize| (a as u64) << 32 | b as u64;
         match self {
-            Happening::Turn { member, ticket } => (1, *member as u64, *ticket),
-            Happening::Disk { member, token, .. } => (2, *member as u64, token.number),
-            Happening::Arrive { from, to, frame, .. } => {
+            Event::Turn { member, ticket } => (1, *member as u64, *ticket),
+            Event::Disk { member, token, .. } => (2, *member as u64, token.number),
+            Event::Arrive { from, to, frame, .. } => {
                 (3, pair(*from, *to), u64::from(crc32fast::hash(frame)))
             }
-            Happening::Dial { a, b } => (4, pair(*a, *b), 0),
-            Happening::Greet { at, peer, hello, .. } => (5, pair(*at, *peer), hello.last.index.0),
-            Happening::Broken { at, peer, connection } => (6, pair(*at, *peer), *connection),
-            Happening::DialLost { at, peer } => (6, pair(*at, *peer), u64::MAX),
-            Happening::Boot { member, life } => (7, *member as u64, *life),
-            Happening::Crash { member, life, .. } => (8, *member as u64, *life),
-            Happening::Begin(fault) => (9, *fault as u64, 0),
-            Happening::End(fault) => (10, *fault as u64, 0),
-            Happening::Flap { fault, on } => (11, *fault as u64, u64::from(*on)),
-            Happening::Ask { op, .. } => (12, op.0 as u64, 0),
-            Happening::Answer { op, answered, .. } => {
+            Event::Dial { a, b } => (4, pair(*a, *b), 0),
+            Event::Greet { at, peer, hello, .. } => (5, pair(*at, *peer), hello.last.index.0),
+            Event::Broken { at, peer, connection } => (6, pair(*at, *peer), *connection),
+            Event::DialLost { at, peer } => (6, pair(*at, *peer), u64::MAX),
+            Event::Boot { member, process } => (7, *member as u64, *process),
+            Event::Crash { member, process, .. } => (8, *member as u64, *process),
+            Event::BeginFault(fault) => (9, *fault as u64, 0),
+            Event::EndFault(fault) => (10, *fault as u64, 0),
+            Event::FaultStep { fault, on } => (11, *fault as u64, u64::from(*on)),
+            Event::Request { op, .. } => (12, op.0 as u64, 0),
+            Event::Answer { op, answered, .. } => {
                 (13, op.0 as u64, answer_hash::of_answer(answered))
             }
-            Happening::Think { client } => (14, *client as u64, 0),
-            Happening::Patience { op } => (15, op.0 as u64, 0),
-            Happening::WatchAsk { client, stream, requests, .. } => {
+            Event::NextRequest { client } => (14, *client as u64, 0),
+            Event::Timeout { op } => (15, op.0 as u64, 0),
+            Event::WatchRequests { client, stream, requests, .. } => {
                 (16, pair(*client, requests.len()), *stream)
             }
-            Happening::WatchTell { client, response, .. } => {
+            Event::WatchResponse { client, response, .. } => {
                 (17, *client as u64, answer_hash::of_response(response))
             }
-            Happening::WatchBroken { client, stream } => (18, *client as u64, *stream),
-            Happening::WatchAct { client } => (19, *client as u64, 0),
-            Happening::Phase(phase) => (20, *phase as u64, 0),
-            Happening::Probe => (21, 0, 0),
-            Happening::Line(doing) => doing.key(),
-            Happening::Operate => (40, 0, 0),
+            Event::WatchBroken { client, stream } => (18, *client as u64, *stream),
+            Event::WatchAct { client } => (19, *client as u64, 0),
+            Event::Phase(phase) => (20, *phase as u64, 0),
+            Event::Probe => (21, 0, 0),
+            Event::Connection(event) => event.key(),
+            Event::Operate => (40, 0, 0),
         }
     }
 
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
-            Happening::Arrive { from, to, frame, .. } => {
+            Event::Arrive { from, to, frame, .. } => {
                 format!("m{from} → m{to}: {}", peers::describe(frame))
             }
-            Happening::Line(doing) => doing.line(),
+            Event::Connection(event) => event.describe(),
             other => format!("{other:?}"),
         }
     }

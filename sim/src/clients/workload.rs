@@ -34,7 +34,7 @@ pub mod watch;
 
 /// The revisions that clients may use in their requests.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Told {
+pub struct KnownRevisions {
     /// The newest revision.
     pub revision: i64,
     /// The compacted revision.
@@ -94,12 +94,12 @@ impl Client {
     }
 
     /// The next request.
-    pub fn next(&mut self, mix: &WorkMix, now: Moment, told: Told) -> Query {
+    pub fn next(&mut self, mix: &WorkMix, now: Moment, known: KnownRevisions) -> Query {
         if let Some(query) = self.again.take() {
             return query;
         }
         if mix.alarms
-            && let Some(query) = space::draw(self, told)
+            && let Some(query) = space::draw(self, known)
         {
             return query;
         }
@@ -120,7 +120,7 @@ impl Client {
         }
         if self.extra.below(60) == 0 {
             // These are few different revisions, so several members compute the same hash.
-            return Query::HashKv { revision: (told.revision / 64 * 64).max(told.compacted) };
+            return Query::HashKv { revision: (known.revision / 64 * 64).max(known.compacted) };
         }
         if mix.parsed && self.parsed.below(100) == 0 {
             return Query::Defragment;
@@ -130,8 +130,8 @@ impl Client {
         }
         match self.rng.below(100) {
             0..=13 => lease::draw(self, mix),
-            14..=15 if mix.compaction => kv::compact(self, told),
-            _ => kv::draw(self, mix, told),
+            14..=15 if mix.compaction => kv::compact(self, known),
+            _ => kv::draw(self, mix, known),
         }
     }
 

@@ -30,8 +30,8 @@ use holdfast_member::router::{
 };
 use holdfast_storage::disk::FileName;
 
-use super::endpoint::Front;
-use super::member::{Life, OWN, text_of};
+use super::endpoint::Endpoint;
+use super::member::{OWN_CALL, Process, panic_message};
 use crate::clients::history::OpId;
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
@@ -115,7 +115,7 @@ impl Interleaving {
             let further = &mut self.further[place];
             further.rest();
             further.mailbox.rung.set(false);
-            let (has_taken, attentive) = further.front.with_edge(|edge| {
+            let (has_taken, attentive) = further.endpoint.with_edge(|edge| {
                 let has_taken = further.mailbox.take_up(self.now, edge);
                 self.looks.push(Look::at(place + 1, edge));
                 (has_taken, edge.is_attentive())
@@ -129,7 +129,7 @@ impl Interleaving {
 
 /// An edge that is not on the driver's thread.
 pub(crate) struct Further {
-    pub front: Front,
+    pub endpoint: Endpoint,
     pub mailbox: Rc<SimMailbox>,
     /// Its requests, until the driver's next turn.
     offered: Vec<DriverInput>,
@@ -152,7 +152,7 @@ impl Further {
 
 /// All edges of a member.
 pub(crate) struct Edges {
-    pub first: Front,
+    pub first: Endpoint,
     further: Vec<Further>,
     pub router: Router,
     /// Has the other edges while the router works in an interleaved turn.
@@ -163,15 +163,19 @@ pub(crate) struct Edges {
 }
 
 impl Edges {
-    pub(crate) fn new(first: Front, further: Vec<(Front, Rc<SimMailbox>)>, rng: Rng) -> Edges {
+    pub(crate) fn new(
+        first: Endpoint,
+        further: Vec<(Endpoint, Rc<SimMailbox>)>,
+        rng: Rng,
+    ) -> Edges {
         let interleaving = Rc::new(RefCell::new(None));
         let accesses = further.iter().map(|(_, mailbox)| -> Rc<dyn MailboxAccess> {
             Rc::new(Access { mailbox: mailbox.clone(), interleaving: interleaving.clone() })
         });
         let router = Router::new(accesses.collect());
-        let further = further.into_iter().map(|(front, mailbox)| {
+        let further = further.into_iter().map(|(endpoint, mailbox)| {
             let (offered, due) = (Vec::new(), Moment::NEVER);
-            Further { front, mailbox, offered, due, is_busy: false, resting: None }
+            Further { endpoint, mailbox, offered, due, is_busy: false, resting: None }
         });
         Edges {
             first,
@@ -199,26 +203,26 @@ impl Edges {
 
     /// The edge that gets a new connection.
     pub(crate) fn place_of_connection(&self) -> usize {
-        least_loaded(self.fronts().map(|(_, front)| match front {
-            Front::Served(served) => served.held().2,
-            Front::Direct(_) => 0,
+        least_loaded(self.endpoints().map(|(_, endpoint)| match endpoint {
+            Endpoint::Grpc(server) => server.held().2,
+            Endpoint::Direct(_) => 0,
         }))
     }
 
-    pub(crate) fn front(&mut self, place: usize) -> &mut Front {
+    pub(crate) fn endpoint(&mut self, place: usize) -> &mut Endpoint {
         match place.checked_sub(1) {
             None => &mut self.first,
-            Some(further) => &mut self.further[further].front,
+            Some(further) => &mut self.further[further].endpoint,
         }
     }
 
-    pub(crate) fn fronts(&self) -> impl Iterator<Item = (usize, &Front)> {
-        let further = self.further.iter().map(|further| &further.front);
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = (usize, &Endpoint)> {
+        let further = self.further.iter().map(|further| &further.endpoint);
         std::iter::once(&self.first).chain(further).enumerate()
     }
 
-    pub(crate) fn fronts_mut(&mut self) -> impl Iterator<Item = (usize, &mut Front)> {
-        let further = self.further.iter_mut().map(|further| &mut further.front);
+    pub(crate) fn endpoints_mut(&mut self) -> impl Iterator<Item = (usize, &mut Endpoint)> {
+        let further = self.further.iter_mut().map(|further| &mut further.endpoint);
         std::iter::once(&mut self.first).chain(further).enumerate()
     }
 
@@ -244,14 +248,14 @@ impl Edges {
 
 impl World {
     /// Schedules a turn for an edge that has received something.
-    pub(crate) fn poke_edge(&mut self, member: usize, place: usize) {
+    pub(crate) fn wake_edge(&mut self, member: usize, place: usize) {
         if place == 0 {
-            return self.poke(member);
+            return self.wake_soon(member);
         }
         let delay = Duration::from_nanos(5_000 + self.edge_delay(member));
         let due = self.now.after(delay);
-        if let Some(life) = &mut self.members[member].life {
-            let further = &mut life.edges.further[place - 1];
+        if let Some(process) = &mut self.members[member].process {
+            let further = &mut process.edges.further[place - 1];
             further.due = further.due.min(due);
             let due = further.due;
             self.wake(member, due);
@@ -280,8 +284,8 @@ impl World {
     }
 
     /// Runs the turns of the other edges that are due.
-    pub(crate) fn run_edges(&mut self, member: usize, life: &mut Life, now: Instant) {
-        let Edges { further, rng, .. } = &mut life.edges;
+    pub(crate) fn run_edges(&mut self, member: usize, process: &mut Process, now: Instant) {
+        let Edges { further, rng, .. } = &mut process.edges;
         for (place, further) in further.iter_mut().enumerate() {
             further.rest();
             if further.mailbox.rung.take() | std::mem::take(&mut further.is_busy) {
@@ -293,7 +297,7 @@ impl World {
             }
             let ran = catch_unwind(AssertUnwindSafe(|| self.run_edge(member, further, now)));
             if let Err(panic) = ran {
-                let what = text_of(&*panic);
+                let what = panic_message(&*panic);
                 self.broke("P0", format!("edge {} of member {member} panics: {what}", place + 1));
             }
             // Otherwise the driver has its next turn first.
@@ -304,41 +308,42 @@ impl World {
                 further.due = self.now.after(TURN);
             }
         }
-        if std::mem::take(&mut life.edges.has_checkpoint) {
-            self.show_files(member, life);
+        if std::mem::take(&mut process.edges.has_checkpoint) {
+            self.show_files(member, process);
         }
     }
 
     fn run_edge(&mut self, member: usize, further: &mut Further, now: Instant) {
-        let Further { front, mailbox, offered, .. } = further;
-        front.with_edge(|edge| mailbox.take_up(now, edge));
-        front.collect(now, offered, &mut self.requests);
-        self.deliver(member, front, now);
-        further.resting = Some(front.with_edge(|edge| edge.is_attentive()));
-        further.is_busy = front.is_woken() || !offered.is_empty();
-        further.due = self.members[member].clock.when(front.deadline()).max(self.now.after(TURN));
+        let Further { endpoint, mailbox, offered, .. } = further;
+        endpoint.with_edge(|edge| mailbox.take_up(now, edge));
+        endpoint.collect(now, offered, &mut self.requests);
+        self.deliver(member, endpoint, now);
+        further.resting = Some(endpoint.with_edge(|edge| edge.is_attentive()));
+        further.is_busy = endpoint.is_woken() || !offered.is_empty();
+        further.due =
+            self.members[member].clock.when(endpoint.deadline()).max(self.now.after(TURN));
     }
 
     /// Shows the checkers which files the other edges keep, and when they will run next.
-    fn show_files(&mut self, member: usize, life: &mut Life) {
-        let newest = life.driver.engine().snapshot();
+    fn show_files(&mut self, member: usize, process: &mut Process) {
+        let newest = process.driver.engine().snapshot();
         let used: Vec<FileName> = newest.value_files().cloned().collect();
-        for (place, Further { front, due, .. }) in life.edges.further.iter_mut().enumerate() {
+        for (place, Further { endpoint, due, .. }) in process.edges.further.iter_mut().enumerate() {
             let kept: Vec<FileName> =
-                front.with_edge(|edge| edge.snapshot().value_files().cloned().collect());
+                endpoint.with_edge(|edge| edge.snapshot().value_files().cloned().collect());
             let (edge, until) = (place + 1, *due);
             self.see(&Seen::EdgeWaits { member, edge, until, kept: &kept, used: &used });
         }
     }
 
     /// Sends the answers of an edge.
-    pub(crate) fn deliver(&mut self, member: usize, front: &mut Front, now: Instant) {
-        match front {
-            Front::Direct(direct) => {
+    pub(crate) fn deliver(&mut self, member: usize, endpoint: &mut Endpoint, now: Instant) {
+        match endpoint {
+            Endpoint::Direct(direct) => {
                 let mut answers = Vec::new();
                 direct.edge.take_answers(now, &mut answers);
                 for (call, answered) in answers {
-                    if call != OWN {
+                    if call != OWN_CALL {
                         let op = OpId(call.0 as usize);
                         self.show_compaction(op, &answered, direct.edge.snapshot());
                         self.send_answer(member, op, answered);
@@ -346,7 +351,7 @@ impl World {
                 }
                 self.serve_watches(member, direct, now);
             }
-            Front::Served(served) => served.deliver(now),
+            Endpoint::Grpc(server) => server.deliver(now),
         }
     }
 }

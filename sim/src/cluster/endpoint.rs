@@ -12,16 +12,16 @@ use holdfast_member::driver::DriverInput;
 use holdfast_member::edge::{CallQuery, Edge};
 use holdfast_net::call::StreamId;
 
-use super::grpc_server::Served;
+use super::grpc_server::GrpcServer;
 use crate::clients::history::OpId;
 use crate::laws::Requests;
 
 /// An edge, with or without HTTP/2.
-pub(crate) enum Front {
+pub(crate) enum Endpoint {
     /// Clients call the edge directly.
     Direct(Box<Direct>),
     /// Clients use HTTP/2.
-    Served(Box<Served>),
+    Grpc(Box<GrpcServer>),
 }
 
 /// An edge that clients call directly, with their waiting requests.
@@ -67,7 +67,7 @@ impl Direct {
     }
 }
 
-impl Front {
+impl Endpoint {
     /// Begins a turn: passes the clients' requests to the driver.
     pub(crate) fn collect(
         &mut self,
@@ -76,31 +76,31 @@ impl Front {
         requests: &mut Requests,
     ) {
         match self {
-            Front::Direct(direct) => direct.collect(now, inbox, requests),
-            Front::Served(served) => {
-                served.run(now);
-                served.collect(inbox, requests);
+            Endpoint::Direct(direct) => direct.collect(now, inbox, requests),
+            Endpoint::Grpc(server) => {
+                server.run(now);
+                server.collect(inbox, requests);
             }
         }
     }
 
     pub(crate) fn with_edge<T>(&mut self, look: impl FnOnce(&mut Edge) -> T) -> T {
         match self {
-            Front::Direct(direct) => look(&mut direct.edge),
-            Front::Served(served) => served.with_edge(look),
+            Endpoint::Direct(direct) => look(&mut direct.edge),
+            Endpoint::Grpc(server) => server.with_edge(look),
         }
     }
 
     /// Whether the task of a connection was woken.
     pub(crate) fn is_woken(&self) -> bool {
-        matches!(self, Front::Served(served) if served.is_woken())
+        matches!(self, Endpoint::Grpc(server) if server.is_woken())
     }
 
     /// The time at which the edge needs a turn, even if nothing arrives.
     pub(crate) fn deadline(&self) -> Instant {
         match self {
-            Front::Direct(direct) => direct.edge.deadline(),
-            Front::Served(served) => served.deadline(),
+            Endpoint::Direct(direct) => direct.edge.deadline(),
+            Endpoint::Grpc(server) => server.deadline(),
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) type Held = (usize, usize, usize);
 
 /// Finds the client request that belongs to each request of the edge.
 struct Asked {
-    /// Pairs that were found since the last [`Served::collect`].
+    /// Pairs that were found since the last [`GrpcServer::collect`].
     made: Vec<(RequestId, OpId)>,
     /// The newest request that was examined.
     last: RequestId,
@@ -81,7 +81,7 @@ impl Asked {
 }
 
 /// An edge with its sessions and connections.
-pub(crate) struct Served {
+pub(crate) struct GrpcServer {
     sessions: Rc<RefCell<Sessions>>,
     streams: Rc<Streams>,
     timers: Rc<Timers>,
@@ -107,7 +107,7 @@ struct Task {
 }
 
 /// The identity and the limits of a member.
-pub(crate) struct ServedConfig<'a> {
+pub(crate) struct GrpcServerConfig<'a> {
     pub origin: Origin,
     pub limits: &'a Limits,
     pub mix: &'a TransportMix,
@@ -116,8 +116,8 @@ pub(crate) struct ServedConfig<'a> {
     pub mailbox: Option<Rc<SimMailbox>>,
 }
 
-impl Served {
-    pub(crate) fn new(edge: Edge, now: Instant, config: &ServedConfig<'_>) -> Served {
+impl GrpcServer {
+    pub(crate) fn new(edge: Edge, now: Instant, config: &GrpcServerConfig<'_>) -> GrpcServer {
         let timers = Rc::new(Timers::new(now));
         let streams = Rc::new(Streams::new(config.place as u8, config.mix.stream_bytes_max));
         let clock = timers.clone();
@@ -139,7 +139,7 @@ impl Served {
         let asked = Asked { made: Vec::new(), last: edge.last_request(), calls: BTreeMap::new() };
         let mut options = GrpcOptions::new(Rc::new(MemberTimer(timers.clone())));
         *options = config.mix.options.clone();
-        Served {
+        GrpcServer {
             sessions: Rc::new(RefCell::new(Sessions::new(edge, sessions))),
             streams,
             timers,
@@ -163,22 +163,22 @@ impl Served {
     /// Serves a connection that begins with a TLS handshake.
     pub(crate) fn accept_securely(&mut self, connection: u64, socket: Socket) {
         let (services, streams, options) = self.services();
-        let served = async {
+        let server = async {
             let stream = TlsStream::connect(socket, server_session()).await;
             let stream = stream.map_err(|error| ServeError::Http2(error.to_string()))?;
             serve(stream, Bytes::new(), services, streams, options).await
         };
-        self.begin(connection, Box::pin(served));
+        self.begin(connection, Box::pin(server));
     }
 
     fn services(&self) -> (Rc<RefCell<dyn Services>>, Rc<Streams>, GrpcOptions) {
-        let tap = Tap {
+        let services = RecordingServices {
             sessions: self.sessions.clone(),
             mailbox: self.mailbox.clone(),
             timers: self.timers.clone(),
             asked: self.asked.clone(),
         };
-        (Rc::new(RefCell::new(tap)), self.streams.clone(), self.options.clone())
+        (Rc::new(RefCell::new(services)), self.streams.clone(), self.options.clone())
     }
 
     fn begin(&mut self, connection: u64, future: Pin<Box<dyn Future<Output = Outcome>>>) {
@@ -264,14 +264,14 @@ impl Served {
 }
 
 /// Passes messages to the services, and notes which request each message causes.
-struct Tap {
+struct RecordingServices {
     sessions: Rc<RefCell<Sessions>>,
     mailbox: Option<Rc<SimMailbox>>,
     timers: Rc<Timers>,
     asked: Rc<RefCell<Asked>>,
 }
 
-impl Services for Tap {
+impl Services for RecordingServices {
     fn handle(&mut self, event: FromClient) {
         let op = match &event {
             FromClient::Call(call) => {

@@ -37,36 +37,36 @@ use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
 use super::edges::{Edges, SimMailbox};
-use super::endpoint::{Direct, Front};
-use super::grpc_server::{Held, Served, ServedConfig};
-use super::open_requests::Debt;
+use super::endpoint::{Direct, Endpoint};
+use super::grpc_server::{GrpcServer, GrpcServerConfig, Held};
+use super::open_requests::OpenRequests;
 use super::peers::ReadRounds;
 use crate::config::{ReadersMix, RngPurpose, SeedConfig};
-use crate::faults::lost_log::Shown;
+use crate::faults::lost_log::ShownEntries;
 use crate::faults::older_copy::OlderCopy;
 use crate::hardware::clock::{Clock, Moment};
 use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
 use crate::world::committed_log::LogOf;
-use crate::world::{CLUSTER, Happening, World, member_id};
+use crate::world::{CLUSTER, Event, World, member_id};
 
 /// A running process.
-pub(crate) struct Life {
+pub(crate) struct Process {
     pub driver: Driver,
     pub edges: Edges,
     pub inbox: Vec<DriverInput>,
-    pub debt: Debt,
+    pub open_requests: OpenRequests,
     pub archive: Option<Archive>,
 }
 
-impl Life {
+impl Process {
     /// Whether the process was told to stop.
     pub(crate) fn is_stopping(&self) -> bool {
-        matches!(&self.edges.first, Front::Served(served) if served.stopping)
+        matches!(&self.edges.first, Endpoint::Grpc(server) if server.stopping)
     }
 }
 
-impl Life {
+impl Process {
     /// Whether the member is a learner, or was removed.
     pub(crate) fn is_learner(&self) -> bool {
         self.driver.output.status.role == Role::Learner
@@ -75,7 +75,7 @@ impl Life {
 
 /// A crash that waits for the right moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Armed {
+pub(crate) struct PlannedCrash {
     pub power: bool,
     pub lasts: Duration,
     /// Whether it waits for a chunk of a snapshot. Otherwise it waits for a disk write.
@@ -104,13 +104,13 @@ pub(crate) struct Slot {
     /// The membership that it knows, and the shipped rules by which it accepts peers.
     pub admission: Admission,
     /// Counts its processes, so that events for an earlier process can be recognised.
-    pub life_number: u64,
-    pub life: Option<Box<Life>>,
+    pub process_number: u64,
+    pub process: Option<Box<Process>>,
     /// It was started, but its process does not run.
     pub is_down: bool,
     /// The end of the present pause of its process.
     pub paused_until: Moment,
-    pub armed: Option<Armed>,
+    pub planned_crash: Option<PlannedCrash>,
     /// A fault that begins when it next installs a snapshot.
     pub stalls: Option<usize>,
     /// The duration of a pause that begins when it next asks others to confirm a read.
@@ -130,7 +130,7 @@ pub(crate) struct Slot {
     /// The number of snapshot chunks since the last installation.
     pub chunks: u64,
     /// The entries that the running process has shown to clients.
-    pub shown: Shown,
+    pub shown: ShownEntries,
     ticket: u64,
     turn_at: Moment,
     pub rng: Rng,
@@ -160,11 +160,11 @@ impl Slot {
             halt: None,
             started: false,
             admission: Admission::new(member_id(number), 0),
-            life_number: 0,
-            life: None,
+            process_number: 0,
+            process: None,
             is_down: false,
             paused_until: Moment(0),
-            armed: None,
+            planned_crash: None,
             stalls: None,
             pause_after_read: None,
             ordered: None,
@@ -174,7 +174,7 @@ impl Slot {
             greeted: BTreeMap::new(),
             reads: ReadRounds::default(),
             chunks: 0,
-            shown: Shown::default(),
+            shown: ShownEntries::default(),
             ticket: 0,
             turn_at: Moment::NEVER,
             rng: RngPurpose::Members.rng(seed).fork(number as u64),
@@ -183,17 +183,17 @@ impl Slot {
         }
     }
 
-    /// Whether the process with the number `life` is running.
-    pub(crate) fn lives(&self, life: u64) -> bool {
-        self.life.is_some() && self.life_number == life
+    /// Whether the process with the number `process` is running.
+    pub(crate) fn is_running(&self, process: u64) -> bool {
+        self.process.is_some() && self.process_number == process
     }
 
     /// The resources that all its edges hold, if clients use HTTP/2.
     pub(crate) fn held(&self) -> Option<Held> {
         let mut sum = (0, 0, 0);
-        for (_, front) in self.life.as_ref()?.edges.fronts() {
-            let Front::Served(served) = front else { return None };
-            let held = served.held();
+        for (_, endpoint) in self.process.as_ref()?.edges.endpoints() {
+            let Endpoint::Grpc(server) = endpoint else { return None };
+            let held = server.held();
             sum = (sum.0 + held.0, sum.1 + held.1, sum.2 + held.2);
         }
         Some(sum)
@@ -251,7 +251,7 @@ impl World {
     /// Schedules a turn of a member at `when`, unless there is an earlier one.
     pub(crate) fn wake(&mut self, member: usize, when: Moment) {
         let slot = &mut self.members[member];
-        if slot.life.is_none() {
+        if slot.process.is_none() {
             return;
         }
         let when = when.max(slot.paused_until).max(self.now);
@@ -261,19 +261,19 @@ impl World {
         slot.turn_at = when;
         slot.ticket += 1;
         let ticket = slot.ticket;
-        self.at(when, Happening::Turn { member, ticket });
+        self.at(when, Event::Turn { member, ticket });
     }
 
     /// Schedules a turn of a member after a short delay, in which more events can arrive.
-    pub(crate) fn poke(&mut self, member: usize) {
+    pub(crate) fn wake_soon(&mut self, member: usize) {
         let delay = Duration::from_nanos(5_000 + self.members[member].rng.below(60_000));
         self.wake(member, self.now.after(delay));
     }
 
     /// The process starts and recovers.
-    pub(crate) fn boot(&mut self, member: usize, life: u64) {
+    pub(crate) fn boot(&mut self, member: usize, process: u64) {
         let slot = &mut self.members[member];
-        if slot.life.is_some() || slot.life_number != life || slot.over {
+        if slot.process.is_some() || slot.process_number != process || slot.over {
             return;
         }
         slot.has_power = true;
@@ -298,17 +298,20 @@ impl World {
                 slot.admission = Admission::new(config.member, booted.engine.birth());
                 slot.admission.set_membership(machine::membership(&state));
                 slot.admission.set_log_facts(booted.node.log_facts());
-                let (edges, inbox) = self.edges(member, now, (&config, &state));
+                let (edges, inbox) = self.new_edges(member, now, (&config, &state));
                 let driver = Driver::new(booted, now);
                 let archive = self.archive_of(member, &state);
-                let debt = Debt::default();
-                self.born(member, Box::new(Life { driver, edges, inbox, debt, archive }));
+                let open_requests = OpenRequests::default();
+                self.register_process(
+                    member,
+                    Box::new(Process { driver, edges, inbox, open_requests, archive }),
+                );
             }
-            Ok(Err(fault)) => self.stillborn(member, &fault),
+            Ok(Err(fault)) => self.start_failed(member, &fault),
             Err(panic) => {
                 self.broke(
                     "P0",
-                    format!("member {member} panics in recovery: {}", text_of(&*panic)),
+                    format!("member {member} panics in recovery: {}", panic_message(&*panic)),
                 );
                 self.fail(member);
             }
@@ -316,7 +319,7 @@ impl World {
     }
 
     /// Creates a member's edges, and its first request.
-    fn edges(
+    fn new_edges(
         &self,
         member: usize,
         now: Instant,
@@ -341,39 +344,39 @@ impl World {
             Edge::new(edge_config(place), state.clone(), helpers)
         };
         let (mut first, mut inbox) = (edge(0), Vec::new());
-        first.propose(now, OWN, publish(member), &mut inbox);
+        first.propose(now, OWN_CALL, publish(member), &mut inbox);
         let further = (1..self.swarm.edges[member]).map(|place| {
             let mailbox = SimMailbox::new(MailboxBounds::of(&edge_config(place)));
             let own = (member, place, Some(mailbox.clone()));
-            (self.front(own, now, edge(place)), mailbox)
+            (self.new_endpoint(own, now, edge(place)), mailbox)
         });
         let (further, rng) = (further.collect(), Rng::new(config.seed ^ 7));
-        (Edges::new(self.front((member, 0, None), now, first), further, rng), inbox)
+        (Edges::new(self.new_endpoint((member, 0, None), now, first), further, rng), inbox)
     }
 
     /// Creates the part of an edge that clients use.
-    fn front(
+    fn new_endpoint(
         &self,
         (member, place, mailbox): (usize, usize, Option<Rc<SimMailbox>>),
         now: Instant,
         edge: Edge,
-    ) -> Front {
+    ) -> Endpoint {
         let Some(mix) = &self.swarm.transport else {
-            return Front::Direct(Box::new(Direct::new(edge)));
+            return Endpoint::Direct(Box::new(Direct::new(edge)));
         };
         let origin = Origin { cluster: CLUSTER, member: member_id(member) };
-        let config = ServedConfig { origin, limits: &self.swarm.limits, mix, place, mailbox };
-        Front::Served(Box::new(Served::new(edge, now, &config)))
+        let config = GrpcServerConfig { origin, limits: &self.swarm.limits, mix, place, mailbox };
+        Endpoint::Grpc(Box::new(GrpcServer::new(edge, now, &config)))
     }
 
-    fn born(&mut self, member: usize, life: Box<Life>) {
+    fn register_process(&mut self, member: usize, process: Box<Process>) {
         let slot = &mut self.members[member];
         slot.disk.cut_after(u64::MAX);
-        slot.shown = Shown::default();
+        slot.shown = ShownEntries::default();
         slot.turn_at = Moment::NEVER;
-        let term = life.driver.node().status().term;
-        let snapshot = life.driver.engine().snapshot();
-        let terms = LogOf { driver: &life.driver, disk: &slot.disk.clone() };
+        let term = process.driver.node().status().term;
+        let snapshot = process.driver.engine().snapshot();
+        let terms = LogOf { driver: &process.driver, disk: &slot.disk.clone() };
         self.say(|| {
             format!("m{member} is up at {}", holdfast_core::store::View::mark(&snapshot).applied)
         });
@@ -381,14 +384,14 @@ impl World {
         if self.members[member].full {
             self.see(&Seen::Full { member });
         }
-        self.members[member].life = Some(life);
+        self.members[member].process = Some(process);
         self.members[member].is_down = false;
         self.counts.boots += 1;
-        self.poke(member);
+        self.wake_soon(member);
     }
 
-    fn stillborn(&mut self, member: usize, fault: &Fault) {
-        if self.is_over(member, fault) {
+    fn start_failed(&mut self, member: usize, fault: &Fault) {
+        if self.has_stopped_for_good(member, fault) {
             return;
         }
         let slot = &mut self.members[member];
@@ -418,11 +421,11 @@ impl World {
 
     /// Whether a member has stopped for ever, because it was removed or has lost its data. Reports
     /// a member that stops without such a reason.
-    fn is_over(&mut self, member: usize, fault: &Fault) -> bool {
+    fn has_stopped_for_good(&mut self, member: usize, fault: &Fault) -> bool {
         let id = member_id(member);
         self.members[member].halt.get_or_insert_with(|| fault.clone());
         if *fault == node::reborn(id) {
-            return self.is_lost(member);
+            return self.stop_without_data(member);
         }
         if *fault != node::removed(id) {
             return false;
@@ -440,14 +443,14 @@ impl World {
         if slot.failures > 20 || slot.over || !slot.started {
             return;
         }
-        slot.life_number += 1;
-        let life = slot.life_number;
-        self.after(delay, Happening::Boot { member, life });
+        slot.process_number += 1;
+        let process = slot.process_number;
+        self.after(delay, Event::Boot { member, process });
     }
 
     /// A member crashes. `power` says whether its machine loses the power.
     pub(crate) fn crash(&mut self, member: usize, power: bool, lasts: Duration) {
-        if self.members[member].life.is_none() {
+        if self.members[member].process.is_none() {
             return;
         }
         let receiving = self.members[member].chunks > 0;
@@ -472,26 +475,26 @@ impl World {
     fn stop(&mut self, member: usize) {
         self.see(&Seen::Stopped { member });
         let slot = &mut self.members[member];
-        let Some(life) = slot.life.take() else { return };
+        let Some(process) = slot.process.take() else { return };
         slot.is_down = true;
-        slot.armed = None;
+        slot.planned_crash = None;
         slot.ordered = None;
         slot.paused_until = Moment(0);
         slot.turn_at = Moment::NEVER;
         slot.greeted.clear();
         slot.chunks = 0;
-        slot.life_number += 1;
-        let streams = life.edges.fronts().flat_map(|(_, front)| match front {
-            Front::Direct(direct) => direct.streams.values().copied().collect(),
-            Front::Served(_) => Vec::new(),
+        slot.process_number += 1;
+        let streams = process.edges.endpoints().flat_map(|(_, endpoint)| match endpoint {
+            Endpoint::Direct(direct) => direct.streams.values().copied().collect(),
+            Endpoint::Grpc(_) => Vec::new(),
         });
         let streams: Vec<(usize, u64)> = streams.collect();
-        drop(life);
+        drop(process);
         self.disconnect_all(member);
-        self.cut_lines(member);
+        self.break_connections(member);
         for (client, stream) in streams {
             let delay = Duration::from_millis(1 + self.chance.below(200));
-            self.after(delay, Happening::WatchBroken { client, stream });
+            self.after(delay, Event::WatchBroken { client, stream });
         }
     }
 
@@ -508,38 +511,38 @@ impl World {
             return self.wake(member, until);
         }
         let now = slot.clock.read(self.now);
-        let Some(mut life) = slot.life.take() else { return };
+        let Some(mut process) = slot.process.take() else { return };
         if let Some(time) = wall_clock {
-            life.driver.set_wall_clock(time);
+            process.driver.set_wall_clock(time);
         }
-        let mut inbox = std::mem::take(&mut life.inbox);
+        let mut inbox = std::mem::take(&mut process.inbox);
         let requests = &mut self.requests;
         // The number of idle slices before the next events.
         let pieces = slot.rng.below(4);
         let turned = catch_unwind(AssertUnwindSafe(|| {
-            life.edges.first.collect(now, &mut inbox, requests);
-            life.edges.collect_offered(&mut inbox);
-            life.driver.turn(now, &mut inbox)?;
-            (0..pieces).try_for_each(|_| life.driver.idle(now))
+            process.edges.first.collect(now, &mut inbox, requests);
+            process.edges.collect_offered(&mut inbox);
+            process.driver.turn(now, &mut inbox)?;
+            (0..pieces).try_for_each(|_| process.driver.idle(now))
         }));
         inbox.clear();
-        life.inbox = inbox;
+        process.inbox = inbox;
         match turned {
             Ok(Ok(())) => {
-                let acted = catch_unwind(AssertUnwindSafe(|| self.act(member, &mut life, now)));
+                let acted = catch_unwind(AssertUnwindSafe(|| self.act(member, &mut process, now)));
                 if acted.is_ok() {
-                    self.run_edges(member, &mut life, now);
+                    self.run_edges(member, &mut process, now);
                 }
-                let (archive_deadline, archive_due) = self.tend_archive(member, &mut life, now);
-                let mut deadline = life.driver.deadline().min(life.edges.first.deadline());
+                let (archive_deadline, archive_due) = self.tend_archive(member, &mut process, now);
+                let mut deadline = process.driver.deadline().min(process.edges.first.deadline());
                 deadline = deadline.min(archive_deadline);
-                if life.edges.first.is_woken() || life.edges.has_offered() {
+                if process.edges.first.is_woken() || process.edges.has_offered() {
                     deadline = now;
                 }
-                let due = life.edges.next_due(self.now);
-                self.members[member].life = Some(life);
+                let due = process.edges.next_due(self.now);
+                self.members[member].process = Some(process);
                 if let Err(panic) = acted {
-                    self.broke("P0", format!("member {member} panics: {}", text_of(&*panic)));
+                    self.broke("P0", format!("member {member} panics: {}", panic_message(&*panic)));
                     return self.fail(member);
                 }
                 let slot = &mut self.members[member];
@@ -549,15 +552,15 @@ impl World {
                 let pause = Duration::from_nanos(20_000 + busy);
                 self.wake(member, when.max(self.now.after(pause)));
                 self.wake(member, due.min(archive_due));
-                self.pump_member(member);
+                self.flush_member(member);
             }
             Ok(Err(fault)) => {
-                self.members[member].life = Some(life);
+                self.members[member].process = Some(process);
                 self.halted(member, &fault);
             }
             Err(panic) => {
-                self.members[member].life = Some(life);
-                self.broke("P0", format!("member {member} panics: {}", text_of(&*panic)));
+                self.members[member].process = Some(process);
+                self.broke("P0", format!("member {member} panics: {}", panic_message(&*panic)));
                 self.fail(member);
             }
         }
@@ -565,7 +568,7 @@ impl World {
 
     fn halted(&mut self, member: usize, fault: &Fault) {
         self.say(|| format!("m{member} halts: {fault}"));
-        if self.is_over(member, fault) {
+        if self.has_stopped_for_good(member, fault) {
             self.stop(member);
             self.members[member].disk.kill();
             return;
@@ -576,28 +579,28 @@ impl World {
 
     /// Carries out the orders of a turn, and gives its results to the edges. The log comes first,
     /// because the checkers compare answers with it.
-    fn act(&mut self, member: usize, life: &mut Life, now: Instant) {
-        let facts = std::mem::take(&mut life.driver.output.facts);
-        self.learn(member, life, &facts);
-        self.observe_leader(member, life);
-        self.members[member].admission.set_log_facts(life.driver.node().log_facts());
-        if life.driver.node().is_installing()
+    fn act(&mut self, member: usize, process: &mut Process, now: Instant) {
+        let facts = std::mem::take(&mut process.driver.output.facts);
+        self.take_facts(member, process, &facts);
+        self.observe_leader(member, process);
+        self.members[member].admission.set_log_facts(process.driver.node().log_facts());
+        if process.driver.node().is_installing()
             && let Some(fault) = self.members[member].stalls.take()
         {
             self.stall(member, fault);
         }
         if let Some(term) = self.members[member].ordered.take() {
-            self.check_order(member, (life, term), &facts);
+            self.check_campaign(member, (process, term), &facts);
         }
-        self.members[member].shown.turned(self.now, now, !life.driver.wal().is_full());
-        let Life { driver: Driver { output, .. }, edges, debt, .. } = life;
+        self.members[member].shown.turned(self.now, now, !process.driver.wal().is_full());
+        let Process { driver: Driver { output, .. }, edges, open_requests, .. } = process;
         for order in output.orders.drain(..) {
             match order {
                 DriverOrder::Disk(token, op) => self.submit(member, token, op),
                 DriverOrder::Send { to, message } => self.send(member, to, &message),
                 DriverOrder::Membership(membership) => {
                     self.members[member].admission.set_membership(membership);
-                    self.part_with_strangers(member);
+                    self.disconnect_removed(member);
                 }
             }
         }
@@ -617,7 +620,7 @@ impl World {
             first.with_edge(|edge| router.replied(reply, edge));
             self.replied(id, acknowledged);
         }
-        debt.turned(self.now, output.status.pending);
+        open_requests.turned(self.now, output.status.pending);
         let mut warnings = Vec::new();
         first.with_edge(|edge| {
             router.turned(output.status, &facts, edge);
@@ -646,19 +649,18 @@ impl World {
         if token.owner == Owner::Wal {
             slot.shown.began(self.now, file, takes);
         }
-        let life = slot.life_number;
+        let process = slot.process_number;
         self.inspect_disk(member);
         let slot = &mut self.members[member];
-        if let Some(armed) = slot.armed.filter(|armed| writes && !armed.receiving) {
-            slot.armed = None;
+        if let Some(planned_crash) =
+            slot.planned_crash.filter(|planned_crash| writes && !planned_crash.receiving)
+        {
+            slot.planned_crash = None;
             let share = slot.rng.below(takes.as_nanos() as u64 + 1);
-            let Armed { power, lasts, .. } = armed;
-            self.after(
-                Duration::from_nanos(share),
-                Happening::Crash { member, life, power, lasts },
-            );
+            let PlannedCrash { power, lasts, .. } = planned_crash;
+            self.after(Duration::from_nanos(share), Event::Crash { member, process, power, lasts });
         }
-        self.after(takes, Happening::Disk { member, life, token });
+        self.after(takes, Event::Disk { member, process, token });
     }
 
     /// Shows the checkers the results of the disk's own checks.
@@ -668,9 +670,9 @@ impl World {
         }
     }
 
-    pub(crate) fn disk_done(&mut self, member: usize, life: u64, token: Token) {
+    pub(crate) fn disk_done(&mut self, member: usize, process: u64, token: Token) {
         let slot = &mut self.members[member];
-        if !slot.lives(life) {
+        if !slot.is_running(process) {
             return;
         }
         let Some(completion) = slot.disk.finish(token) else { return };
@@ -679,14 +681,14 @@ impl World {
             self.counts.refused += 1;
             slot.shown.refused(self.now);
         }
-        let living = slot.life.as_mut().expect("it lives");
-        living.inbox.push(DriverInput::Completed(completion));
-        self.poke(member);
+        let running = slot.process.as_mut().expect("it lives");
+        running.inbox.push(DriverInput::Completed(completion));
+        self.wake_soon(member);
     }
 }
 
 /// The call id of requests that a member sends itself.
-pub(crate) const OWN: StreamId = StreamId(u64::MAX);
+pub(crate) const OWN_CALL: StreamId = StreamId(u64::MAX);
 
 fn publish(member: usize) -> Op {
     Op::Publish {
@@ -742,7 +744,7 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(10);
 
 /// The message of a panic.
-pub(crate) fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_string()
 }

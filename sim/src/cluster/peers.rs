@@ -11,11 +11,11 @@ use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
 use holdfast_net::peer::frame::FrameReader;
 
-use super::member::Armed;
+use super::member::PlannedCrash;
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 use crate::world::report::Race;
-use crate::world::{Happening, World, member_id, place_of};
+use crate::world::{Event, World, member_id, place_of};
 
 /// The interval at which two unconnected members try to connect.
 const REDIAL: Duration = Duration::from_millis(150);
@@ -27,10 +27,10 @@ impl World {
     /// Two members try to connect. The next try is scheduled, whether this one succeeds or not.
     pub(crate) fn dial(&mut self, a: usize, b: usize) {
         let jitter = Duration::from_micros(self.chance.below(100_000));
-        self.after(REDIAL + jitter, Happening::Dial { a, b });
+        self.after(REDIAL + jitter, Event::Dial { a, b });
         let up = |world: &World, n: usize| {
             let slot = &world.members[n];
-            slot.life.is_some() && slot.paused_until <= world.now
+            slot.process.is_some() && slot.paused_until <= world.now
         };
         let possible = up(self, a) && up(self, b) && !self.network.is_cut(a, b);
         if self.network.connection(a, b).up || !possible || !self.shake_hands(a, b) {
@@ -38,13 +38,13 @@ impl World {
         }
         let connection = self.network.set_connection(a, b, true).number;
         for (at, peer) in [(a, b), (b, a)] {
-            let life = self.members[peer].life.as_ref().expect("it is up");
-            let mut hello = life.driver.hello();
+            let process = self.members[peer].process.as_ref().expect("it is up");
+            let mut hello = process.driver.hello();
             // One start in 16 claims to be an older release, so the others write older formats.
             hello.reads_changes = hello.incarnation.0 % 16 != 1;
             let [arrival, _] = self.network.link(peer, at).send(self.now, 64);
             let when = arrival.unwrap_or(self.now.after(Duration::from_millis(3)));
-            self.at(when, Happening::Greet { at, peer, connection, hello });
+            self.at(when, Event::Greet { at, peer, connection, hello });
         }
     }
 
@@ -53,16 +53,16 @@ impl World {
     fn shake_hands(&mut self, a: usize, b: usize) -> bool {
         let [of_a, of_b] = [a, b].map(|member| {
             let slot = &self.members[member];
-            let birth = slot.life.as_ref().expect("it is up").driver.engine().birth();
+            let birth = slot.process.as_ref().expect("it is up").driver.engine().birth();
             Introduction {
                 peer: member_id(member),
                 birth,
                 standing: Some(slot.admission.standing()),
             }
         });
-        let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, told)| {
-            let why = self.members[at].admission.objection(&told);
-            self.hand_over(at, DriverInput::Met(told));
+        let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, introduction)| {
+            let why = self.members[at].admission.objection(&introduction);
+            self.hand_over(at, DriverInput::Met(introduction));
             why.map(|why| (at, peer, why))
         });
         for (at, peer, why) in refusals.into_iter().flatten() {
@@ -75,12 +75,12 @@ impl World {
     }
 
     fn hand_over(&mut self, member: usize, input: DriverInput) {
-        self.members[member].life.as_mut().expect("it is up").inbox.push(input);
-        self.poke(member);
+        self.members[member].process.as_mut().expect("it is up").inbox.push(input);
+        self.wake_soon(member);
     }
 
     /// After a membership change, a member closes its connections to removed members.
-    pub(crate) fn part_with_strangers(&mut self, member: usize) {
+    pub(crate) fn disconnect_removed(&mut self, member: usize) {
         for peer in (0..self.members.len()).filter(|peer| *peer != member) {
             if self.members[member].admission.membership().removed.contains(&member_id(peer)) {
                 self.disconnect(member, peer);
@@ -93,10 +93,10 @@ impl World {
             return;
         }
         let slot = &mut self.members[at];
-        let Some(life) = &mut slot.life else { return };
+        let Some(process) = &mut slot.process else { return };
         slot.greeted.insert(peer, connection);
-        life.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
-        self.poke(at);
+        process.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
+        self.wake_soon(at);
     }
 
     pub(crate) fn broken(&mut self, at: usize, peer: usize, connection: u64) {
@@ -105,22 +105,22 @@ impl World {
         }
         let slot = &mut self.members[at];
         slot.greeted.remove(&peer);
-        let Some(life) = &mut slot.life else { return };
-        life.inbox.push(DriverInput::Disconnected { peer: member_id(peer) });
-        self.poke(at);
+        let Some(process) = &mut slot.process else { return };
+        process.inbox.push(DriverInput::Disconnected { peer: member_id(peer) });
+        self.wake_soon(at);
         let delay = Duration::from_micros(100 + self.chance.below(5_000));
-        self.after(delay, Happening::DialLost { at, peer });
+        self.after(delay, Event::DialLost { at, peer });
     }
 
     /// A member that has lost a connection dials again. If only the process of the peer has ended,
     /// its machine refuses the connection. Sometimes a healthy peer is refused, too, as by a proxy.
     pub(crate) fn dial_lost(&mut self, at: usize, peer: usize) {
         let slot = &self.members[peer];
-        let has_ended = slot.life.is_none() && slot.has_power && !self.network.is_cut(at, peer);
+        let has_ended = slot.process.is_none() && slot.has_power && !self.network.is_cut(at, peer);
         let is_refused = has_ended || self.chance.below(20) == 0;
-        if let Some(life) = self.members[at].life.as_mut().filter(|_| is_refused) {
-            life.inbox.push(DriverInput::Ended { peer: member_id(peer) });
-            self.poke(at);
+        if let Some(process) = self.members[at].process.as_mut().filter(|_| is_refused) {
+            process.inbox.push(DriverInput::Ended { peer: member_id(peer) });
+            self.wake_soon(at);
         }
     }
 
@@ -135,7 +135,7 @@ impl World {
             // silence.
             let most = if self.members[peer].has_power { 50_000 } else { 5_000_000 };
             let delay = Duration::from_micros(500 + self.chance.below(most));
-            self.after(delay, Happening::Broken { at, peer, connection });
+            self.after(delay, Event::Broken { at, peer, connection });
         }
     }
 
@@ -165,7 +165,7 @@ impl World {
         let frame = frame.freeze();
         self.counts.messages += 1;
         if matches!(message, Message::Raft(raft) if raft.kind == RaftKind::TimeoutNow) {
-            self.race(Race::Transfer);
+            self.count_race(Race::Transfer);
         }
         // A real connection never duplicates a message, and nobody sends a forwarded proposal
         // again. A second copy would be a second request. Raft must tolerate copies of all other
@@ -174,7 +174,7 @@ impl World {
         let [first, again] = self.network.link(from, place).send(self.now, frame.len());
         for when in [first, again.filter(|_| !once)].into_iter().flatten() {
             let (connection, frame) = (connection.number, frame.clone());
-            self.at(when, Happening::Arrive { from, to: place, connection, frame });
+            self.at(when, Event::Arrive { from, to: place, connection, frame });
         }
     }
 
@@ -184,13 +184,13 @@ impl World {
         let current = self.network.connection(from, to);
         let slot = &mut self.members[to];
         let greeted = slot.greeted.get(&from) == Some(&connection);
-        let Some(life) = slot.life.as_mut().filter(|_| current.up && greeted) else { return };
+        let Some(process) = slot.process.as_mut().filter(|_| current.up && greeted) else { return };
         let Some(message) = decode(frame) else {
             return self.broke("P2", format!("what member {from} sent cannot be read"));
         };
         if let Message::Raft(raft) = &message
             && raft.kind == RaftKind::TimeoutNow
-            && raft.term == life.driver.output.status.term
+            && raft.term == process.driver.output.status.term
         {
             slot.ordered = Some(raft.term);
         }
@@ -201,21 +201,23 @@ impl World {
             self.see(&Seen::AcceptedFromWiped { member: to, from });
         }
         let slot = &mut self.members[to];
-        let Some(life) = slot.life.as_mut() else { return };
+        let Some(process) = slot.process.as_mut() else { return };
         let chunk = matches!(&message, Message::Transfer(Transfer::Chunk { .. }));
-        life.inbox.push(DriverInput::Message { from: member_id(from), message });
+        process.inbox.push(DriverInput::Message { from: member_id(from), message });
         if chunk {
-            self.liveness.brought(self.now);
+            self.liveness.last_chunk(self.now);
             slot.chunks += 1;
-            let number = slot.life_number;
-            if let Some(Armed { power, lasts, .. }) = slot.armed.filter(|armed| armed.receiving) {
-                slot.armed = None;
-                let happening = Happening::Crash { member: to, life: number, power, lasts };
+            let number = slot.process_number;
+            if let Some(PlannedCrash { power, lasts, .. }) =
+                slot.planned_crash.filter(|planned_crash| planned_crash.receiving)
+            {
+                slot.planned_crash = None;
+                let event = Event::Crash { member: to, process: number, power, lasts };
                 let delay = Duration::from_micros(self.chance.below(20_000));
-                self.after(delay, happening);
+                self.after(delay, event);
             }
         }
-        self.poke(to);
+        self.wake_soon(to);
     }
 
     /// The messages of the last confirmed read arrive at a leader again and again, as if they had
@@ -227,7 +229,7 @@ impl World {
         while at < lasts {
             for (from, connection, frame) in &round {
                 let (from, connection, frame) = (*from, *connection, frame.clone());
-                self.after(at, Happening::Arrive { from, to: leader, connection, frame });
+                self.after(at, Event::Arrive { from, to: leader, connection, frame });
                 at += Duration::from_micros(300);
             }
             at += pause;
@@ -247,27 +249,27 @@ impl World {
 const ROUND_MAX: usize = 8;
 
 /// Received messages, each with its sender and connection.
-type Came = Vec<(usize, u64, Bytes)>;
+type Received = Vec<(usize, u64, Bytes)>;
 
 /// The messages of the last two reads that other members have asked a leader to confirm: the
 /// request, and the answers to the leader's heartbeats.
 #[derive(Default)]
 pub(crate) struct ReadRounds {
     context: Bytes,
-    last: Came,
-    before: Came,
+    last: Received,
+    before: Received,
 }
 
 impl ReadRounds {
     fn note(&mut self, raft: &RaftMessage, (from, connection, frame): (usize, u64, &Bytes)) {
-        let came = (from, connection, frame.clone());
+        let received = (from, connection, frame.clone());
         let answers = raft.kind == RaftKind::HeartbeatResponse && !raft.context.is_empty();
         let asked = raft.entries.first().filter(|_| raft.kind == RaftKind::ReadIndex);
         if let Some(entry) = asked.filter(|entry| entry.data != self.context) {
             self.context = entry.data.clone();
-            self.before = std::mem::replace(&mut self.last, vec![came]);
+            self.before = std::mem::replace(&mut self.last, vec![received]);
         } else if answers && raft.context == self.context && self.last.len() < ROUND_MAX {
-            self.last.push(came);
+            self.last.push(received);
         }
     }
 

@@ -14,37 +14,37 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::hardware::clock::Moment;
-use crate::world::Happening;
+use crate::world::Event;
 
 /// The queue of future events.
 #[derive(Default)]
-pub(crate) struct Agenda {
+pub(crate) struct EventQueue {
     /// The keys: time, tie, number of insertions, and index in `places`.
     order: BinaryHeap<Reverse<(Moment, u64, u64, usize)>>,
-    places: Vec<Option<Happening>>,
+    places: Vec<Option<Event>>,
     free: Vec<usize>,
     inserted: u64,
 }
 
-impl Agenda {
-    pub(crate) fn insert(&mut self, when: Moment, tie: u64, happening: Happening) {
+impl EventQueue {
+    pub(crate) fn insert(&mut self, when: Moment, tie: u64, event: Event) {
         let place = self.free.pop().unwrap_or_else(|| {
             self.places.push(None);
             self.places.len() - 1
         });
-        self.places[place] = Some(happening);
+        self.places[place] = Some(event);
         self.inserted += 1;
         self.order.push(Reverse((when, tie, self.inserted, place)));
     }
 
-    pub(crate) fn pop(&mut self) -> Option<(Moment, Happening)> {
+    pub(crate) fn pop(&mut self) -> Option<(Moment, Event)> {
         let Reverse((when, _, _, place)) = self.order.pop()?;
         self.free.push(place);
-        Some((when, self.places[place].take().expect("a key has its happening")))
+        Some((when, self.places[place].take().expect("a key has its event")))
     }
 
     /// The next event, unless it is later than `end`.
-    pub(crate) fn pop_until(&mut self, end: Moment) -> Option<(Moment, Happening)> {
+    pub(crate) fn pop_until(&mut self, end: Moment) -> Option<(Moment, Event)> {
         let Reverse((when, ..)) = self.order.peek()?;
         if *when <= end { self.pop() } else { None }
     }
@@ -56,15 +56,15 @@ mod tests {
 
     #[test]
     fn instants_then_ties_then_arrival_decide_the_order() {
-        let mut agenda = Agenda::default();
+        let mut queue = EventQueue::default();
         let places = [(5, 9), (5, 2), (4, 7), (5, 2), (6, 0)];
         for (n, (when, tie)) in places.into_iter().enumerate() {
-            agenda.insert(Moment(when), tie, Happening::Begin(n));
+            queue.insert(Moment(when), tie, Event::BeginFault(n));
         }
-        let mut next = || agenda.pop().map(|(when, happening)| (when.0, happening.key().1));
+        let mut next = || queue.pop().map(|(when, event)| (when.0, event.key().1));
         assert_eq!([next(), next(), next()], [Some((4, 2)), Some((5, 1)), Some((5, 3))]);
-        agenda.insert(Moment(5), 8, Happening::Begin(7));
-        let mut next = || agenda.pop().map(|(when, happening)| (when.0, happening.key().1));
+        queue.insert(Moment(5), 8, Event::BeginFault(7));
+        let mut next = || queue.pop().map(|(when, event)| (when.0, event.key().1));
         assert_eq!([next(), next(), next()], [Some((5, 7)), Some((5, 0)), Some((6, 4))]);
         assert_eq!(next(), None);
     }

@@ -65,17 +65,17 @@ impl World {
             listed.clone().all(|slot| votes(&slot.admission.membership().members) == votes(all));
         let complete = listed.clone().all(|slot| slot.started && !slot.over);
         let spare = self.spare().is_some();
-        let lives = self.members[member].life.is_some();
+        let is_running = self.members[member].process.is_some();
         // A member that founded its cluster alone would found it again with an empty disk, because
         // its flags name no other member. It would serve clients until another member contacts it
         // (`server/host/src/start/join.rs` waits for that).
         let founded_alone = self.genesis.len() == 1 && self.genesis[0].id == id;
-        let idle = self.operator.is_idle() && spare && lives && !recovers;
+        let idle = self.operator.is_idle() && spare && is_running && !recovers;
         is_voter && !founded_alone && voters.count() >= 3 && known && agreed && complete && idle
     }
 
     /// A member stops because it has learnt that it has lost its data.
-    pub(crate) fn is_lost(&mut self, member: usize) -> bool {
+    pub(crate) fn stop_without_data(&mut self, member: usize) -> bool {
         if !self.members[member].wiped {
             self.broke("R12", format!("member {member} says that it has lost its data"));
         }
@@ -121,20 +121,20 @@ impl World {
     fn has_everything(&self, member: usize) -> bool {
         let slot = &self.members[member];
         let listed = self.model.members().get(&member_id(member));
-        let Some(life) = &slot.life else { return false };
+        let Some(process) = &slot.process else { return false };
         let Some(last) = self.log.last() else { return false };
-        let node = life.driver.node();
+        let node = process.driver.node();
         let has = node.durable_last().index >= last.at.index
             && node.log_term(last.at.index) == Some(last.at.term);
         has && !self.is_being_removed(member)
             && !slot.wiped
             && !slot.forced
-            && !life.is_stopping()
+            && !process.is_stopping()
             && listed.is_some_and(|member| !member.is_learner)
     }
 
     /// The log says that a member has removed all others.
-    pub(crate) fn is_alone(&mut self, id: MemberId) {
+    pub(crate) fn check_forced(&mut self, id: MemberId) {
         let place = place_of(id).filter(|place| *place < self.members.len());
         match place {
             Some(place) if self.members[place].forced => {

@@ -23,23 +23,27 @@ const OTHER: ClusterId = ClusterId(0x0bad_c1a5);
 
 impl World {
     /// The copy of a member connects to another member.
-    pub(crate) fn stranger(&mut self, at: usize, copy: usize) {
+    pub(crate) fn connect_foreign_member(&mut self, at: usize, copy: usize) {
         let (own, peer) = (member_id(at), member_id(copy));
-        let Some(life) = &self.members[at].life else { return };
+        let Some(process) = &self.members[at].process else { return };
         let Some(birth) = self.members[at].admission.membership().births.get(&peer).copied() else {
             return;
         };
         if own == peer {
             return;
         }
-        let last = life.driver.hello().last;
+        let last = process.driver.hello().last;
         let incarnation = Incarnation(self.chance.next() | 1);
-        let told = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
+        let hello = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
         let urls = Vec::new;
-        let local =
-            LocalPeer { cluster: CLUSTER, member: own, hello: life.driver.hello(), urls: urls() };
+        let local = LocalPeer {
+            cluster: CLUSTER,
+            member: own,
+            hello: process.driver.hello(),
+            urls: urls(),
+        };
         let mut here = Link::new(Role::Acceptor, local, None);
-        let local = LocalPeer { cluster: OTHER, member: peer, hello: told, urls: urls() };
+        let local = LocalPeer { cluster: OTHER, member: peer, hello: hello, urls: urls() };
         let mut there = Link::new(Role::Dialer, local, Some(own));
         let (mut heard, mut ignored) = (Vec::new(), Vec::new());
         here.receive(&there.take_output(), &mut heard);
@@ -48,15 +52,16 @@ impl World {
         self.counts.strangers_refused += u64::from(refused);
         here.receive(&there.take_output(), &mut heard);
         let objection = self.members[at].admission.membership().refusal(peer, birth);
-        let Some(life) = self.members[at].life.as_mut().filter(|_| objection.is_none()) else {
+        let Some(process) = self.members[at].process.as_mut().filter(|_| objection.is_none())
+        else {
             return;
         };
         for event in heard {
             if let LinkEvent::Message(message) = event {
-                life.inbox.push(DriverInput::Message { from: peer, message });
+                process.inbox.push(DriverInput::Message { from: peer, message });
             }
         }
-        self.poke(at);
+        self.wake_soon(at);
     }
 
     /// A proposal with a request from the other cluster.

@@ -22,7 +22,7 @@ use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::boot;
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, FileName};
 
-use crate::cluster::member::text_of;
+use crate::cluster::member::panic_message;
 use crate::hardware::clock::Moment;
 use crate::hardware::disk::SimDisk;
 use crate::world::World;
@@ -36,7 +36,7 @@ const DAMAGED_PERCENT: u64 = 20;
 
 /// The entries that one process of a member has shown to clients.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
+pub(crate) struct ShownEntries {
     newest: Index,
     /// The newest entry that is older than [`UNPROVEN`].
     old: Index,
@@ -50,7 +50,7 @@ pub(crate) struct Shown {
     had_room: bool,
 }
 
-impl Shown {
+impl ShownEntries {
     pub(crate) fn published(&mut self, state: &dyn View) {
         self.newest = state.mark().applied.index;
     }
@@ -96,7 +96,7 @@ impl World {
     pub(crate) fn start_with_lost_log(&mut self, member: usize) {
         let slot = &mut self.members[member];
         let shown = std::mem::take(&mut slot.shown);
-        let mut rng = slot.rng.fork(slot.life_number);
+        let mut rng = slot.rng.fork(slot.process_number);
         if !rng.chance(DAMAGED_PERCENT) || !shown.had_room {
             return;
         }
@@ -115,7 +115,7 @@ impl World {
             Err(panic) => {
                 self.broke(
                     "P0",
-                    format!("{what}, and member {member} panics: {}", text_of(&*panic)),
+                    format!("{what}, and member {member} panics: {}", panic_message(&*panic)),
                 );
             }
         }
@@ -123,7 +123,7 @@ impl World {
 }
 
 /// Damages the log. Returns what has happened, and the entry whose loss must be noticed.
-fn damage(disk: &SimDisk, shown: &Shown, rng: &mut Rng) -> Option<(String, Index)> {
+fn damage(disk: &SimDisk, shown: &ShownEntries, rng: &mut Rng) -> Option<(String, Index)> {
     let files = disk.list("wal").expect("the copy works");
     let segments: Vec<_> = files.iter().filter(|(file, _)| is_segment(file)).collect();
     let any = segments.get(rng.below(segments.len().max(1) as u64) as usize);

@@ -35,7 +35,7 @@ use crate::config::RngPurpose;
 use crate::faults::schedule::Direction;
 use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
-use crate::world::{Happening, Phase, World, member_id};
+use crate::world::{Event, Phase, World, member_id};
 
 /// The interval between two checks whether a member may return, or may connect to all members.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -95,9 +95,9 @@ impl World {
             .members
             .values()
             .map(|member| (member.id, member.is_learner));
-        let lives = slot.life.is_some() && !slot.wiped && !slot.forced;
+        let is_running = slot.process.is_some() && !slot.wiped && !slot.forced;
         let alone = !other && !lost;
-        is_voter && voters.count() > 2 && alone && lives && known.eq(self.who_votes())
+        is_voter && voters.count() > 2 && alone && is_running && known.eq(self.who_votes())
     }
 
     fn who_votes(&self) -> Vec<(MemberId, bool)> {
@@ -113,13 +113,13 @@ impl World {
     pub(crate) fn end_of_copy(&mut self, place: usize, early: bool) {
         let Some(member) = self.copied_member() else { return };
         if early && let Some(absent) = self.another_follower(member) {
-            let cuts = self.around(absent, Direction::Both);
+            let cuts = self.links_around(absent, Direction::Both);
             self.cut(&cuts);
             let copy = self.members[member].older_copy.as_mut().expect("it was just found");
             (copy.cuts, copy.early) = (cuts, true);
         }
         let delay = Duration::from_millis(if early { self.chance.between(200, 900) } else { 0 });
-        self.after(delay, Happening::Flap { fault: place, on: false });
+        self.after(delay, Event::FaultStep { fault: place, on: false });
     }
 
     fn another_follower(&self, member: usize) -> Option<usize> {
@@ -134,7 +134,7 @@ impl World {
     fn leader_of(&self, term: Option<Term>) -> Option<usize> {
         let leads = |n: usize| {
             let slot = &self.members[n];
-            let status = slot.life.as_ref()?.driver.output.status;
+            let status = slot.process.as_ref()?.driver.output.status;
             let awake = slot.paused_until <= self.now;
             (status.role == Role::Leader && awake).then_some((status.term, n))
         };
@@ -143,18 +143,18 @@ impl World {
     }
 
     /// Replaces the disk by the copy, or checks whether a member with a copy has caught up.
-    pub(crate) fn tend_copy(&mut self, place: usize) {
+    pub(crate) fn advance_copy(&mut self, place: usize) {
         let Some(member) = self.copied_member() else { return };
         let slot = &self.members[member];
         let copy = slot.older_copy.as_ref().expect("it was just found");
         let Some((term, last)) = copy.promised else {
             return self.replace_disk(member, place);
         };
-        let has_all = slot.life.as_ref().is_some_and(|life| {
-            let durable = life.driver.node().durable_last();
+        let has_all = slot.process.as_ref().is_some_and(|process| {
+            let durable = process.driver.node().durable_last();
             copy.has_run && durable >= last && durable.term >= term
         });
-        if slot.over || has_all || (copy.has_run && self.is_outrun(term, last)) {
+        if slot.over || has_all || (copy.has_run && self.has_committed_past(term, last)) {
             return self.forget_copy(member);
         }
         if self.phase > Phase::Chaos || self.leader_of(Some(term)).is_none() {
@@ -166,17 +166,17 @@ impl World {
             copy.cuts = kept;
             self.mend(&others);
         }
-        self.after(LOOK_EVERY, Happening::Flap { fault: place, on: false });
+        self.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
     }
 
     fn replace_disk(&mut self, member: usize, place: usize) {
         let slot = &self.members[member];
         let lost = |slot: &Slot| slot.wiped || slot.forced;
         let fit = !slot.over && !self.members.iter().any(lost) && self.phase == Phase::Chaos;
-        let Some(life) = slot.life.as_ref().filter(|_| fit) else {
+        let Some(process) = slot.process.as_ref().filter(|_| fit) else {
             return self.forget_copy(member);
         };
-        let status = life.driver.output.status;
+        let status = process.driver.output.status;
         self.say(|| format!("m{member} gets an older copy of its disk"));
         self.members[member].power_failures_left = 0;
         self.crash(member, true, Duration::from_millis(50));
@@ -185,7 +185,7 @@ impl World {
         copy.promised = Some((status.term, status.last));
         copy.disk.replace(&slot.disk);
         std::mem::swap(&mut slot.disk, &mut copy.disk);
-        self.after(LOOK_EVERY, Happening::Flap { fault: place, on: false });
+        self.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
     }
 
     /// Whether a member may start now. It may have to wait if its disk is an older copy.
@@ -201,9 +201,9 @@ impl World {
             self.forget_copy(member);
             return true;
         }
-        if !self.is_outrun(term, last) {
+        if !self.has_committed_past(term, last) {
             let Some(leader) = self.leader_of(Some(term)) else { return false };
-            let mut cuts = self.around(member, Direction::Both);
+            let mut cuts = self.links_around(member, Direction::Both);
             cuts.retain(|link| *link != (member, leader) && *link != (leader, member));
             self.cut(&cuts);
             let copy = self.members[member].older_copy.as_mut().expect("it was just looked at");
@@ -219,7 +219,7 @@ impl World {
 
     /// Whether the others have committed an entry after the last one that the member could have
     /// acknowledged.
-    fn is_outrun(&self, term: Term, last: Position) -> bool {
+    fn has_committed_past(&self, term: Term, last: Position) -> bool {
         let promised = Position { term, index: last.index };
         self.log.last().is_some_and(|entry| entry.at > promised)
     }
@@ -232,9 +232,9 @@ impl World {
         self.mend(&cuts);
         self.counts.reminded += 1;
         if let Some(leader) = self.leader_of(None).filter(|_| early && self.phase == Phase::Chaos) {
-            let life = self.members[leader].life_number;
+            let process = self.members[leader].process_number;
             let lasts = Duration::from_millis(self.chance.between(1_500, 6_000));
-            self.at(self.now, Happening::Crash { member: leader, life, power: true, lasts });
+            self.at(self.now, Event::Crash { member: leader, process, power: true, lasts });
         }
     }
 

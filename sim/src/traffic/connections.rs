@@ -24,7 +24,7 @@ use crate::clients::history::OpId;
 use crate::clients::http2::{Caller, Habits};
 use crate::clients::tls::ClientSession;
 use crate::clients::workload::hostile::Hostile;
-use crate::cluster::endpoint::Front;
+use crate::cluster::endpoint::Endpoint;
 use crate::config::RngPurpose;
 use crate::config::transport::TransportMix;
 use crate::context::connection_event::ConnectionEvent;
@@ -33,42 +33,42 @@ use crate::hardware::pipe::{Found, Piece, Pipe, Shared, Socket};
 use crate::world::{Phase, World};
 
 /// The client of a connection.
-pub(crate) enum Who {
+pub(crate) enum ClientKind {
     Honest(Box<Caller>),
     Hostile(Box<Hostile>),
 }
 
 /// One connection.
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub host: usize,
     pub member: usize,
     /// The process of the member that has accepted it.
-    pub life: u64,
+    pub process: u64,
     /// The index of the edge that serves it.
     place: usize,
-    pub who: Who,
+    pub who: ClientKind,
     /// The client's TLS session, if it uses TLS.
     tls: Option<Box<ClientSession>>,
     up: Shared,
     down: Shared,
     rng: Rng,
     latest: [Moment; 2],
-    phase: Taken,
+    phase: Acceptance,
     /// The client reads nothing until this time.
     pub rests_until: Moment,
     /// The number of bytes after which the connection breaks.
     cut_after: Option<usize>,
     /// The number of useless frames and calls that its client may still send.
-    pub trifles: u64,
+    pub useless_frames: u64,
 }
 
 /// The useless frames and calls that an honest client may send. The server tolerates at least twice
 /// as many.
-const TRIFLES_MAX: u64 = 500;
+const USELESS_FRAMES_MAX: u64 = 500;
 
 /// The state of a connection on the member's side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Taken {
+enum Acceptance {
     /// The member does not know the connection yet.
     No,
     /// The operating system has accepted it. The process reads the first bytes to detect the
@@ -79,8 +79,8 @@ enum Taken {
 }
 
 /// All client connections.
-pub(crate) struct Lines {
-    pub all: BTreeMap<u64, Line>,
+pub(crate) struct Connections {
+    pub all: BTreeMap<u64, Connection>,
     /// The connection that a client process uses for its next call to a member.
     pub current: BTreeMap<(usize, usize), u64>,
     /// The connection and the call of each open request.
@@ -93,16 +93,16 @@ pub(crate) struct Lines {
     pub multi_step: Rng,
 }
 
-impl Line {
+impl Connection {
     /// Sends bytes of a hostile client, as far as there is room for them.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.up.borrow_mut().write(bytes);
     }
 }
 
-impl Lines {
-    pub(crate) fn new(seed: u64) -> Lines {
-        Lines {
+impl Connections {
+    pub(crate) fn new(seed: u64) -> Connections {
+        Connections {
             all: BTreeMap::new(),
             current: BTreeMap::new(),
             ops: BTreeMap::new(),
@@ -117,15 +117,15 @@ impl Lines {
 impl World {
     /// The properties of the client connections. Only seeds over HTTP/2 have them.
     pub(crate) fn mix(&self) -> &TransportMix {
-        self.swarm.transport.as_ref().expect("only such seeds have lines")
+        self.swarm.transport.as_ref().expect("only such seeds have connections")
     }
 
     /// Opens a connection from a client process to a member.
-    pub(crate) fn dial_line(&mut self, host: usize, member: usize, hostile: bool) -> u64 {
-        self.lines.next += 1;
-        let number = self.lines.next;
-        let mut rng = self.lines.rng.fork(number);
-        let mix = self.swarm.transport.as_ref().expect("only such seeds have lines");
+    pub(crate) fn open_connection(&mut self, host: usize, member: usize, hostile: bool) -> u64 {
+        self.connections.next += 1;
+        let number = self.connections.next;
+        let mut rng = self.connections.rng.fork(number);
+        let mix = self.swarm.transport.as_ref().expect("only such seeds have connections");
         let calm = self.phase > Phase::Chaos;
         let habits = Habits {
             window: mix.window,
@@ -136,94 +136,94 @@ impl World {
         let cut = !calm && rng.chance(mix.cut);
         let tls = (!hostile && mix.tls).then(Box::default);
         let pipe = || Rc::new(RefCell::new(Pipe::new(mix.pipe_bytes, mix.piece_max)));
-        let line = Line {
+        let connection = Connection {
             host,
             member,
-            life: 0,
+            process: 0,
             place: 0,
             tls,
             up: pipe(),
             down: pipe(),
             latest: [self.now; 2],
-            phase: Taken::No,
+            phase: Acceptance::No,
             rests_until: Moment(0),
             cut_after: cut.then(|| rng.between(50, 60_000) as usize),
-            trifles: TRIFLES_MAX,
+            useless_frames: USELESS_FRAMES_MAX,
             who: match hostile {
-                true => Who::Hostile(Box::new(Hostile::new(rng.fork(1)))),
-                false => Who::Honest(Box::new(Caller::new(rng.fork(1), habits))),
+                true => ClientKind::Hostile(Box::new(Hostile::new(rng.fork(1)))),
+                false => ClientKind::Honest(Box::new(Caller::new(rng.fork(1), habits))),
             },
             rng: rng.fork(2),
         };
-        self.lines.all.insert(number, line);
+        self.connections.all.insert(number, connection);
         self.counts.connections += 1;
-        let when = self.travel(number, true, 60);
-        self.at(when, ConnectionEvent::Knock { line: number });
+        let when = self.arrival_time(number, true, 60);
+        self.at(when, ConnectionEvent::Connect { connection: number });
         number
     }
 
     /// The arrival time of bytes that are sent now. They arrive in order.
-    fn travel(&mut self, number: u64, up: bool, bytes: usize) -> Moment {
-        let line = &self.lines.all[&number];
-        let (host, member, now) = (line.host, line.member, self.now);
+    fn arrival_time(&mut self, number: u64, up: bool, bytes: usize) -> Moment {
+        let connection = &self.connections.all[&number];
+        let (host, member, now) = (connection.host, connection.member, self.now);
         let [first, _] = self.client_link(host, member, !up).send(now, bytes);
-        let line = self.lines.all.get_mut(&number).expect("it is looked up above");
-        let again = Duration::from_millis(200 + line.rng.below(400));
-        let latest = &mut line.latest[usize::from(up)];
+        let connection = self.connections.all.get_mut(&number).expect("it is looked up above");
+        let again = Duration::from_millis(200 + connection.rng.below(400));
+        let latest = &mut connection.latest[usize::from(up)];
         let when = first.unwrap_or(now.after(again)).max(latest.after(Duration::from_nanos(1)));
         *latest = when;
         when
     }
 
     /// The first packet of a connection arrives at a member's machine.
-    pub(crate) fn knock(&mut self, number: u64) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
-        let slot = &mut self.members[line.member];
-        let open = matches!(&slot.life, Some(life) if !life.is_stopping());
-        if !open || line.phase != Taken::No {
+    pub(crate) fn accept_connection(&mut self, number: u64) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+        let slot = &mut self.members[connection.member];
+        let open = matches!(&slot.process, Some(process) if !process.is_stopping());
+        if !open || connection.phase != Acceptance::No {
             // No process is listening. The client's library tries for some time before it reports
             // that.
-            let patience = Duration::from_millis(line.rng.between(20, 300));
-            return self.after(patience, ConnectionEvent::Severed { line: number });
+            let patience = Duration::from_millis(connection.rng.between(20, 300));
+            return self.after(patience, ConnectionEvent::Closed { connection: number });
         }
-        line.life = slot.life_number;
+        connection.process = slot.process_number;
         // The transport must detect a silent client by its own timeout.
-        let silent = matches!(line.who, Who::Hostile(_)) && line.rng.chance(50);
-        line.phase = Taken::Sniffed;
+        let silent = matches!(connection.who, ClientKind::Hostile(_)) && connection.rng.chance(50);
+        connection.phase = Acceptance::Sniffed;
         if silent {
-            self.take_line(number, Bytes::new());
+            self.serve_connection(number, Bytes::new());
         }
-        self.pump(number);
+        self.flush_connection(number);
     }
 
     /// A member begins to serve a connection, from which it has already read `first`.
-    fn take_line(&mut self, number: u64, first: Bytes) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
-        line.phase = Taken::Served;
-        let member = line.member;
-        let socket = Socket { up: line.up.clone(), down: line.down.clone() };
-        let secure = line.tls.is_some();
-        let Some(life) = &mut self.members[member].life else { return };
-        let place = life.edges.place_of_connection();
-        line.place = place;
-        if let Front::Served(served) = life.edges.front(place) {
+    fn serve_connection(&mut self, number: u64, first: Bytes) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+        connection.phase = Acceptance::Served;
+        let member = connection.member;
+        let socket = Socket { up: connection.up.clone(), down: connection.down.clone() };
+        let secure = connection.tls.is_some();
+        let Some(process) = &mut self.members[member].process else { return };
+        let place = process.edges.place_of_connection();
+        connection.place = place;
+        if let Endpoint::Grpc(server) = process.edges.endpoint(place) {
             match secure {
-                true => served.accept_securely(number, socket),
-                false => served.accept(number, socket, first),
+                true => server.accept_securely(number, socket),
+                false => server.accept(number, socket, first),
             }
-            self.poke_edge(member, place);
+            self.wake_edge(member, place);
         }
     }
 
     /// Sends the waiting bytes of both ends.
-    pub(crate) fn pump(&mut self, number: u64) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
-        if line.phase == Taken::No {
+    pub(crate) fn flush_connection(&mut self, number: u64) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+        if connection.phase == Acceptance::No {
             return;
         }
-        if let Who::Honest(caller) = &mut line.who {
-            let mut up = line.up.borrow_mut();
-            if let Some(session) = &mut line.tls {
+        if let ClientKind::Honest(caller) = &mut connection.who {
+            let mut up = connection.up.borrow_mut();
+            if let Some(session) = &mut connection.tls {
                 session.send(caller.out(), &mut up);
             } else {
                 let taken = up.write(caller.out());
@@ -232,15 +232,15 @@ impl World {
         }
         for up in [true, false] {
             loop {
-                let Some(line) = self.lines.all.get_mut(&number) else { return };
-                let pipe = if up { &line.up } else { &line.down };
-                let Some(piece) = pipe.borrow_mut().depart(&mut line.rng) else { break };
+                let Some(connection) = self.connections.all.get_mut(&number) else { return };
+                let pipe = if up { &connection.up } else { &connection.down };
+                let Some(piece) = pipe.borrow_mut().depart(&mut connection.rng) else { break };
                 let bytes = match &piece {
                     Piece::Bytes(bytes) => bytes.len(),
                     Piece::End => 0,
                 };
                 let chaos = self.phase == Phase::Chaos;
-                let breaks = match &mut line.cut_after {
+                let breaks = match &mut connection.cut_after {
                     Some(left) if chaos && *left < bytes => true,
                     Some(left) => {
                         *left -= bytes.min(*left);
@@ -248,145 +248,152 @@ impl World {
                     }
                     None => false,
                 };
-                let left = line.cut_after.unwrap_or(0);
-                let encrypted = line.tls.is_some();
-                let when = self.travel(number, up, bytes.max(40));
+                let left = connection.cut_after.unwrap_or(0);
+                let encrypted = connection.tls.is_some();
+                let when = self.arrival_time(number, up, bytes.max(40));
                 if !breaks {
-                    self.at(when, ConnectionEvent::Carry { line: number, up, encrypted, piece });
+                    self.at(
+                        when,
+                        ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
+                    );
                     continue;
                 }
                 // The connection breaks within this piece.
                 if let Piece::Bytes(bytes) = piece {
                     let piece = Piece::Bytes(bytes.slice(..left));
-                    self.at(when, ConnectionEvent::Carry { line: number, up, encrypted, piece });
+                    self.at(
+                        when,
+                        ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
+                    );
                 }
-                return self.cut_line(number);
+                return self.break_connection(number);
             }
         }
     }
 
     /// A piece arrives.
-    pub(crate) fn carry(&mut self, number: u64, up: bool, piece: &Piece) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
+    pub(crate) fn piece_arrives(&mut self, number: u64, up: bool, piece: &Piece) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
         if !up {
-            line.down.borrow_mut().arrive(piece);
-            return self.listen(number);
+            connection.down.borrow_mut().arrive(piece);
+            return self.read_at_client(number);
         }
         let first = match piece {
-            Piece::Bytes(bytes) if line.phase == Taken::Sniffed => bytes.clone(),
+            Piece::Bytes(bytes) if connection.phase == Acceptance::Sniffed => bytes.clone(),
             _ => Bytes::new(),
         };
-        line.up.borrow_mut().arrive(piece);
-        let (member, life) = (line.member, line.life);
-        if line.phase == Taken::Sniffed && self.members[member].lives(life) {
+        connection.up.borrow_mut().arrive(piece);
+        let (member, process) = (connection.member, connection.process);
+        if connection.phase == Acceptance::Sniffed && self.members[member].is_running(process) {
             // The process has read the piece from the socket if it is HTTP/2. Otherwise the piece
             // is still there.
             let sniffed = !first.is_empty() && sniff(&first) == Sniffed::Http2;
             let first = if sniffed { first } else { Bytes::new() };
             if !first.is_empty() {
-                let line = &self.lines.all[&number];
-                line.up.borrow_mut().read(&mut vec![0; first.len()]);
+                let connection = &self.connections.all[&number];
+                connection.up.borrow_mut().read(&mut vec![0; first.len()]);
             }
-            self.take_line(number, first);
+            self.serve_connection(number, first);
         }
-        self.poke_woken(member);
-        self.pump(number);
+        self.wake_ready_edges(member);
+        self.flush_connection(number);
     }
 
     /// Schedules turns for the edges that have woken tasks.
-    pub(crate) fn poke_woken(&mut self, member: usize) {
-        let Some(life) = &self.members[member].life else { return };
-        let woken = life.edges.fronts().filter(|(_, front)| front.is_woken());
+    pub(crate) fn wake_ready_edges(&mut self, member: usize) {
+        let Some(process) = &self.members[member].process else { return };
+        let woken = process.edges.endpoints().filter(|(_, endpoint)| endpoint.is_woken());
         for place in woken.map(|(place, _)| place).collect::<Vec<_>>() {
-            self.poke_edge(member, place);
+            self.wake_edge(member, place);
         }
     }
 
     /// A client reads the bytes that have arrived.
-    pub(crate) fn listen(&mut self, number: u64) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
-        if self.now < line.rests_until {
+    pub(crate) fn read_at_client(&mut self, number: u64) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+        if self.now < connection.rests_until {
             return;
         }
-        if let Who::Hostile(hostile) = &line.who
+        if let ClientKind::Hostile(hostile) = &connection.who
             && !hostile.reads()
         {
             return;
         }
-        let mut all = line.down.borrow_mut().read_all();
-        if let Some(session) = &mut line.tls {
+        let mut all = connection.down.borrow_mut().read_all();
+        if let Some(session) = &mut connection.tls {
             all = session.receive(&all);
         }
-        let found = line.down.borrow_mut().read(&mut []);
-        let member = line.member;
-        if line.tls.is_some() {
+        let found = connection.down.borrow_mut().read(&mut []);
+        let member = connection.member;
+        if connection.tls.is_some() {
             // The trace contains only the lengths of encrypted pieces, so the decrypted bytes are
             // added here.
             self.trace_number(u64::from(crc32fast::hash(&all)));
         }
         if !all.is_empty() {
-            self.hear(number, &all);
+            self.receive(number, &all);
         }
         if found == Found::End {
-            self.severed(number);
+            self.close_at_client(number);
         }
-        self.poke_woken(member);
-        self.pump(number);
+        self.wake_ready_edges(member);
+        self.flush_connection(number);
     }
 
     /// The client learns that its connection is over, and forgets it.
-    pub(crate) fn severed(&mut self, number: u64) {
-        let Some(mut line) = self.lines.all.remove(&number) else { return };
-        self.lines.current.retain(|_, current| *current != number);
-        let mut pipes = [line.up.borrow_mut(), line.down.borrow_mut()];
+    pub(crate) fn close_at_client(&mut self, number: u64) {
+        let Some(mut connection) = self.connections.all.remove(&number) else { return };
+        self.connections.current.retain(|_, current| *current != number);
+        let mut pipes = [connection.up.borrow_mut(), connection.down.borrow_mut()];
         pipes.iter_mut().for_each(|pipe| pipe.break_off());
         drop(pipes);
-        self.poke_woken(line.member);
-        if let Who::Honest(caller) = &mut line.who {
+        self.wake_ready_edges(connection.member);
+        if let ClientKind::Honest(caller) = &mut connection.who {
             let heard = caller.lose();
             let notes = caller.take_notes();
-            self.tell((number, line.member, line.life), &notes, heard);
+            self.report_events((number, connection.member, connection.process), &notes, heard);
         }
     }
 
     /// Breaks a connection. Its ends notice that at different times.
-    pub(crate) fn cut_line(&mut self, number: u64) {
-        let Some(line) = self.lines.all.get_mut(&number) else { return };
-        line.up.borrow_mut().break_off();
-        line.down.borrow_mut().break_off();
-        let member = line.member;
-        let delay = Duration::from_micros(1 + line.rng.below(200_000));
-        self.poke_woken(member);
-        self.after(delay, ConnectionEvent::Severed { line: number });
+    pub(crate) fn break_connection(&mut self, number: u64) {
+        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+        connection.up.borrow_mut().break_off();
+        connection.down.borrow_mut().break_off();
+        let member = connection.member;
+        let delay = Duration::from_micros(1 + connection.rng.below(200_000));
+        self.wake_ready_edges(member);
+        self.after(delay, ConnectionEvent::Closed { connection: number });
         self.counts.connections_broken += 1;
     }
 
     /// Breaks all client connections of a member.
-    pub(crate) fn cut_lines(&mut self, member: usize) {
-        let lines = self.lines.all.iter().filter(|(_, line)| line.member == member);
-        for number in lines.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.cut_line(number);
+    pub(crate) fn break_connections(&mut self, member: usize) {
+        let connections =
+            self.connections.all.iter().filter(|(_, connection)| connection.member == member);
+        for number in connections.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.break_connection(number);
         }
     }
 
     /// Sends the bytes that connections have produced in a member's turn, and notes ended
     /// connections.
-    pub(crate) fn pump_member(&mut self, member: usize) {
-        let Some(life) = &mut self.members[member].life else { return };
+    pub(crate) fn flush_member(&mut self, member: usize) {
+        let Some(process) = &mut self.members[member].process else { return };
         let (mut ended, mut polled) = (Vec::new(), Vec::new());
-        for (_, front) in life.edges.fronts_mut() {
-            if let Front::Served(served) = front {
-                ended.append(&mut served.take_ended());
-                polled.extend(served.take_polled());
+        for (_, endpoint) in process.edges.endpoints_mut() {
+            if let Endpoint::Grpc(server) = endpoint {
+                ended.append(&mut server.take_ended());
+                polled.extend(server.take_polled());
             }
         }
-        for (line, result) in ended {
+        for (connection, result) in ended {
             if let Err(error) = result {
-                self.say(|| format!("m{member} ends connection {line}: {error}"));
+                self.say(|| format!("m{member} ends connection {connection}: {error}"));
             }
         }
         for number in polled {
-            self.pump(number);
+            self.flush_connection(number);
         }
     }
 }

@@ -18,7 +18,7 @@ use holdfast_member::auth::Credential;
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::clients::workload::users::Account;
 use crate::laws::Seen;
-use crate::world::{Happening, Phase, World, member_id};
+use crate::world::{Event, Phase, World, member_id};
 
 /// A goal of the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl World {
             return;
         }
         let pause = Duration::from_millis(100 + self.operator.rng.below(700));
-        self.after(pause, Happening::Operate);
+        self.after(pause, Event::Operate);
         if self.operator.waits_for.is_some() {
             return;
         }
@@ -102,11 +102,11 @@ impl World {
         }
         let Some(step) = self.operator.steps.front().copied() else { return };
         let query = query_of(step);
-        let living: Vec<usize> = (0..self.members.len()).filter(|n| self.may_serve(*n)).collect();
-        if living.is_empty() {
+        let running: Vec<usize> = (0..self.members.len()).filter(|n| self.may_serve(*n)).collect();
+        if running.is_empty() {
             return;
         }
-        let member = living[self.operator.rng.below(living.len() as u64) as usize];
+        let member = running[self.operator.rng.below(running.len() as u64) as usize];
         let (by, user) = self.operator_credential();
         let login = self.clients[0].account.as_ref().and_then(|account| account.login);
         let op = self.history.invoke(Record {
@@ -128,9 +128,9 @@ impl World {
         self.operator.waits_for = Some(op);
         match self.swarm.transport.is_some() {
             true => self.call(op, &by),
-            false => self.after(Duration::from_millis(2), Happening::Ask { op, by }),
+            false => self.after(Duration::from_millis(2), Event::Request { op, by }),
         }
-        self.after(Duration::from_secs(8), Happening::Patience { op });
+        self.after(Duration::from_secs(8), Event::Timeout { op });
     }
 
     /// The token of client 0, who is root, if it has one.
@@ -143,8 +143,8 @@ impl World {
 
     /// Whether a member is running and is not a learner, which would refuse all requests.
     fn may_serve(&self, member: usize) -> bool {
-        let life = self.members[member].life.as_ref();
-        life.is_some_and(|life| !life.is_learner())
+        let process = self.members[member].process.as_ref();
+        process.is_some_and(|process| !process.is_learner())
     }
 
     fn steps_of(&mut self, goal: Goal) -> Vec<Step> {
@@ -169,11 +169,13 @@ impl World {
             (Goal::Replace(target), Some(place)) => vec![
                 Step::Add { place, learner: true },
                 Step::Promote(place),
-                Step::Remove(self.someone(target)),
+                Step::Remove(self.member_or_voter(target)),
             ],
             (Goal::Grow, Some(place)) => vec![Step::Add { place, learner: false }],
-            (Goal::Remove(target), _) if voters > 2 => vec![Step::Remove(self.someone(target))],
-            (Goal::Move(target), _) => vec![Step::Move(self.someone(target))],
+            (Goal::Remove(target), _) if voters > 2 => {
+                vec![Step::Remove(self.member_or_voter(target))]
+            }
+            (Goal::Move(target), _) => vec![Step::Move(self.member_or_voter(target))],
             (Goal::Return, _) => removed.map(Step::Return).into_iter().collect(),
             _ => Vec::new(),
         }
@@ -186,7 +188,7 @@ impl World {
     }
 
     /// The wanted member if it belongs to the cluster, otherwise a voter.
-    fn someone(&self, wanted: usize) -> usize {
+    fn member_or_voter(&self, wanted: usize) -> usize {
         let all = self.model.members();
         if all.contains_key(&member_id(wanted)) {
             return wanted;
@@ -196,10 +198,10 @@ impl World {
     }
 
     /// Handles the outcome of the operator's request.
-    pub(crate) fn operated(&mut self, outcome: &Outcome) {
+    pub(crate) fn take_outcome(&mut self, outcome: &Outcome) {
         self.operator.waits_for = None;
         let Some(step) = self.operator.steps.front().copied() else { return };
-        self.say(|| format!("operator: {step:?} {}", told(outcome)));
+        self.say(|| format!("operator: {step:?} {}", describe(outcome)));
         let done = match (step, outcome) {
             (_, Outcome::Answered(_)) => {
                 self.counts.members_changed += 1;
@@ -238,7 +240,7 @@ impl World {
     }
 }
 
-fn told(outcome: &Outcome) -> String {
+fn describe(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Answered(_) => "done".to_string(),
         Outcome::Rejected(why) => format!("refused: {why}"),

@@ -12,11 +12,11 @@ use holdfast_storage::snapshot::Snapshot;
 
 use crate::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::clients::workload::users::Account;
-use crate::clients::workload::{Told, lease};
-use crate::cluster::endpoint::Front;
+use crate::clients::workload::{KnownRevisions, lease};
+use crate::cluster::endpoint::Endpoint;
 use crate::hardware::network::Link;
 use crate::laws::Seen;
-use crate::world::{Happening, Phase, World};
+use crate::world::{Event, Phase, World};
 
 /// Whether a request goes through the log.
 pub(crate) fn is_write(query: &Query) -> bool {
@@ -36,12 +36,15 @@ impl World {
         &mut self.client_links[(client * members + member) * 2 + usize::from(back)]
     }
 
-    pub(crate) fn think(&mut self, client: usize) {
+    pub(crate) fn send_request(&mut self, client: usize) {
         if self.phase > Phase::Heal || self.clients[client].waits_for.is_some() {
             return;
         }
-        let told = Told { revision: self.model.revision().0, compacted: self.model.compacted().0 };
-        let query = self.clients[client].next(&self.swarm.work, self.now, told);
+        let known = KnownRevisions {
+            revision: self.model.revision().0,
+            compacted: self.model.compacted().0,
+        };
+        let query = self.clients[client].next(&self.swarm.work, self.now, known);
         let member = self.in_use(self.clients[client].member);
         self.clients[client].member = member;
         let account = self.clients[client].account.as_ref();
@@ -76,10 +79,10 @@ impl World {
             let now = self.now;
             let [first, _] = self.client_link(client, member, false).send(now, 200);
             if let Some(when) = first {
-                self.at(when, Happening::Ask { op, by });
+                self.at(when, Event::Request { op, by });
             }
         }
-        self.after(self.swarm.work.patience, Happening::Patience { op });
+        self.after(self.swarm.work.patience, Event::Timeout { op });
     }
 
     /// The member that a client uses: the wanted one, or the next one that was started and not
@@ -90,27 +93,27 @@ impl World {
         used.next().unwrap_or(wanted)
     }
 
-    pub(crate) fn ask_arrives(&mut self, op: OpId, by: Credential) {
+    pub(crate) fn request_arrives(&mut self, op: OpId, by: Credential) {
         let record = self.history.record(op);
         let (member, query) = (record.member, record.query.clone());
-        let life = self.members[member].life.as_mut();
+        let process = self.members[member].process.as_mut();
         // In the server, the sessions in front of the edge refuse this.
-        if life.as_ref().is_some_and(|life| life.is_learner() && !may_answer(&query)) {
+        if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
             let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
             return self.send_answer(member, op, refused);
         }
-        let place = life.as_ref().map_or(0, |life| life.edges.place_of(op.0));
-        match life.map(|life| life.edges.front(place)) {
-            Some(Front::Direct(direct)) => {
+        let place = process.as_ref().map_or(0, |process| process.edges.place_of(op.0));
+        match process.map(|process| process.edges.endpoint(place)) {
+            Some(Endpoint::Direct(direct)) => {
                 direct.asks.push((op, query, by));
-                self.poke_edge(member, place);
+                self.wake_edge(member, place);
             }
             _ => {
                 // The connection is refused. The client learns this at once, but cannot know
                 // whether an earlier attempt has reached the member.
                 let delay = Duration::from_millis(1);
                 let refused = Box::new(Err(holdfast_core::api::rejection::Rejection::Stopped));
-                self.after(delay, Happening::Answer { op, run: 0, answered: refused });
+                self.after(delay, Event::Answer { op, run: 0, answered: refused });
             }
         }
     }
@@ -135,8 +138,8 @@ impl World {
         let now = self.now;
         let [first, _] = self.client_link(client, member, true).send(now, 200);
         if let Some(when) = first {
-            let (run, answered) = (self.members[member].life_number, Box::new(answered));
-            self.at(when, Happening::Answer { op, run, answered });
+            let (run, answered) = (self.members[member].process_number, Box::new(answered));
+            self.at(when, Event::Answer { op, run, answered });
         }
     }
 
@@ -191,7 +194,7 @@ impl World {
         }
     }
 
-    pub(crate) fn patience_ends(&mut self, op: OpId) {
+    pub(crate) fn request_times_out(&mut self, op: OpId) {
         let record = self.history.record(op);
         if record.outcome != Outcome::Pending {
             return;
@@ -208,7 +211,7 @@ impl World {
     }
 
     fn complete_operation(&mut self, op: OpId, run: u64, outcome: Outcome) {
-        self.operated(&outcome);
+        self.take_outcome(&outcome);
         self.history.complete(op, self.now, run, outcome);
         self.see(&Seen::Returned { op });
     }
@@ -236,7 +239,7 @@ impl World {
         }
         self.clients[client].waits_for = None;
         let pause = self.clients[client].think(&self.swarm.work);
-        self.after(pause, Happening::Think { client });
+        self.after(pause, Event::NextRequest { client });
     }
 }
 

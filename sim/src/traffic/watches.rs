@@ -6,11 +6,11 @@ use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_member::auth::Credential;
 
-use crate::clients::workload::Told;
-use crate::cluster::endpoint::{Direct, Front};
+use crate::clients::workload::KnownRevisions;
+use crate::cluster::endpoint::{Direct, Endpoint};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
-use crate::world::{Happening, Phase, World};
+use crate::world::{Event, Phase, World};
 
 /// The most responses on their way on one stream. With more, the member must wait, as it does for a
 /// slow client.
@@ -35,12 +35,12 @@ impl World {
         if self.phase > Phase::Settle {
             return;
         }
-        if self.phase > Phase::Chaos && self.is_mute(client) {
+        if self.phase > Phase::Chaos && self.is_half_closed(client) {
             self.leave_watch(client);
             self.watchers[client].lost();
         }
         if self.phase > Phase::Heal && self.watchers[client].stream.is_some() {
-            self.after(Duration::from_secs(1), Happening::WatchAct { client });
+            self.after(Duration::from_secs(1), Event::WatchAct { client });
             let mut requests = self.watchers[client].revive();
             requests.push(WatchRequest::Progress);
             self.watchers[client].unheard += 1;
@@ -48,7 +48,7 @@ impl World {
             return;
         }
         let pause = Duration::from_millis(100 + self.chance.below(900));
-        self.after(pause, Happening::WatchAct { client });
+        self.after(pause, Event::WatchAct { client });
         if self.watchers[client].stream.is_none() {
             let requests = self.watchers[client].open(self.members.len());
             self.borrow_account(client);
@@ -56,8 +56,11 @@ impl World {
             self.streams[client] = StreamState::default();
             return self.watch_send(client, true, requests);
         }
-        let told = Told { revision: self.model.revision().0, compacted: self.model.compacted().0 };
-        match self.watchers[client].act(told) {
+        let known = KnownRevisions {
+            revision: self.model.revision().0,
+            compacted: self.model.compacted().0,
+        };
+        match self.watchers[client].act(known) {
             Some(requests) => self.watch_send(client, false, requests),
             None => {
                 self.leave_watch(client);
@@ -88,12 +91,12 @@ impl World {
             Some(when) => {
                 let when = when.max(state.latest_up.after(Duration::from_nanos(1)));
                 state.latest_up = when;
-                self.at(when, Happening::WatchAsk { client, stream, open, requests });
+                self.at(when, Event::WatchRequests { client, stream, open, requests });
             }
             // A lost message breaks the stream. Nothing after it arrives.
             None => {
                 state.dead = Some(stream);
-                self.after(Duration::from_secs(1), Happening::WatchBroken { client, stream });
+                self.after(Duration::from_secs(1), Event::WatchBroken { client, stream });
             }
         }
     }
@@ -108,7 +111,7 @@ impl World {
         (watcher.by, watcher.login) = (by, login);
     }
 
-    pub(crate) fn watch_asked(
+    pub(crate) fn watch_requests_arrive(
         &mut self,
         client: usize,
         stream: u64,
@@ -120,16 +123,17 @@ impl World {
         }
         let member = self.watchers[client].member;
         let id = WatchStreamId((client as u64) << 32 | stream);
-        let life = self.members[member].life.as_mut().filter(|life| !life.is_learner());
-        let place = life.as_ref().map_or(0, |life| life.edges.place_of(client + stream as usize));
-        match life.map(|life| life.edges.front(place)) {
-            Some(Front::Direct(direct)) if open || direct.streams.contains_key(&id) => {
+        let process = self.members[member].process.as_mut().filter(|process| !process.is_learner());
+        let place =
+            process.as_ref().map_or(0, |process| process.edges.place_of(client + stream as usize));
+        match process.map(|process| process.edges.endpoint(place)) {
+            Some(Endpoint::Direct(direct)) if open || direct.streams.contains_key(&id) => {
                 direct.streams.insert(id, (client, stream));
                 direct.watch_asks.push((id, open, requests));
-                self.poke_edge(member, place);
+                self.wake_edge(member, place);
             }
             // The member has restarted, or does not know the stream. It resets the stream.
-            _ => self.after(Duration::from_millis(2), Happening::WatchBroken { client, stream }),
+            _ => self.after(Duration::from_millis(2), Event::WatchBroken { client, stream }),
         }
     }
 
@@ -148,7 +152,7 @@ impl World {
                 let violation = format!("member {member} cannot read for a watcher: {fault}");
                 return self.broke("P1", violation);
             }
-            self.watch_tell(member, client, stream, responses);
+            self.send_watch_responses(member, client, stream, responses);
         }
     }
 
@@ -179,7 +183,7 @@ impl World {
         }
     }
 
-    fn watch_tell(
+    fn send_watch_responses(
         &mut self,
         member: usize,
         client: usize,
@@ -194,41 +198,52 @@ impl World {
                 // A lost message breaks the stream. The client must not see later ones.
                 state.dead = Some(stream);
                 let delay = Duration::from_millis(5);
-                return self.after(delay, Happening::WatchBroken { client, stream });
+                return self.after(delay, Event::WatchBroken { client, stream });
             };
             // Messages of a stream arrive in order, whatever the link does.
             let when = when.max(state.latest.after(Duration::from_nanos(1)));
             state.latest = when;
             state.in_flight += 1;
-            self.at(when, Happening::WatchTell { client, stream, response: Box::new(response) });
+            self.at(when, Event::WatchResponse { client, stream, response: Box::new(response) });
         }
     }
 
-    pub(crate) fn watch_told(&mut self, client: usize, stream: u64, response: &WatchResponse) {
-        if self.watchers[client].stream != Some(stream) || self.is_deaf(client) {
+    pub(crate) fn watch_response_arrives(
+        &mut self,
+        client: usize,
+        stream: u64,
+        response: &WatchResponse,
+    ) {
+        if self.watchers[client].stream != Some(stream) || self.has_stopped_reading(client) {
             return;
         }
         self.streams[client].in_flight -= 1;
         if self.streams[client].in_flight + 1 == WINDOW {
             let member = self.watchers[client].member;
-            let life = self.members[member].life.as_ref();
-            let place = life.map_or(0, |life| life.edges.place_of(client + stream as usize));
-            self.poke_edge(member, place);
+            let process = self.members[member].process.as_ref();
+            let place =
+                process.map_or(0, |process| process.edges.place_of(client + stream as usize));
+            self.wake_edge(member, place);
         }
         if self.streams[client].dead != Some(stream) {
-            self.watch_heard(client, stream, response);
+            self.receive_watch_response(client, stream, response);
         }
     }
 
     /// Whether a client receives nothing. After the faults have ended, this is so for one of
     /// several watching clients, and the others must catch up in spite of it.
-    pub(crate) fn is_deaf(&self, client: usize) -> bool {
+    pub(crate) fn has_stopped_reading(&self, client: usize) -> bool {
         let several = self.watchers.len() > 1 && self.swarm.transport.is_none();
         several && client == 0 && self.phase > Phase::Chaos
     }
 
     /// A client receives a response of its stream.
-    pub(crate) fn watch_heard(&mut self, client: usize, stream: u64, response: &WatchResponse) {
+    pub(crate) fn receive_watch_response(
+        &mut self,
+        client: usize,
+        stream: u64,
+        response: &WatchResponse,
+    ) {
         if self.watchers[client].stream != Some(stream) {
             return;
         }

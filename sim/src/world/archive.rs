@@ -45,7 +45,7 @@ use holdfast_member::restore::{check, copy, take_base};
 use holdfast_storage::snapshot::Snapshot;
 
 use super::{CLUSTER, Phase, World, log_place};
-use crate::cluster::member::Life;
+use crate::cluster::member::Process;
 use crate::config::{SeedConfig, WorkMix};
 use crate::faults::schedule::schedule;
 use crate::hardware::clock::Moment;
@@ -84,8 +84,8 @@ const LAG_MAX: Duration = Duration::from_secs(3);
 const MOMENTS: u64 = 5;
 
 /// The simulated object store, and the data that its checks need.
-pub(crate) struct ArchiveChecks {
-    place: Rc<RefCell<Place>>,
+pub(crate) struct SimArchive {
+    store: Rc<RefCell<ObjectStore>>,
     /// The state with which a restored cluster began.
     origin: Option<Model>,
     /// The commands of the log, each with the index of its entry.
@@ -100,12 +100,12 @@ pub(crate) struct ArchiveChecks {
     losses: Losses,
 }
 
-impl ArchiveChecks {
+impl SimArchive {
     /// For a run whose faults end after `chaos`.
-    pub(crate) fn new(rng: Rng, chaos: Duration) -> ArchiveChecks {
+    pub(crate) fn new(rng: Rng, chaos: Duration) -> SimArchive {
         let clocks = WallClocks::new(rng.fork(11), chaos);
         let losses = Losses::new(rng.fork(12));
-        let place = Place {
+        let store = ObjectStore {
             objects: BTreeMap::new(),
             expired: Vec::new(),
             owners: Vec::new(),
@@ -121,8 +121,8 @@ impl ArchiveChecks {
             unreadable: None,
             printed: None,
         };
-        ArchiveChecks {
-            place: Rc::new(RefCell::new(place)),
+        SimArchive {
+            store: Rc::new(RefCell::new(store)),
             origin: None,
             commands: Vec::new(),
             timeline: Timeline::FIRST,
@@ -135,13 +135,13 @@ impl ArchiveChecks {
 
     /// Continues the archive of `before`, from which this cluster was restored with the state
     /// `origin`.
-    fn go_on(&mut self, before: &ArchiveChecks, origin: Model) {
+    fn continue_from(&mut self, before: &SimArchive, origin: Model) {
         let before_timeline = before.timeline;
-        let (before, mut place) = (before.place.borrow(), self.place.borrow_mut());
-        place.objects.clone_from(&before.objects);
-        place.owners.clone_from(&before.owners);
+        let (before, mut store) = (before.store.borrow(), self.store.borrow_mut());
+        store.objects.clone_from(&before.objects);
+        store.owners.clone_from(&before.owners);
         self.clocks.epoch = Time(before.time().0 + 1);
-        place.clocks = self.clocks.clone();
+        store.clocks = self.clocks.clone();
         self.origin = Some(origin);
         self.timeline = before_timeline.next();
     }
@@ -153,9 +153,9 @@ impl ArchiveChecks {
 
     /// Whether the last second has brought more pieces of the log than one writer makes with pauses.
     pub(crate) fn is_written_without_pauses(&self, now: Moment) -> bool {
-        let (place, now) = (self.place.borrow(), self.clocks.at(now));
-        let objects = place.objects.values().map(|(object, _)| object);
-        let objects = objects.chain(&place.expired);
+        let (store, now) = (self.store.borrow(), self.clocks.at(now));
+        let objects = store.objects.values().map(|(object, _)| object);
+        let objects = objects.chain(&store.expired);
         let pieces = objects.filter(|object| matches!(object.name.content, Content::Log { .. }));
         let recent = pieces.filter(|piece| now.since(piece.written) < 1_000).count();
         PACE.pause * recent as u32 > Duration::from_secs(2)
@@ -173,7 +173,7 @@ impl ArchiveChecks {
 }
 
 /// A simulated object store.
-struct Place {
+struct ObjectStore {
     objects: Objects,
     /// The objects that were removed for their age.
     expired: Vec<Object>,
@@ -199,7 +199,7 @@ struct Place {
     printed: Option<Vec<String>>,
 }
 
-impl Place {
+impl ObjectStore {
     /// The true time. The objects are dated by it, and only listings show the store's clock.
     fn time(&self) -> Time {
         self.clocks.at(self.now)
@@ -328,26 +328,26 @@ fn made(state: Snapshot) -> Option<Bytes> {
 }
 
 /// A member's connection to the simulated object store.
-struct SimDepot {
+struct StoreClient {
     member: usize,
-    place: Rc<RefCell<Place>>,
+    store: Rc<RefCell<ObjectStore>>,
     orders: Vec<(Moment, Order, Option<Snapshot>)>,
 }
 
-impl ArchiveStore for SimDepot {
+impl ArchiveStore for StoreClient {
     fn time(&self) -> Time {
-        let place = self.place.borrow();
-        place.clocks.of_member(self.member, place.now)
+        let store = self.store.borrow();
+        store.clocks.of_member(self.member, store.now)
     }
 
     fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {
-        let mut place = self.place.borrow_mut();
-        let most = if place.rng.chance(5) { 5_000 } else { 200 };
+        let mut store = self.store.borrow_mut();
+        let most = if store.rng.chance(5) { 5_000 } else { 200 };
         // Members must have time to catch up after the faults.
-        let most = if place.is_calm { 50 } else { most };
-        let due = place.now.after(Duration::from_millis(1 + place.rng.below(most)));
-        place.due = place.due.min(due);
-        if let Some(printed) = &mut place.printed {
+        let most = if store.is_calm { 50 } else { most };
+        let due = store.now.after(Duration::from_millis(1 + store.rng.below(most)));
+        store.due = store.due.min(due);
+        if let Some(printed) = &mut store.printed {
             printed.push(match &order {
                 Order::Write { name, .. } => format!("Write({name}), until {due}"),
                 order => format!("{order:?}, until {due}"),
@@ -358,24 +358,24 @@ impl ArchiveStore for SimDepot {
     }
 
     fn take_done(&mut self, done: &mut Vec<Done>) {
-        let mut place = self.place.borrow_mut();
-        let now = place.now;
+        let mut store = self.store.borrow_mut();
+        let now = store.now;
         for (_, order, state) in self.orders.extract_if(.., |(due, ..)| *due <= now) {
-            done.push(place.carry_out(order, state));
+            done.push(store.carry_out(order, state));
         }
         if let Some(next) = self.orders.iter().map(|(due, ..)| *due).min() {
-            place.due = place.due.min(next);
+            store.due = store.due.min(next);
         }
     }
 }
 
-impl Drop for SimDepot {
+impl Drop for StoreClient {
     /// The object store may still carry out requests of a killed process.
     fn drop(&mut self) {
-        let mut place = self.place.borrow_mut();
+        let mut store = self.store.borrow_mut();
         for (_, order, _) in self.orders.drain(..) {
-            if !matches!(order, Order::Save(_)) && place.rng.chance(50) {
-                place.carry_out(order, None);
+            if !matches!(order, Order::Save(_)) && store.rng.chance(50) {
+                store.carry_out(order, None);
             }
         }
     }
@@ -385,9 +385,10 @@ impl World {
     /// Connects a starting member to the archive.
     pub(crate) fn archive_of(&self, member: usize, state: &Snapshot) -> Option<Archive> {
         self.swarm.archives.then(|| {
-            let depot = SimDepot { member, place: self.shelf.place.clone(), orders: Vec::new() };
+            let depot =
+                StoreClient { member, store: self.archive.store.clone(), orders: Vec::new() };
             let retention = Retention { age: Some(KEPT_MS), bytes: None };
-            let pace = Pace { waiting_bytes: self.shelf.losses.waiting_bytes, ..PACE };
+            let pace = Pace { waiting_bytes: self.archive.losses.waiting_bytes, ..PACE };
             let config = ArchiveConfig { depot: Box::new(depot), retention, pace };
             Archive::new(config, CLUSTER, &state.mark())
         })
@@ -395,7 +396,7 @@ impl World {
 
     /// A member's wall clock. Only seeds with an archive have wall clocks.
     pub(crate) fn wall_clock(&self, member: usize) -> Option<Time> {
-        self.swarm.archives.then(|| self.shelf.clocks.of_member(member, self.now))
+        self.swarm.archives.then(|| self.archive.clocks.of_member(member, self.now))
     }
 
     /// Lets a member's archiver work after a turn. Returns when it needs the next turn: once by the
@@ -403,32 +404,32 @@ impl World {
     pub(crate) fn tend_archive(
         &mut self,
         member: usize,
-        life: &mut Life,
+        process: &mut Process,
         now: Instant,
     ) -> (Instant, Moment) {
-        let is_stopping = life.is_stopping();
-        let Some(archive) = &mut life.archive else { return (Instant::NEVER, Moment::NEVER) };
+        let is_stopping = process.is_stopping();
+        let Some(archive) = &mut process.archive else { return (Instant::NEVER, Moment::NEVER) };
         {
-            let mut place = self.shelf.place.borrow_mut();
-            (place.now, place.due) = (self.now, Moment::NEVER);
-            place.is_calm = self.phase >= Phase::Heal;
-            place.printed = self.options.verbose.then(Vec::new);
-            let copied = self.shelf.copies.last().map_or(Moment(0), |(made, _)| *made);
+            let mut store = self.archive.store.borrow_mut();
+            (store.now, store.due) = (self.now, Moment::NEVER);
+            store.is_calm = self.phase >= Phase::Heal;
+            store.printed = self.options.verbose.then(Vec::new);
+            let copied = self.archive.copies.last().map_or(Moment(0), |(made, _)| *made);
             if self.now.since(copied) >= client_view::COPY_PAUSE {
-                self.shelf.copies.push((self.now, place.objects.clone()));
+                self.archive.copies.push((self.now, store.objects.clone()));
             }
         }
         if is_stopping {
             archive.stop();
         }
-        archive.tend(now, &mut life.driver);
+        archive.tend(now, &mut process.driver);
         let deadline = archive.deadline();
-        for order in self.shelf.place.borrow().printed.iter().flatten() {
+        for order in self.archive.store.borrow().printed.iter().flatten() {
             self.say(|| format!("m{member} orders from the archive: {order}"));
         }
-        self.observe_losses(member, life);
-        self.empty_archive(member, life);
-        (deadline, self.shelf.place.borrow().due)
+        self.observe_losses(member, process);
+        self.empty_archive(member, process);
+        (deadline, self.archive.store.borrow().due)
     }
 
     /// Checks the laws B1 to B5 ([`crate::laws`]).
@@ -437,23 +438,24 @@ impl World {
             return;
         }
         let lags = self.members.iter().filter_map(|slot| {
-            let life = slot.life.as_ref();
-            let life = life.filter(|life| life.driver.output.status.role == Role::Leader)?;
-            life.archive.as_ref().map(|archive| archive.lag(slot.clock.read(self.now)))
+            let process = slot.process.as_ref();
+            let process =
+                process.filter(|process| process.driver.output.status.role == Role::Leader)?;
+            process.archive.as_ref().map(|archive| archive.lag(slot.clock.read(self.now)))
         });
         if let Some(lag) = lags.max().filter(|lag| *lag > LAG_MAX) {
             return self.broke("B3", format!("the archive has lacked something for {lag:?}"));
         }
-        let unreadable = self.shelf.place.borrow().unreadable;
+        let unreadable = self.archive.store.borrow().unreadable;
         if let Some(name) = unreadable {
             return self.broke("B3", format!("the values for {name} could not be read"));
         }
-        let missed = self.shelf.place.borrow().missed;
+        let missed = self.archive.store.borrow().missed;
         if let Some(name) = missed {
             return self.broke("B4", format!("{name} was removed too early"));
         }
-        let objects = self.shelf.place.borrow().objects.clone();
-        let mut rng = self.shelf.place.borrow().rng.fork(7);
+        let objects = self.archive.store.borrow().objects.clone();
+        let mut rng = self.archive.store.borrow().rng.fork(7);
         let catalog = catalog(&objects);
         let Some((timeline, history)) = catalog.timelines().next_back() else {
             return self.broke("B3", "there is nothing in the archive");
@@ -461,11 +463,11 @@ impl World {
         // If all members are replaced while the archive is away, the new ones do not know whose it
         // is, and may begin another timeline.
         // A forced member that restarts before it reaches the archive cannot compare their ends.
-        let needless = self.shelf.place.borrow().needless.filter(|_| self.counts.forced == 0);
+        let needless = self.archive.store.borrow().needless.filter(|_| self.counts.forced == 0);
         if let Some(needless) = needless {
             return self.broke("B3", format!("the cluster has begun the timeline {}", needless.0));
         }
-        self.shelf.timeline = timeline;
+        self.archive.timeline = timeline;
         let Some(end) = history.end() else {
             return self.broke("B3", "there is no snapshot in the archive");
         };
@@ -485,17 +487,17 @@ impl World {
     /// Restores some moments, from the whole archive (B1) and from a damaged one (B2).
     fn restore_moments(&mut self, (objects, history): (&Objects, &History), rng: &mut Rng) {
         for number in 0..MOMENTS {
-            let told = self.acknowledged(history, rng).filter(|_| number == 0);
-            let target = told.unwrap_or_else(|| self.moment(history, rng));
+            let acknowledged = self.acknowledged(history, rng).filter(|_| number == 0);
+            let target = acknowledged.unwrap_or_else(|| self.draw_moment(history, rng));
             let is_in_jump = matches!(target, Target::Time(time) if self.is_in_jump(time));
-            let plan = match self.restored(objects, target) {
+            let plan = match self.check_restore(objects, target) {
                 Ok(plan) => plan,
                 Err(why) if is_in_jump && !why.starts_with(WRONG) => continue,
                 Err(why) => return self.broke("B1", format!("{target:?}: {why}")),
             };
             let mut damaged = objects.clone();
             let what = damage(&mut damaged, &plan, rng);
-            if let Err(why) = self.restored(&damaged, target)
+            if let Err(why) = self.check_restore(&damaged, target)
                 && why.starts_with(WRONG)
             {
                 return self.broke("B2", format!("{target:?} with {what}: {why}"));
@@ -508,7 +510,7 @@ impl World {
     }
 
     /// Chooses a moment that the archive has. Often it is in the middle of an entry.
-    fn moment(&self, history: &History, rng: &mut Rng) -> Target {
+    fn draw_moment(&self, history: &History, rng: &mut Rng) -> Target {
         let stretches = history.stretches();
         let stretch = stretches[rng.below(stretches.len() as u64) as usize];
         if rng.chance(20) {
@@ -516,7 +518,7 @@ impl World {
         }
         if rng.chance(25) {
             // A completion record that a clock has dated far ahead may be left over.
-            let now = self.shelf.clocks.at(self.now);
+            let now = self.archive.clocks.at(self.now);
             let [first, last] = [stretch.first, stretch.last].map(|end| end.time.min(now).0);
             return Target::Time(Time(rng.between(first, last)));
         }
@@ -539,16 +541,16 @@ impl World {
     /// Restores a moment into a new cluster, which gets a short run of its own. Its model knows the
     /// past commands. `None` if the archive has no snapshot.
     pub(crate) fn restored_cluster(&self) -> Option<World> {
-        let objects = self.shelf.place.borrow().objects.clone();
-        let mut rng = self.shelf.place.borrow().rng.fork(9);
+        let objects = self.archive.store.borrow().objects.clone();
+        let mut rng = self.archive.store.borrow().rng.fork(9);
         let catalog = catalog(&objects);
         let (_, history) = catalog.timelines().next_back().filter(|(_, one)| !one.is_empty())?;
-        let target = match self.moment(history, &mut rng) {
+        let target = match self.draw_moment(history, &mut rng) {
             // `snapshot restore` refuses a time for clusters of several members.
             Target::Time(_) => Target::Newest,
             target => target,
         };
-        let (plan, until) = self.way(&objects, target).expect("the archive has it");
+        let (plan, until) = self.plan_restore(&objects, target).expect("the archive has it");
         let steps_after = self.steps_at(&plan, until);
         let work =
             WorkMix { time_before_run: self.now.since(Moment(0)), ..self.swarm.work.clone() };
@@ -567,9 +569,10 @@ impl World {
             // A snapshot with the wanted revision may have later changes of leases. `snapshot restore` refuses to begin there
             // if there are several members.
             let is_exact = |plan: &Plan| !matches!(target, Target::Revision(revision) if plan.base.name.end().revision >= revision);
-            let past = self.past(&found, target, &Model::default()).ok();
+            let past = self.restore_state(&found, target, &Model::default()).ok();
             let past = past.filter(|(plan, _)| is_exact(plan));
-            let past = past.map_or_else(|| self.past(&objects, target, &Model::default()), Ok);
+            let past =
+                past.map_or_else(|| self.restore_state(&objects, target, &Model::default()), Ok);
             let (_, past) = past.expect("this archive was looked at before");
             let mut store = slot.begin_restored(&world.swarm, at);
             let target = restore::NewState { at, members: &members, removed: &[], bump: None };
@@ -585,18 +588,18 @@ impl World {
         let when = Moment(0);
         world.log = vec![Committed { at, digest: 0, steps_before: 0, steps_after, when }];
         world.model = Model::with_members(&self.genesis);
-        for (step, (entry, command)) in self.shelf.commands[..steps_after].iter().enumerate() {
-            world.remember(step, *entry, command, &granted);
+        for (step, (entry, command)) in self.archive.commands[..steps_after].iter().enumerate() {
+            world.replay_command(step, *entry, command, &granted);
         }
         world.model = std::mem::take(&mut world.model).in_new_cluster(&members, granted);
-        world.shelf.go_on(&self.shelf, world.model.clone());
+        world.archive.continue_from(&self.archive, world.model.clone());
         self.say(|| format!("a new cluster begins with {target:?} of this one"));
         Some(world)
     }
 
     /// Passes a command of the past to the model and the checkers. The entries that have granted
     /// leases have new indexes.
-    fn remember(
+    fn replay_command(
         &mut self,
         step: usize,
         entry: Index,
@@ -621,10 +624,10 @@ impl World {
     }
 
     /// Restores a moment, and compares it with the model.
-    fn restored(&self, objects: &Objects, target: Target) -> Result<Plan, String> {
-        let (plan, until) = self.way(objects, target)?;
-        let model = self.oracle_at(self.steps_at(&plan, until));
-        let (plan, store) = self.past(objects, target, &model)?;
+    fn check_restore(&self, objects: &Objects, target: Target) -> Result<Plan, String> {
+        let (plan, until) = self.plan_restore(objects, target)?;
+        let model = self.model_at(self.steps_at(&plan, until));
+        let (plan, store) = self.restore_state(objects, target, &model)?;
         let wrong = |why: String| format!("{WRONG}{why}");
         equals_model(&store, &model).map_err(&wrong)?;
         let hash = hash_kv(&store, 0).map_err(|error| wrong(format!("{error:?}")))?;
@@ -639,13 +642,13 @@ impl World {
 
     /// Restores the state at a moment. A restore ignores the members in the archive, so `model`
     /// gives the members.
-    fn past(
+    fn restore_state(
         &self,
         objects: &Objects,
         target: Target,
         model: &Model,
     ) -> Result<(Plan, MemoryStore), String> {
-        let (plan, until) = self.way(objects, target)?;
+        let (plan, until) = self.plan_restore(objects, target)?;
         let base = objects[&plan.base.name.to_string()].1.to_vec();
         check(&base, Path::new("the snapshot"))?;
         let members: Vec<Member> = model.members().values().cloned().collect();
@@ -662,14 +665,14 @@ impl World {
 
     /// The objects that restore a moment, and the place at which the restore stops. The entry that
     /// the archive names for a time must agree with what clients were told.
-    fn way(&self, objects: &Objects, target: Target) -> Result<(Plan, Until), String> {
+    fn plan_restore(&self, objects: &Objects, target: Target) -> Result<(Plan, Until), String> {
         let catalog = catalog(objects);
-        let history = catalog.history(self.shelf.timeline).ok_or("the timeline is missing")?;
+        let history = catalog.history(self.archive.timeline).ok_or("the timeline is missing")?;
         match target {
             Target::Newest => Ok((history.plan(target)?, Until::End)),
             Target::Revision(revision) => Ok((history.plan(target)?, Until::Revision(revision))),
             Target::Time(time) => {
-                let now = self.shelf.clocks.at(self.now);
+                let now = self.archive.clocks.at(self.now);
                 let found = history.locate(time, now, &|log| segment(objects, log))?;
                 self.judge_time(time, found.last)?;
                 Ok((found.plan, Until::Entry(found.last.index)))
@@ -695,11 +698,11 @@ impl World {
     }
 
     /// A model that has applied only the first `steps` commands.
-    fn oracle_at(&self, steps: usize) -> Model {
-        let origin = self.shelf.origin.clone();
+    fn model_at(&self, steps: usize) -> Model {
+        let origin = self.archive.origin.clone();
         let mut model = origin.unwrap_or_else(|| Model::with_members(&self.genesis));
         let known = model.steps().len();
-        for (at, command) in &self.shelf.commands[..steps - known] {
+        for (at, command) in &self.archive.commands[..steps - known] {
             model.apply_at(*at, &command.identity, &command.op);
         }
         model

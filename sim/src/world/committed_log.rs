@@ -15,7 +15,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
 
 use super::{World, log_place, place_of};
-use crate::cluster::member::Life;
+use crate::cluster::member::Process;
 use crate::hardware::disk::SimDisk;
 use crate::laws::{Committed, Seen, Terms};
 use crate::world::report::Race;
@@ -57,20 +57,20 @@ impl Terms for LogOf<'_> {
 impl World {
     /// Takes the facts that a member reports. An entry that no member has applied before extends
     /// the committed log.
-    pub(crate) fn learn(&mut self, member: usize, life: &Life, facts: &[Fact]) {
+    pub(crate) fn take_facts(&mut self, member: usize, process: &Process, facts: &[Fact]) {
         let disk = self.members[member].disk.clone();
         for fact in facts {
             match fact {
                 Fact::Applied { at, digest, .. } if log_place(at.index) == Some(self.log.len()) => {
-                    self.extend(member, life, *at, *digest);
+                    self.extend_log(member, process, *at, *digest);
                 }
                 Fact::BecameRole { role: Role::Leader, term } => {
                     self.counts.elections += 1;
-                    let terms = LogOf { driver: &life.driver, disk: &disk };
+                    let terms = LogOf { driver: &process.driver, disk: &disk };
                     self.see(&Seen::Elected { member, term: *term, terms: &terms });
                 }
                 Fact::SnapshotInstalled { .. } => {
-                    self.race(Race::Snapshot);
+                    self.count_race(Race::Snapshot);
                     self.counts.snapshots += 1;
                     self.counts.snapshots_chunked += u64::from(self.members[member].chunks > 1);
                     self.members[member].chunks = 0;
@@ -89,15 +89,15 @@ impl World {
     }
 
     /// Shows the checkers the state of a leader at the end of its turn.
-    pub(crate) fn observe_leader(&mut self, member: usize, life: &Life) {
-        let status = life.driver.output.status;
+    pub(crate) fn observe_leader(&mut self, member: usize, process: &Process) {
+        let status = process.driver.output.status;
         if status.role != Role::Leader {
             return;
         }
         let disk = self.members[member].disk.clone();
-        let terms = LogOf { driver: &life.driver, disk: &disk };
+        let terms = LogOf { driver: &process.driver, disk: &disk };
         let (term, commit) = (status.term, status.commit);
-        let durable = life.driver.node().durable_last().index;
+        let durable = process.driver.node().durable_last().index;
         self.see(&Seen::Leads { member, term, commit, durable, terms: &terms });
     }
 
@@ -112,12 +112,12 @@ impl World {
             Op::Compact { .. } if accepted => Race::Compaction,
             _ => return,
         };
-        self.race(race);
+        self.count_race(race);
     }
 
-    fn extend(&mut self, member: usize, life: &Life, at: Position, digest: u32) {
+    fn extend_log(&mut self, member: usize, process: &Process, at: Position, digest: u32) {
         let disk = self.members[member].disk.clone();
-        let entry = LogOf { driver: &life.driver, disk: &disk }.entry(at.index);
+        let entry = LogOf { driver: &process.driver, disk: &disk }.entry(at.index);
         let Some(entry) = entry.filter(|entry| entry.at == at) else {
             return self.broke("R2", format!("member {member} applied {at} and does not have it"));
         };
@@ -137,7 +137,7 @@ impl World {
         // The command that carries the time of the entry is nobody's request.
         let time = codec::time_of(&entry.data);
         commands.drain(..usize::from(time.is_some()));
-        self.shelf.remember_time(time);
+        self.archive.remember_time(time);
         let steps_before = self.model.steps().len();
         let steps_after = steps_before + commands.len();
         self.log.push(Committed { at, digest, steps_before, steps_after, when: self.now });
@@ -147,13 +147,13 @@ impl World {
             let alone = self.model.members().keys().filter_map(|id| place_of(*id)).count() == 1;
             self.model.apply_at(at.index, &command.identity, &command.op);
             if self.swarm.archives {
-                self.shelf.remember(at.index, &command);
+                self.archive.remember(at.index, &command);
             }
             self.note_race(&command.op, &before);
             // An interrupted start may have written the same command before. So only its first
             // occurrence counts.
             if let (Op::Member(MemberChange::ForceNew { id }), false) = (&command.op, alone) {
-                self.is_alone(*id);
+                self.check_forced(*id);
             }
             if let Some(op) = self.requests.ops.get(&command.id) {
                 // A login can have several commands. The last one gives the answer.

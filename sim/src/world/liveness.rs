@@ -18,8 +18,8 @@ use holdfast_core::id::Term;
 use holdfast_core::machine;
 use holdfast_core::node::fact::Fact;
 
-use super::{Happening, Phase, SETTLE, SNAPSHOT_MAX, SNAPSHOT_PAUSE, World, member_id, place_of};
-use crate::cluster::member::{Life, Slot};
+use super::{Event, Phase, SETTLE, SNAPSHOT_MAX, SNAPSHOT_PAUSE, World, member_id, place_of};
+use crate::cluster::member::{Process, Slot};
 use crate::cluster::open_requests::PROMPT;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 
@@ -32,7 +32,7 @@ pub(crate) struct Liveness {
     healed: Option<Moment>,
     /// The arrival of the last chunk of a snapshot. A majority may need snapshots before it can
     /// commit a write.
-    brought: Option<Moment>,
+    last_chunk: Option<Moment>,
     leader: Option<Moment>,
     write: Option<Moment>,
 }
@@ -42,8 +42,8 @@ impl Liveness {
         self.healed = Some(now);
     }
 
-    pub(crate) fn brought(&mut self, now: Moment) {
-        self.brought = Some(now);
+    pub(crate) fn last_chunk(&mut self, now: Moment) {
+        self.last_chunk = Some(now);
     }
 
     /// Whether no write has succeeded since the end of the faults.
@@ -61,25 +61,25 @@ impl Liveness {
 impl World {
     /// Whether a member is still receiving a snapshot.
     pub(crate) fn brings_snapshot(&self) -> bool {
-        self.is_recent(self.liveness.brought)
+        self.is_recent(self.liveness.last_chunk)
     }
 
     /// Whether a watching client is behind for a reason of its own. A connection with a small
     /// window can need longer than [`SETTLE`] for a long history. A client that picks members at
     /// random can pick a learner again and again.
     pub(crate) fn awaits_watcher(&self) -> bool {
-        (0..self.watchers.len()).filter(|client| !self.is_deaf(*client)).any(|client| {
-            let life = self.members[self.watchers[client].member].life.as_ref();
-            let refused = life.is_some_and(|life| life.is_learner()).then_some(self.now);
+        (0..self.watchers.len()).filter(|client| !self.has_stopped_reading(*client)).any(|client| {
+            let process = self.members[self.watchers[client].member].process.as_ref();
+            let refused = process.is_some_and(|process| process.is_learner()).then_some(self.now);
             self.is_recent(refused.or(self.streams[client].last_events))
-                && self.watch_debt(client).is_some()
+                && self.missing_events(client).is_some()
         })
     }
 
     /// Whether the archive is catching up without pauses. Simulated objects are small, so a backlog
     /// of large values can take longer than [`SETTLE`].
     pub(crate) fn fills_archive(&self) -> bool {
-        self.is_recent(self.shelf.is_written_without_pauses(self.now).then_some(self.now))
+        self.is_recent(self.archive.is_written_without_pauses(self.now).then_some(self.now))
     }
 
     /// Whether a transfer that last advanced at this time may delay the end of the run.
@@ -103,12 +103,12 @@ impl World {
             return self.broke("V1", format!("no leader that all know {bound:?} after healing"));
         }
         let bound = bound + PROMPT + self.swarm.work.patience;
-        let since = self.liveness.brought.map_or(healed, |brought| brought.max(healed));
+        let since = self.liveness.last_chunk.map_or(healed, |last_chunk| last_chunk.max(healed));
         if self.liveness.write.is_none() && self.now.since(since) > bound {
             return self.broke("V2", format!("no write was answered {bound:?} after healing"));
         }
         if self.phase == Phase::Heal || self.liveness.write.is_none() {
-            self.after(Duration::from_millis(50), Happening::Probe);
+            self.after(Duration::from_millis(50), Event::Probe);
         }
     }
 
@@ -120,8 +120,8 @@ impl World {
             .filter(|place| !self.is_given_up(*place) && !self.is_kept_apart(*place))
             .filter(|place| self.members.get(*place).is_none_or(|slot| slot.started));
         let statuses = running.map(|place| {
-            let life = self.members.get(place)?.life.as_ref()?;
-            Some(life.driver.output.status)
+            let process = self.members.get(place)?.process.as_ref()?;
+            Some(process.driver.output.status)
         });
         let statuses: Option<Vec<_>> = statuses.collect();
         statuses.is_some_and(|all| {
@@ -145,13 +145,13 @@ impl World {
     /// V1: a member that is told to campaign does so before its turn ends, unless one of the
     /// reasons below excuses it. Otherwise each transfer of the leadership would take an election
     /// timeout.
-    pub(crate) fn check_order(
+    pub(crate) fn check_campaign(
         &mut self,
         member: usize,
-        (life, term): (&Life, Term),
+        (process, term): (&Process, Term),
         facts: &[Fact],
     ) {
-        let (status, node) = (life.driver.output.status, life.driver.node());
+        let (status, node) = (process.driver.output.status, process.driver.node());
         // It must not campaign while it has entries to apply, because these may remove its vote.
         let applies = facts.iter().any(|fact| matches!(fact, Fact::Applied { .. }))
             || status.applied.index != status.commit;
@@ -160,7 +160,7 @@ impl World {
             |fact| matches!(fact, Fact::BecameRole { role: Role::Follower, term: at } if *at == term),
         );
         // A learner or a removed member has no vote.
-        let state = life.driver.engine().snapshot();
+        let state = process.driver.engine().snapshot();
         let voteless =
             status.role == Role::Learner || machine::is_removed(&state, member_id(member));
         let excused = applies || asked || node.is_installing() || voteless;
@@ -179,30 +179,31 @@ impl World {
         for member in
             members.into_iter().filter(|member| !self.is_given_up(*member)).collect::<Vec<_>>()
         {
-            let Some(life) = &self.members[member].life else {
+            let Some(process) = &self.members[member].process else {
                 self.broke("V3", format!("member {member} is down"));
                 continue;
             };
-            let (status, debt) = (life.driver.output.status, life.debt);
+            let (status, open_requests) = (process.driver.output.status, process.open_requests);
             let (applied, log) = (status.applied.index.0, self.log.len());
             if applied as usize != log {
                 self.broke("V3", format!("member {member} has applied {applied} of {log}"));
             }
-            if debt.is_old(self.now) {
+            if open_requests.is_overdue(self.now) {
                 let pending = status.pending;
                 self.broke("V4", format!("member {member} owes {pending} answers"));
             }
         }
-        let listening = (0..self.watchers.len()).filter(|client| !self.is_deaf(*client));
+        let listening =
+            (0..self.watchers.len()).filter(|client| !self.has_stopped_reading(*client));
         for client in listening.collect::<Vec<_>>() {
-            if let Some(what) = self.watch_debt(client) {
+            if let Some(what) = self.missing_events(client) {
                 self.broke("V5", what);
             }
         }
     }
 
     /// What a watching client still waits for.
-    fn watch_debt(&self, client: usize) -> Option<String> {
+    fn missing_events(&self, client: usize) -> Option<String> {
         let owed = self.watchers[client].watchers().find_map(|(spec, next)| {
             let mut changes = self.model.changes_from(next).iter();
             let missed = changes.find(|change| spec.wants(&change.key, change.delete))?;
@@ -239,9 +240,9 @@ mod tests {
         let mut world = World::of(RunOptions::default(), swarm, Vec::new());
         world.prepare();
         while world.now < Moment(0).after(Duration::from_secs(5)) {
-            let (when, happening) = world.agenda.pop().expect("the world goes on");
+            let (when, event) = world.queue.pop().expect("the world goes on");
             world.now = when;
-            world.handle(happening);
+            world.handle(event);
         }
         assert!(world.agrees_on_leader());
 

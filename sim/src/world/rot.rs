@@ -32,7 +32,7 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::{RunOptions, World, member_id};
-use crate::cluster::member::OWN;
+use crate::cluster::member::OWN_CALL;
 use crate::config::{SeedConfig, WorkMix};
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::{Latency, SimDisk};
@@ -137,9 +137,9 @@ impl World {
 
     fn pass(&mut self, time: Duration) {
         let end = self.now.after(time);
-        while let Some((when, happening)) = self.agenda.pop_until(end) {
+        while let Some((when, event)) = self.queue.pop_until(end) {
             self.now = when;
-            self.handle(happening);
+            self.handle(event);
             assert!(self.violation.is_none(), "{:?}", self.violation);
         }
         self.now = end;
@@ -147,8 +147,8 @@ impl World {
 
     fn leader(&self) -> Option<usize> {
         let leads = |place: &usize| {
-            let life = self.members[*place].life.as_ref();
-            life.is_some_and(|life| life.driver.output.status.role == Role::Leader)
+            let process = self.members[*place].process.as_ref();
+            process.is_some_and(|process| process.driver.output.status.role == Role::Leader)
         };
         (0..self.members.len()).find(leads)
     }
@@ -162,17 +162,17 @@ impl World {
         let Some(member) = member else { return };
         let slot = &mut self.members[member];
         let now = slot.clock.read(self.now);
-        if let Some(life) = &mut slot.life {
-            let inbox = &mut life.inbox;
-            life.edges.first.with_edge(|edge| ask(edge, now, inbox));
-            self.poke(member);
+        if let Some(process) = &mut slot.process {
+            let inbox = &mut process.inbox;
+            process.edges.first.with_edge(|edge| ask(edge, now, inbox));
+            self.wake_soon(member);
         }
     }
 
     /// Asks the leader to transfer the leadership to a member.
     fn let_lead(&mut self, member: usize) {
         let query = Query::MoveLeader { to: member_id(member) };
-        let asked = CallQuery { call: OWN, query, by: Credential::None };
+        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
         self.ask(self.leader(), |edge, now, inbox| edge.ask(now, asked, inbox));
     }
 
@@ -195,7 +195,7 @@ impl World {
                     ignore_lease: false,
                 }),
             };
-            self.ask(self.leader(), |edge, now, inbox| edge.propose(now, OWN, op, inbox));
+            self.ask(self.leader(), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
             self.pass(Duration::from_millis(20));
         }
     }
@@ -206,7 +206,7 @@ impl World {
         if rots {
             rot(&self.members[member].disk);
         }
-        while self.members[member].life.is_none() || self.leader().is_none() {
+        while self.members[member].process.is_none() || self.leader().is_none() {
             self.pass(Duration::from_millis(100));
         }
     }

@@ -30,7 +30,7 @@ use holdfast_member::restore::{NewState, copy};
 
 use super::rot::quiet;
 use super::{RunOptions, World, member_id};
-use crate::cluster::member::OWN;
+use crate::cluster::member::OWN_CALL;
 use crate::faults::schedule::Direction;
 use crate::hardware::disk::SimDisk;
 use crate::world::report::Report;
@@ -39,7 +39,7 @@ use crate::world::report::Report;
 pub(crate) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
 
 /// `Err` says how the law was broken.
-type Kept = Result<(), String>;
+type Verdict = Result<(), String>;
 
 /// The longest wait for something that a healthy cluster does.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -93,7 +93,7 @@ pub(crate) fn follow(options: &RunOptions, report: &mut Report) {
 impl World {
     /// R20. Before the copy is made, m0 has founded its cluster, has added a learner, was forced,
     /// or has removed another voter.
-    fn old_copy_returns(&mut self, past: u64) -> Kept {
+    fn old_copy_returns(&mut self, past: u64) -> Verdict {
         self.write(0, "first")?;
         match past {
             1 => self.add_learner(0, 1)?,
@@ -107,8 +107,8 @@ impl World {
         self.add_voter(0, 1)?;
         self.add_voter(0, 2)?;
         self.write(1, "grown")?;
-        self.go_on(0..3, "grown")?;
-        let links = self.around(0, Direction::Both);
+        self.must_continue(0..3, "grown")?;
+        let links = self.links_around(0, Direction::Both);
         self.cut(&links);
         self.crash(0, true, STEP);
         self.members[0].disk = copy;
@@ -116,7 +116,7 @@ impl World {
         if self.chance.chance(70) {
             self.write(0, "alone")?;
             self.run_for(REPEAT * 2);
-            let state = self.members[0].life.as_ref().ok_or("m0 stops alone")?.driver.engine();
+            let state = self.members[0].process.as_ref().ok_or("m0 stops alone")?.driver.engine();
             let row = state.row(b"alone").ok_or("m0 loses a key")?;
             written = format!("revisions {} to {}", row.created.0, row.modified.main.0);
         }
@@ -129,30 +129,30 @@ impl World {
         }
         self.cut(&links);
         self.members[0].disk.crash();
-        if self.wait(REPEAT * 4, "", |world| world.members[0].life.is_some()).is_ok() {
+        if self.wait(REPEAT * 4, "", |world| world.members[0].process.is_some()).is_ok() {
             return Err("the old copy m0 starts again".to_owned());
         }
         self.write(1, "last")?;
-        self.go_on(1..3, "last")?;
+        self.must_continue(1..3, "last")?;
         self.lack(1..3, "alone")
     }
 
     /// R21. The majority is restored; it is restored a second time from the same snapshot; or it is
     /// founded anew.
-    fn stale_members_return(&mut self, how: u64) -> Kept {
+    fn stale_members_return(&mut self, how: u64) -> Verdict {
         let all = self.members.len();
         let (fresh, stale) = (0..all / 2 + 1, all / 2 + 1..all);
         self.write(0, "good")?;
         let backup = self.backup(0)?;
         if how == 1 {
             (0..all).for_each(|member| self.crash(member, true, DOWN));
-            (0..all).for_each(|member| self.renew(member, Some(&backup)));
+            (0..all).for_each(|member| self.replace_data(member, Some(&backup)));
         }
         self.know_births(0..all)?;
         self.write(0, "broken")?;
-        self.go_on(0..all, "broken")?;
+        self.must_continue(0..all, "broken")?;
         (0..all).for_each(|member| self.crash(member, true, DOWN));
-        fresh.clone().for_each(|member| self.renew(member, (how != 2).then_some(&backup)));
+        fresh.clone().for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
         // Members that begin without data cannot know that they have not lost theirs, until a
         // majority has their births.
         if how == 2 || self.chance.chance(50) {
@@ -161,7 +161,7 @@ impl World {
         stale.clone().for_each(|member| self.schedule_boot(member, Duration::ZERO));
         self.write(0, "after")?;
         self.run_for(SIDE_BY_SIDE);
-        self.go_on(fresh.clone(), "after")?;
+        self.must_continue(fresh.clone(), "after")?;
         self.lack(fresh, "broken")?;
         for member in stale.clone() {
             let halt = &self.members[member].halt;
@@ -171,13 +171,13 @@ impl World {
         }
         // The operator follows the advice.
         stale.clone().for_each(|member| self.crash(member, true, DOWN));
-        stale.for_each(|member| self.renew(member, (how != 2).then_some(&backup)));
-        self.go_on(0..all, "after")
+        stale.for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
+        self.must_continue(0..all, "after")
     }
 
     /// R22. While m0 is away, the old cluster adds m3. Then it keeps its members, removes m0, or
     /// removes all others that m0 knows.
-    fn forced_member_meets_its_past(&mut self, how: u64) -> Kept {
+    fn forced_member_meets_its_past(&mut self, how: u64) -> Verdict {
         self.know_births(0..3)?;
         self.write(0, "first")?;
         // m4 will join m0.
@@ -206,14 +206,14 @@ impl World {
         self.stay_apart(0, 3)?;
         self.write(0, "last")?;
         for member in [0, 4] {
-            self.go_on(member..member + 1, "last")?;
+            self.must_continue(member..member + 1, "last")?;
             self.lack(member..member + 1, "old")?;
         }
         // One peer that says "removed" does not stop a majority.
-        if how == 2 { Ok(()) } else { self.go_on(1..4, "old") }
+        if how == 2 { Ok(()) } else { self.must_continue(1..4, "old") }
     }
 
-    fn stay_apart(&mut self, forced: usize, old: usize) -> Kept {
+    fn stay_apart(&mut self, forced: usize, old: usize) -> Verdict {
         let end = self.now.after(SIDE_BY_SIDE / 2);
         while self.now < end {
             self.run_for(STEP);
@@ -225,7 +225,7 @@ impl World {
     }
 
     /// Requires that these members have never stopped by themselves, and get a key.
-    fn go_on(&mut self, members: Range<usize>, key: &str) -> Kept {
+    fn must_continue(&mut self, members: Range<usize>, key: &str) -> Verdict {
         let have = |world: &World| members.clone().all(|member| world.has(member, key));
         let waited = self.wait(PATIENCE, &format!("{key:?} on the members {members:?}"), have);
         let mut slots = self.members[members].iter();
@@ -235,26 +235,27 @@ impl World {
         }
     }
 
-    fn lack(&self, mut members: Range<usize>, key: &str) -> Kept {
+    fn lack(&self, mut members: Range<usize>, key: &str) -> Verdict {
         let found = members.find(|member| self.has(*member, key));
         found.map_or(Ok(()), |member| Err(format!("m{member} has {key:?} of the other history")))
     }
 
     fn has(&self, member: usize, key: &str) -> bool {
-        let life = self.members[member].life.as_ref();
-        life.is_some_and(|life| life.driver.engine().snapshot().row(key.as_bytes()).is_some())
+        let process = self.members[member].process.as_ref();
+        process
+            .is_some_and(|process| process.driver.engine().snapshot().row(key.as_bytes()).is_some())
     }
 
-    fn know_births(&mut self, members: Range<usize>) -> Kept {
+    fn know_births(&mut self, members: Range<usize>) -> Verdict {
         let knows = |world: &World, member: usize| {
             let slot = &world.members[member];
             let births = &slot.admission.membership().births;
-            slot.life.is_some() && members.clone().all(|of| births.contains_key(&member_id(of)))
+            slot.process.is_some() && members.clone().all(|of| births.contains_key(&member_id(of)))
         };
         self.wait(PATIENCE, "the births", |world| members.clone().all(|one| knows(world, one)))
     }
 
-    fn write(&mut self, member: usize, key: &str) -> Kept {
+    fn write(&mut self, member: usize, key: &str) -> Verdict {
         let put = Put {
             key: key.to_owned().into(),
             value: "v".into(),
@@ -263,27 +264,27 @@ impl World {
             ignore_value: false,
             ignore_lease: false,
         };
-        self.insist(member, &Op::Put(put), |world| world.has(member, key))
+        self.repeat_until(member, &Op::Put(put), |world| world.has(member, key))
     }
 
     /// Asks the member `at` to add a learner, and starts the learner.
-    fn add_learner(&mut self, at: usize, new: usize) -> Kept {
+    fn add_learner(&mut self, at: usize, new: usize) -> Verdict {
         let (id, peer_urls) = (member_id(new), vec![format!("http://m{new}:2380")]);
         let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 4 };
-        self.insist(at, &Op::Member(add), |world| world.votes(at, new).is_some())?;
+        self.repeat_until(at, &Op::Member(add), |world| world.votes(at, new).is_some())?;
         self.start_spare(new);
         self.wait(PATIENCE, "a learner", |world| world.votes(new, new).is_some())
     }
 
-    fn add_voter(&mut self, at: usize, new: usize) -> Kept {
+    fn add_voter(&mut self, at: usize, new: usize) -> Verdict {
         self.add_learner(at, new)?;
         let promote = Op::Member(MemberChange::Promote { id: member_id(new) });
-        self.insist(at, &promote, |world| world.votes(new, new) == Some(true))
+        self.repeat_until(at, &promote, |world| world.votes(new, new) == Some(true))
     }
 
-    fn remove(&mut self, at: usize, old: usize) -> Kept {
+    fn remove(&mut self, at: usize, old: usize) -> Verdict {
         let remove = Op::Member(MemberChange::Remove { id: member_id(old) });
-        self.insist(at, &remove, |world| world.votes(at, old).is_none())
+        self.repeat_until(at, &remove, |world| world.votes(at, old).is_none())
     }
 
     /// Whether a member has a vote in the list of the member `at`, if it is listed there.
@@ -292,7 +293,7 @@ impl World {
         listed.map(|listed| !listed.is_learner)
     }
 
-    fn force(&mut self, member: usize) -> Kept {
+    fn force(&mut self, member: usize) -> Verdict {
         self.members[member].forced = true;
         self.crash(member, true, STEP);
         self.write(member, "forced")?;
@@ -301,9 +302,9 @@ impl World {
     }
 
     fn backup(&self, member: usize) -> Result<MemoryStore, String> {
-        let life = self.members[member].life.as_ref().ok_or("the member is down")?;
+        let process = self.members[member].process.as_ref().ok_or("the member is down")?;
         let mut backup = MemoryStore::default();
-        self.restore(&life.driver.engine().snapshot(), &mut backup);
+        self.restore(&process.driver.engine().snapshot(), &mut backup);
         Ok(backup)
     }
 
@@ -314,7 +315,7 @@ impl World {
 
     /// Gives a member that is down a new disk, restores a backup onto it, and starts the member
     /// soon.
-    fn renew(&mut self, member: usize, backup: Option<&MemoryStore>) {
+    fn replace_data(&mut self, member: usize, backup: Option<&MemoryStore>) {
         let (rng, latency) = (self.chance.fork(member as u64), self.swarm.latency.clone());
         let slot = &mut self.members[member];
         slot.disk = Arc::new(SimDisk::new(rng, latency, self.swarm.storage.capacity));
@@ -332,20 +333,27 @@ impl World {
     }
 
     /// Repeats a request until it has had its effect.
-    fn insist(&mut self, member: usize, op: &Op, is_done: impl Fn(&World) -> bool) -> Kept {
+    fn repeat_until(
+        &mut self,
+        member: usize,
+        op: &Op,
+        is_done: impl Fn(&World) -> bool,
+    ) -> Verdict {
         let end = self.now.after(PATIENCE);
         while !is_done(self) {
             if self.now >= end {
                 let halt = &self.members[member].halt;
                 return Err(format!("m{member} does not carry out {op:?}; its end: {halt:?}"));
             }
-            self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN, op.clone(), inbox));
+            self.ask(Some(member), |edge, now, inbox| {
+                edge.propose(now, OWN_CALL, op.clone(), inbox)
+            });
             drop(self.wait(REPEAT, "", &is_done));
         }
         Ok(())
     }
 
-    fn wait(&mut self, most: Duration, what: &str, is_done: impl Fn(&World) -> bool) -> Kept {
+    fn wait(&mut self, most: Duration, what: &str, is_done: impl Fn(&World) -> bool) -> Verdict {
         let end = self.now.after(most);
         while !is_done(self) {
             if self.now >= end {
@@ -358,9 +366,9 @@ impl World {
 
     fn run_for(&mut self, time: Duration) {
         let end = self.now.after(time);
-        while let Some((when, happening)) = self.agenda.pop_until(end) {
+        while let Some((when, event)) = self.queue.pop_until(end) {
             self.now = when;
-            self.handle(happening);
+            self.handle(event);
         }
         self.now = end;
     }

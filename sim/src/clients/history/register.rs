@@ -325,13 +325,13 @@ fn deleted(keys: usize, answer: Option<&Answer>) -> Option<Action> {
 /// The action of a transaction: it reads both keys, writes one or both, or writes if one has the
 /// expected value.
 fn transacted<'a>(txn: &'a Txn, answer: Option<&Answer>) -> Option<(&'a Bytes, Action)> {
-    let told = answer.map(|answer| match &answer.body {
-        AnswerBody::Txn(told) => Some(told),
+    let received = answer.map(|answer| match &answer.body {
+        AnswerBody::Txn(received) => Some(received),
         _ => None,
     });
     match (txn.compares.first(), txn.success.first()?) {
         (None, TxnOp::Range(range)) => {
-            let found = told??.ops.iter().filter_map(|op| match op {
+            let found = received??.ops.iter().filter_map(|op| match op {
                 OpAnswer::Range(_, found) => Some(found.kvs.iter()),
                 _ => None,
             });
@@ -343,7 +343,7 @@ fn transacted<'a>(txn: &'a Txn, answer: Option<&Answer>) -> Option<(&'a Bytes, A
                 CompareTarget::Value(value) => Some(number(value)?),
                 _ => None,
             };
-            let done = told.flatten().map(|told| told.succeeded);
+            let done = received.flatten().map(|received| received.succeeded);
             Some((&put.key, Action::Swap { old, new: number(&put.value)?, done }))
         }
         _ => None,

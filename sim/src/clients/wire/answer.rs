@@ -174,10 +174,10 @@ impl Body {
             AnswerBody::Auth(reply) => return super::auth::field(reply, field, value),
             // The checkers do not know the right values of the other status fields, so these only
             // have to be readable.
-            AnswerBody::HashKv(told) => match field {
-                2 => told.hash = value.int()? as u32,
-                3 => told.compacted = Revision(value.int()?),
-                4 => told.revision = Revision(value.int()?),
+            AnswerBody::HashKv(received) => match field {
+                2 => received.hash = value.int()? as u32,
+                3 => received.compacted = Revision(value.int()?),
+                4 => received.revision = Revision(value.int()?),
                 _ => return odd(field),
             },
             AnswerBody::Status(status) if field == 8 => status.errors.push(value.text()?),

@@ -11,23 +11,23 @@ use holdfast_core::api::request::{
 use holdfast_core::id::LeaseId;
 use holdfast_core::support::rng::Rng;
 
-use super::{Client, Told};
+use super::{Client, KnownRevisions};
 use crate::config::WorkMix;
 
 /// The prefix of ordinary keys.
 pub const PREFIX: &str = "k/";
 
-pub(super) fn draw(client: &mut Client, mix: &WorkMix, told: Told) -> Query {
+pub(super) fn draw(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Query {
     match client.rng.below(100) {
         0..=34 => Query::Write(Write::Put(put(client, mix))),
         35..=44 => Query::Range(Range::of(KeyRange::single(key(client, mix)))),
-        45..=61 => Query::Range(range(client, mix, told)),
+        45..=61 => Query::Range(range(client, mix, known)),
         62..=70 => {
             let prev_kv = client.rng.chance(50);
             Query::Write(Write::DeleteRange(DeleteRange { keys: doomed(client, mix), prev_kv }))
         }
         71..=92 => {
-            let mut txn = txn(client, mix, told);
+            let mut txn = txn(client, mix, known);
             if mix.parsed && client.parsed.chance(15) {
                 write_again(&mut client.parsed, &mut txn);
             }
@@ -36,13 +36,13 @@ pub(super) fn draw(client: &mut Client, mix: &WorkMix, told: Told) -> Query {
         93..=94 => Query::MemberList { linearizable: client.rng.chance(50) },
         95 => Query::Status,
         96 => Query::Write(Write::AlarmList),
-        _ => read_txn(client, mix, told),
+        _ => read_txn(client, mix, known),
     }
 }
 
-pub(super) fn compact(client: &mut Client, told: Told) -> Query {
+pub(super) fn compact(client: &mut Client, known: KnownRevisions) -> Query {
     let behind = client.rng.below(60) as i64;
-    let revision = (told.revision - behind).max(told.compacted + 1).max(1);
+    let revision = (known.revision - behind).max(known.compacted + 1).max(1);
     Query::Write(Write::Compact { revision, physical: client.rng.chance(20) })
 }
 
@@ -84,7 +84,7 @@ fn doomed(client: &mut Client, mix: &WorkMix) -> KeyRange {
     KeyRange { start, end: RangeEnd::Before(end.into()) }
 }
 
-fn range(client: &mut Client, mix: &WorkMix, told: Told) -> Range {
+fn range(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Range {
     let mut range = Range::of(keys(client, mix));
     let rng = &mut client.rng;
     if rng.chance(40) {
@@ -93,12 +93,12 @@ fn range(client: &mut Client, mix: &WorkMix, told: Told) -> Range {
     if rng.chance(25) {
         // Most of these revisions can be read.
         let back = rng.below(40) as i64;
-        range.revision = (told.revision - back + i64::from(rng.chance(5)) * 100).max(1);
+        range.revision = (known.revision - back + i64::from(rng.chance(5)) * 100).max(1);
     }
     range.serializable = rng.chance(30);
     range.keys_only = rng.chance(20);
     range.count_only = rng.chance(10);
-    arrange(rng, &mut range, told, Chances { sorted: 30, filtered: 15 });
+    arrange(rng, &mut range, known, Chances { sorted: 30, filtered: 15 });
     range
 }
 
@@ -122,11 +122,11 @@ fn compare(client: &mut Client, mix: &WorkMix) -> Compare {
     Compare { keys, result, target }
 }
 
-fn txn(client: &mut Client, mix: &WorkMix, told: Told) -> Txn {
+fn txn(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Txn {
     let compares = (0..client.rng.below(3)).map(|_| compare(client, mix)).collect();
     let depth = if client.extra.chance(10) { 3 } else { 1 };
-    let success = branch(client, (mix, told), &mut BTreeSet::new(), depth);
-    let failure = branch(client, (mix, told), &mut BTreeSet::new(), depth);
+    let success = branch(client, (mix, known), &mut BTreeSet::new(), depth);
+    let failure = branch(client, (mix, known), &mut BTreeSet::new(), depth);
     Txn { compares, success, failure }
 }
 
@@ -134,7 +134,7 @@ fn txn(client: &mut Client, mix: &WorkMix, told: Told) -> Txn {
 /// written so far, including those of nested transactions.
 fn branch(
     client: &mut Client,
-    (mix, told): (&WorkMix, Told),
+    (mix, known): (&WorkMix, KnownRevisions),
     used: &mut BTreeSet<Bytes>,
     depth: u32,
 ) -> Vec<TxnOp> {
@@ -157,15 +157,15 @@ fn branch(
             }
             6 if depth > 0 => {
                 let compares = vec![compare(client, mix)];
-                let success = branch(client, (mix, told), used, depth - 1);
-                let failure = branch(client, (mix, told), used, depth - 1);
+                let success = branch(client, (mix, known), used, depth - 1);
+                let failure = branch(client, (mix, known), used, depth - 1);
                 ops.push(TxnOp::Txn(Box::new(Txn { compares, success, failure })));
             }
             _ => {
                 let mut range = Range::of(keys(client, mix));
                 range.limit = client.rng.below(5) as i64;
                 range.keys_only = client.rng.chance(20);
-                ops.push(TxnOp::Range(embellished(client, range, told)));
+                ops.push(TxnOp::Range(embellished(client, range, known)));
             }
         }
     }
@@ -211,19 +211,19 @@ fn write_again(rng: &mut Rng, txn: &mut Txn) {
 
 /// Adds options to a range inside a transaction. Most of the revisions can be read, because an
 /// unreadable one makes the member refuse the whole transaction.
-fn embellished(client: &mut Client, mut range: Range, told: Told) -> Range {
+fn embellished(client: &mut Client, mut range: Range, known: KnownRevisions) -> Range {
     let rng = &mut client.extra;
     if rng.chance(20) {
-        let readable = (told.revision - told.compacted.max(1)).max(1) as u64;
+        let readable = (known.revision - known.compacted.max(1)).max(1) as u64;
         range.revision = match rng.below(12) {
-            0 => told.revision + rng.below(30) as i64,
-            1 => (told.compacted - rng.below(3) as i64).max(1),
+            0 => known.revision + rng.below(30) as i64,
+            1 => (known.compacted - rng.below(3) as i64).max(1),
             2 => -(rng.below(3) as i64),
-            _ => told.revision - rng.below(readable) as i64,
+            _ => known.revision - rng.below(readable) as i64,
         };
     }
     range.count_only = rng.chance(10);
-    arrange(rng, &mut range, told, Chances { sorted: 40, filtered: 20 });
+    arrange(rng, &mut range, known, Chances { sorted: 40, filtered: 20 });
     range
 }
 
@@ -234,12 +234,12 @@ struct Chances {
 }
 
 /// Gives some ranges a sort order, and some a filter.
-fn arrange(rng: &mut Rng, range: &mut Range, told: Told, chances: Chances) {
+fn arrange(rng: &mut Rng, range: &mut Range, known: KnownRevisions, chances: Chances) {
     if rng.chance(chances.sorted) {
         (range.order, range.target) = sorting(rng);
     }
     if rng.chance(chances.filtered) {
-        filter(rng, range, told);
+        filter(rng, range, known);
     }
 }
 
@@ -255,8 +255,8 @@ fn sorting(rng: &mut Rng) -> (SortOrder, SortTarget) {
     (order, target)
 }
 
-fn filter(rng: &mut Rng, range: &mut Range, told: Told) {
-    let bound = (told.revision - rng.below(50) as i64).max(1);
+fn filter(rng: &mut Rng, range: &mut Range, known: KnownRevisions) {
+    let bound = (known.revision - rng.below(50) as i64).max(1);
     match rng.below(4) {
         0 => range.mod_min = bound,
         1 => range.mod_max = bound,
@@ -265,11 +265,11 @@ fn filter(rng: &mut Rng, range: &mut Range, told: Told) {
     }
 }
 
-fn read_txn(client: &mut Client, mix: &WorkMix, told: Told) -> Query {
+fn read_txn(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Query {
     let serializable = client.rng.chance(20);
     let read = |client: &mut Client| {
         let range = Range { serializable, ..Range::of(keys(client, mix)) };
-        TxnOp::Range(embellished(client, range, told))
+        TxnOp::Range(embellished(client, range, known))
     };
     let compares = vec![compare(client, mix)];
     let (success, failure) = (vec![read(client), read(client)], vec![read(client)]);

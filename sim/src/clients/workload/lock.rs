@@ -60,7 +60,7 @@ pub enum LockCall {
 
 /// The meaning of an answer for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum LockResult {
     /// The client holds the lock.
     Holds {
         /// The client's lease.
@@ -84,10 +84,10 @@ impl Contender {
 
     /// The client learns the outcome of its request.
     pub fn learn(&mut self, query: &Query, outcome: &Outcome) {
-        match told(query, outcome) {
-            Some(Told::Holds { token, .. }) => self.token = Some(token),
-            Some(Told::Lost) => (self.lease, self.token) = (None, None),
-            Some(Told::Waits | Told::Wrote(_)) | None => {}
+        match result_of(query, outcome) {
+            Some(LockResult::Holds { token, .. }) => self.token = Some(token),
+            Some(LockResult::Lost) => (self.lease, self.token) = (None, None),
+            Some(LockResult::Waits | LockResult::Wrote(_)) | None => {}
         }
     }
 }
@@ -212,10 +212,10 @@ fn put(key: Bytes, value: Bytes, lease: LeaseId) -> TxnOp {
 
 /// The meaning of an outcome for the lock. `None` if the request was not for the lock, or its
 /// result is unknown.
-pub fn told(query: &Query, outcome: &Outcome) -> Option<Told> {
+pub fn result_of(query: &Query, outcome: &Outcome) -> Option<LockResult> {
     match (wish(query), outcome) {
         (Some(LockCall::Unlock(_) | LockCall::Resign(..)), Outcome::Answered(_)) => {
-            return Some(Told::Lost);
+            return Some(LockResult::Lost);
         }
         // The client's key exists, but the answer does not say who holds the lock.
         (Some(LockCall::Campaign(_)), Outcome::Answered(_)) => return None,
@@ -230,17 +230,17 @@ pub fn told(query: &Query, outcome: &Outcome) -> Option<Told> {
     }
     let answer = match outcome {
         Outcome::Answered(answer) => answer,
-        Outcome::Rejected(_) => return Some(Told::Lost),
+        Outcome::Rejected(_) => return Some(LockResult::Lost),
         Outcome::Pending | Outcome::Unknown => return None,
     };
     let AnswerBody::Txn(answer) = &answer.body else { return None };
     if *token > 0 {
-        return Some(if answer.succeeded { Told::Wrote(*token) } else { Told::Lost });
+        return Some(if answer.succeeded { LockResult::Wrote(*token) } else { LockResult::Lost });
     }
     let Some(OpAnswer::Range(_, owner)) = answer.ops.last() else { return None };
     let owner = Pair::decode(owner.kvs.iter().next()?)?;
     Some(match owner.key == keys.start {
-        true => Told::Holds { lease: owner.lease, token: owner.created },
-        false => Told::Waits,
+        true => LockResult::Holds { lease: owner.lease, token: owner.created },
+        false => LockResult::Waits,
     })
 }

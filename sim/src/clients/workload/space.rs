@@ -12,7 +12,7 @@ use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::MemberId;
 use holdfast_core::support::rng::Rng;
 
-use super::{Client, Told, kv};
+use super::{Client, KnownRevisions, kv};
 use crate::config::{RngPurpose, SeedConfig};
 
 /// The state from which a client draws these requests.
@@ -37,7 +37,7 @@ impl SpaceRequests {
 }
 
 /// A request about space or alarms, or `None`.
-pub(super) fn draw(client: &mut Client, told: Told) -> Option<Query> {
+pub(super) fn draw(client: &mut Client, known: KnownRevisions) -> Option<Query> {
     let worries = &mut client.space;
     let kind = AlarmKind::NoSpace;
     if let Some(member) = worries.raised
@@ -57,7 +57,7 @@ pub(super) fn draw(client: &mut Client, told: Told) -> Option<Query> {
                 Some(Query::Write(Write::DeleteRange(DeleteRange { keys, prev_kv: false })))
             }
             1 | 2 => {
-                let revision = told.revision.max(told.compacted + 1).max(1);
+                let revision = known.revision.max(known.compacted + 1).max(1);
                 Some(Query::Write(Write::Compact { revision, physical: false }))
             }
             _ => None,

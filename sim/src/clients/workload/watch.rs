@@ -58,7 +58,7 @@ impl WatchSpec {
 
 /// One event that a watcher has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ReceivedEvent {
     /// Its revision.
     pub revision: Revision,
     /// Its key.
@@ -86,7 +86,7 @@ pub enum Notice {
     /// The member refuses to create the watcher, for this reason.
     Refused(String),
     /// Events.
-    Events(Vec<Told>),
+    Events(Vec<ReceivedEvent>),
     /// The watcher has received all events up to this revision.
     Progress(Revision),
     /// The member ends the watcher, because the next revision is compacted.
@@ -118,7 +118,7 @@ struct Watcher {
     /// Whether the client has cancelled it.
     unwanted: bool,
     /// The events of a response whose last fragment has not arrived.
-    pieces: Vec<Told>,
+    pieces: Vec<ReceivedEvent>,
 }
 
 impl Watcher {
@@ -216,14 +216,14 @@ impl WatchClient {
 
     /// The client's next requests on its stream, or `None` if it leaves the stream for another
     /// member.
-    pub fn act(&mut self, told: super::Told) -> Option<Vec<WatchRequest>> {
+    pub fn act(&mut self, known: super::KnownRevisions) -> Option<Vec<WatchRequest>> {
         let mut requests = match self.rng.below(100) {
             0..=3 => return None,
             _ if self.must_leave => return None,
             4..=40 => vec![WatchRequest::Progress],
             _ => self.revive(),
         };
-        requests.extend(self.come_late(told));
+        requests.extend(self.come_late(known));
         Some(requests)
     }
 
@@ -257,15 +257,15 @@ impl WatchClient {
 
     /// Adds a watcher. Most of these start at the compacted revision, the oldest one that can be
     /// watched, or a little later. Some start at a future revision.
-    fn come_late(&mut self, told: super::Told) -> Option<WatchRequest> {
+    fn come_late(&mut self, known: super::KnownRevisions) -> Option<WatchRequest> {
         let place = self.watchers.len();
-        if place >= WATCHERS_MAX || told.compacted < 1 || !self.extra.chance(25) {
+        if place >= WATCHERS_MAX || known.compacted < 1 || !self.extra.chance(25) {
             return None;
         }
         let later = if self.extra.chance(70) { 0 } else { self.extra.below(20) as i64 };
         let start = match self.extra.chance(20) {
-            true => told.revision + self.extra.between(1, 30) as i64,
-            false => (told.compacted + later).min(told.revision),
+            true => known.revision + self.extra.between(1, 30) as i64,
+            false => (known.compacted + later).min(known.revision),
         };
         let spec = WatchSpec {
             id: (self.number, place),
@@ -379,17 +379,17 @@ impl Watcher {
         } else if response.events.is_empty() {
             self.progress(response.revision, notices);
         } else {
-            self.pieces.extend(told(response)?);
+            self.pieces.extend(decode_events(response)?);
             if response.fragment && !self.spec.fragment {
                 return Err(format!("watcher {:?} takes no fragments and gets one", self.spec.id));
             }
             if response.fragment {
                 return Ok(());
             }
-            let told = std::mem::take(&mut self.pieces);
-            let last = told.iter().map(|event| event.revision).max();
+            let received = std::mem::take(&mut self.pieces);
+            let last = received.iter().map(|event| event.revision).max();
             self.next = self.next.max(last.expect("there are events").next());
-            notices.push((self.spec.clone(), Notice::Events(told)));
+            notices.push((self.spec.clone(), Notice::Events(received)));
         }
         Ok(())
     }
@@ -400,10 +400,10 @@ impl Watcher {
     }
 }
 
-fn told(response: &WatchResponse) -> Result<Vec<Told>, Breach> {
-    let told = response.events.iter().map(|event| {
+fn decode_events(response: &WatchResponse) -> Result<Vec<ReceivedEvent>, Breach> {
+    let received = response.events.iter().map(|event| {
         let pair = Pair::decode(&event.kv).ok_or("an event's pair cannot be read")?;
-        Ok(Told {
+        Ok(ReceivedEvent {
             revision: Revision(pair.modified),
             key: pair.key,
             delete: event.delete,
@@ -411,7 +411,7 @@ fn told(response: &WatchResponse) -> Result<Vec<Told>, Breach> {
             prev: event.prev_kv.clone(),
         })
     });
-    told.collect()
+    received.collect()
 }
 
 /// The id of a watcher in the protocol. With the id 0, the server would choose one.

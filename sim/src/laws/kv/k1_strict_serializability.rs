@@ -68,11 +68,11 @@ fn check_answer(
         Query::Txn(_) | Query::Write(_) | Query::Auth(_) => check_write(scene, op, record, answer),
         Query::MemberList { linearizable } => {
             let since = if *linearizable { record.steps_before } else { 0 };
-            let AnswerBody::MemberList(told) = &answer.body else { return Ok(()) };
+            let AnswerBody::MemberList(received) = &answer.body else { return Ok(()) };
             scene.compared();
-            match scene.model.members_since(since).any(|members| members.values().eq(told)) {
+            match scene.model.members_since(since).any(|members| members.values().eq(received)) {
                 true => Ok(()),
-                false => Err(format!("told {told:?}, who were not the members meanwhile")),
+                false => Err(format!("told {received:?}, who were not the members meanwhile")),
             }
         }
         Query::LeaseKeepAlive { .. }
@@ -135,19 +135,23 @@ fn check_write(
     match (body, &answer.body) {
         // The tokens differ, because a token ends with the index of its log entry, which the model
         // does not know. Answers over HTTP/2 have no auth revision.
-        (AnswerBody::Auth(expected), AnswerBody::Auth(told)) => match (expected, told) {
+        (AnswerBody::Auth(expected), AnswerBody::Auth(received)) => match (expected, received) {
             (
                 AuthReply::Authenticated { revision, .. },
-                AuthReply::Authenticated { revision: told, .. },
-            ) if revision == told || *told == 0 => Ok(()),
+                AuthReply::Authenticated { revision: received, .. },
+            ) if revision == received || *received == 0 => Ok(()),
             _ => equal(body, &answer.body),
         },
         _ => equal(body, &answer.body),
     }
 }
 
-fn equal(expected: &AnswerBody, told: &AnswerBody) -> Result<(), String> {
-    if expected == told { Ok(()) } else { Err(format!("told {told:?}, the oracle {expected:?}")) }
+fn equal(expected: &AnswerBody, received: &AnswerBody) -> Result<(), String> {
+    if expected == received {
+        Ok(())
+    } else {
+        Err(format!("told {received:?}, the oracle {expected:?}"))
+    }
 }
 
 /// Checks that the model refuses the command for the same reason. A refused read must be wrong in

@@ -16,7 +16,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The newest revision and term in the answers of one run of a member.
 #[derive(Clone, Copy, Default)]
-struct Told {
+struct Reported {
     run: u64,
     revision: Revision,
     term: Term,
@@ -26,9 +26,9 @@ struct Told {
 #[derive(Default)]
 pub(in crate::laws) struct Monotonic {
     /// The newest answers of each member.
-    newest: BTreeMap<usize, Told>,
+    newest: BTreeMap<usize, Reported>,
     /// For each open request, the newest answers of its member when it was sent.
-    asked: BTreeMap<OpId, Told>,
+    asked: BTreeMap<OpId, Reported>,
 }
 
 impl Checker for Monotonic {
@@ -39,8 +39,8 @@ impl Checker for Monotonic {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Asked { op } => {
-                if let Some(told) = self.newest.get(&scene.history.record(*op).member) {
-                    self.asked.insert(*op, *told);
+                if let Some(reported) = self.newest.get(&scene.history.record(*op).member) {
+                    self.asked.insert(*op, *reported);
                 }
                 Ok(())
             }
@@ -72,20 +72,20 @@ impl Monotonic {
             return Ok(());
         }
         let term = answer.header.term;
-        if let Some(told) = before.filter(|told| told.run == record.run)
-            && (revision < told.revision || term < told.term)
+        if let Some(reported) = before.filter(|reported| reported.run == record.run)
+            && (revision < reported.revision || term < reported.term)
         {
             let member = record.member;
             return Err(format!(
                 "request {} is told {revision} in {term} by member {member}, which had told {} in {}",
-                op.0, told.revision, told.term
+                op.0, reported.revision, reported.term
             ));
         }
-        let told = self.newest.entry(record.member).or_default();
-        if told.run <= record.run {
-            let since = if told.run == record.run { *told } else { Told::default() };
+        let reported = self.newest.entry(record.member).or_default();
+        if reported.run <= record.run {
+            let since = if reported.run == record.run { *reported } else { Reported::default() };
             let (revision, term) = (revision.max(since.revision), term.max(since.term));
-            *told = Told { run: record.run, revision, term };
+            *reported = Reported { run: record.run, revision, term };
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ mod tests {
 
     /// The checker's verdict on the last of several answers of one member, which have these
     /// revisions. The newest revision is 3.
-    fn told(revisions: &[i64]) -> Result<(), String> {
+    fn reported(revisions: &[i64]) -> Result<(), String> {
         let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
         trial.commit(put("a", "x"));
         trial.commit(put("a", "y"));
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn nor_does_its_term_go_back() {
         let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
-        let mut told = |term| {
+        let mut reported = |term| {
             let op = trial.ask(Query::Status);
             trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");
             let body = AnswerBody::Status(Default::default());
@@ -128,15 +128,15 @@ mod tests {
             trial.answer(op, Outcome::Answered(Answer { header, body }));
             trial.see(&mut checker, &Seen::Returned { op })
         };
-        told(4).expect("it is the first");
-        told(5).expect("there was an election");
-        assert!(told(4).is_err(), "it goes back");
+        reported(4).expect("it is the first");
+        reported(5).expect("there was an election");
+        assert!(reported(4).is_err(), "it goes back");
     }
 
     #[test]
     fn a_member_does_not_go_back_and_is_not_ahead() {
-        told(&[2, 2, 3]).expect("it goes on");
-        assert!(told(&[3, 2]).is_err(), "it goes back");
-        assert!(told(&[4]).is_err(), "there is no such revision");
+        reported(&[2, 2, 3]).expect("it goes on");
+        assert!(reported(&[3, 2]).is_err(), "it goes back");
+        assert!(reported(&[4]).is_err(), "there is no such revision");
     }
 }

@@ -9,7 +9,7 @@
 use holdfast_core::api::query::RangeAnswer;
 use holdfast_core::api::request::Range;
 
-use super::ranges::{Told, told};
+use super::ranges::{AnsweredRange, answered_ranges};
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
@@ -22,7 +22,7 @@ impl Checker for RangesMeanWhatTheySay {
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         let Seen::Returned { op } = seen else { return Ok(()) };
-        for Told { range, answer, expected } in told(scene, *op) {
+        for AnsweredRange { range, answer, expected } in answered_ranges(scene, *op) {
             if range.revision <= 0 {
                 scene.compared();
                 check(&range, &answer, &expected).map_err(|what| format!("{range:?}: {what}"))?;

@@ -46,16 +46,16 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, all, answered, put};
 
-    /// The checker's verdict on an answer that has the revision `told` and the keys of the revision
+    /// The checker's verdict on an answer that has the revision `received` and the keys of the revision
     /// `shown`.
-    fn read(told: i64, shown: i64) -> Result<(), String> {
+    fn read(received: i64, shown: i64) -> Result<(), String> {
         let mut trial = Trial::default();
         trial.commit(put("a", "x"));
         trial.commit(put("a", "y"));
         let range = Range { serializable: true, ..Range::of(all()) };
         let body = AnswerBody::Range(trial.model.range(Revision(shown), &range));
         let op = trial.ask(Query::Range(range));
-        trial.answer(op, answered(Revision(told), body));
+        trial.answer(op, answered(Revision(received), body));
         trial.see(&mut PastState, &Seen::Returned { op })
     }
 

@@ -11,7 +11,7 @@ use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
 
 use super::k3_range_options;
-use super::ranges::{named, told};
+use super::ranges::{answered_ranges, named};
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
@@ -53,13 +53,14 @@ fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), Stri
     let compacted = before.map_or(-1, |step| scene.model.steps()[step].compacted.0);
     let serializable = is_serializable(&record.query);
     let in_log = scene.requests.steps.contains_key(&op);
-    for told in told(scene, op).iter().filter(|told| told.range.revision > 0) {
+    for received in answered_ranges(scene, op).iter().filter(|received| received.range.revision > 0)
+    {
         scene.compared();
-        let revision = told.range.revision;
+        let revision = received.range.revision;
         if revision < compacted && !serializable && !in_log {
             return Err(format!("read at {revision}; compacted was {compacted} before"));
         }
-        k3_range_options::check(&told.range, &told.answer, &told.expected)
+        k3_range_options::check(&received.range, &received.answer, &received.expected)
             .map_err(|what| format!("read at {revision}: {what}"))?;
     }
     Ok(())

@@ -26,17 +26,19 @@ impl Checker for TrueHash {
         let record = scene.history.record(*op);
         let Query::HashKv { revision: wanted } = record.query else { return Ok(()) };
         let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
-        let AnswerBody::HashKv(told) = &answer.body else { return Ok(()) };
+        let AnswerBody::HashKv(received) = &answer.body else { return Ok(()) };
         scene.compared();
-        let KvHash { hash, compacted, revision } = *told;
+        let KvHash { hash, compacted, revision } = *received;
         let wanted = if wanted == 0 { answer.header.revision } else { Revision(wanted) };
         if revision != wanted || revision > scene.model.revision() {
-            return Err(format!("the hash up to {wanted} is asked for, and told is {told:?}"));
+            return Err(format!("the hash up to {wanted} is asked for, and told is {received:?}"));
         }
         let steps = scene.model.steps();
         let place = steps.partition_point(|step| step.compacted < compacted);
         if compacted.0 != -1 && steps.get(place).is_none_or(|step| step.compacted != compacted) {
-            return Err(format!("nothing was ever compacted to {compacted}, and told is {told:?}"));
+            return Err(format!(
+                "nothing was ever compacted to {compacted}, and told is {received:?}"
+            ));
         }
         let known = self.0.entry((revision, compacted));
         let expected = *known.or_insert_with(|| scene.model.hash_kv(revision, compacted));
@@ -74,18 +76,18 @@ mod tests {
             whole != kept && kept != older,
             "the old pair of `a` counts only before the compaction"
         );
-        let mut told = |wanted, hash, revision, compacted| {
+        let mut received = |wanted, hash, revision, compacted| {
             let (revision, compacted) = (Revision(revision), Revision(compacted));
             let op = trial.ask(Query::HashKv { revision: wanted });
             let body = AnswerBody::HashKv(KvHash { hash, compacted, revision });
             trial.answer(op, answered(Revision(4), body));
             trial.see(&mut checker, &Seen::Returned { op })
         };
-        told(4, whole, 4, -1).expect("it is from before the compaction");
-        told(0, kept, 4, 3).expect("it is from after it");
-        told(3, older, 3, 3).expect("it is of an older revision");
-        assert!(told(4, kept, 4, -1).is_err(), "the hash of another compaction");
-        assert!(told(0, older, 3, 3).is_err(), "the hash of another revision");
-        assert!(told(4, never, 4, 2).is_err(), "a compaction that never was");
+        received(4, whole, 4, -1).expect("it is from before the compaction");
+        received(0, kept, 4, 3).expect("it is from after it");
+        received(3, older, 3, 3).expect("it is of an older revision");
+        assert!(received(4, kept, 4, -1).is_err(), "the hash of another compaction");
+        assert!(received(0, older, 3, 3).is_err(), "the hash of another revision");
+        assert!(received(4, never, 4, 2).is_err(), "a compaction that never was");
     }
 }

@@ -127,19 +127,19 @@ impl NamedState {
             AnswerBody::LeaseTimeToLive { id, granted: 1.., keys, .. }
                 if matches!(record.query, Query::LeaseTimeToLive { keys: true, .. }) =>
             {
-                let told: Vec<&[u8]> = keys.iter().collect();
-                model.lease_keys_after(last, id.0) == told
+                let received: Vec<&[u8]> = keys.iter().collect();
+                model.lease_keys_after(last, id.0) == received
             }
             AnswerBody::LeaseLeases(leases) => self.lived(leases, (first, last)),
-            AnswerBody::MemberList(told) => {
-                model.members_between(first, last).any(|members| members.values().eq(told))
+            AnswerBody::MemberList(received) => {
+                model.members_between(first, last).any(|members| members.values().eq(received))
             }
             AnswerBody::Status(status) => {
                 let alarms = |text: &&String| text.as_str() != Rejection::NoLeader.text();
-                let told = || status.errors.iter().filter(alarms).cloned();
+                let received = || status.errors.iter().filter(alarms).cloned();
                 model
                     .alarms_between(first, last)
-                    .any(|up| up.iter().map(Alarm::to_string).eq(told()))
+                    .any(|up| up.iter().map(Alarm::to_string).eq(received()))
             }
             _ => true,
         };

@@ -11,7 +11,7 @@ use crate::clients::history::{OpId, Outcome};
 use crate::laws::Scene;
 
 /// One range of an answer.
-pub(in crate::laws) struct Told {
+pub(in crate::laws) struct AnsweredRange {
     /// The request.
     pub range: Range,
     /// The result that the client got.
@@ -21,7 +21,7 @@ pub(in crate::laws) struct Told {
 }
 
 /// All ranges in the answer of a request.
-pub(in crate::laws) fn told(scene: &Scene<'_>, op: OpId) -> Vec<Told> {
+pub(in crate::laws) fn answered_ranges(scene: &Scene<'_>, op: OpId) -> Vec<AnsweredRange> {
     let record = scene.history.record(op);
     let Outcome::Answered(answer) = &record.outcome else { return Vec::new() };
     let revision = answer.header.revision;
@@ -31,13 +31,13 @@ pub(in crate::laws) fn told(scene: &Scene<'_>, op: OpId) -> Vec<Told> {
     }
     let mut all = Vec::new();
     match (&record.query, &answer.body) {
-        (Query::Range(range), AnswerBody::Range(told)) => {
+        (Query::Range(range), AnswerBody::Range(received)) => {
             let expected = scene.model.range(revision, range);
-            all.push(Told { range: range.clone(), answer: told.clone(), expected });
+            all.push(AnsweredRange { range: range.clone(), answer: received.clone(), expected });
         }
-        (Query::Txn(txn), AnswerBody::Txn(told)) => {
+        (Query::Txn(txn), AnswerBody::Txn(received)) => {
             if let Some(expected) = expected(scene, (op, revision), txn) {
-                of_txn(txn, (told, &expected), &mut all);
+                of_txn(txn, (received, &expected), &mut all);
             }
         }
         _ => {}
@@ -58,19 +58,19 @@ fn expected(scene: &Scene<'_>, (op, read_at): (OpId, Revision), txn: &Txn) -> Op
     }
 }
 
-fn of_txn(txn: &Txn, (told, expected): (&TxnAnswer, &TxnAnswer), all: &mut Vec<Told>) {
-    if told.succeeded != expected.succeeded {
+fn of_txn(txn: &Txn, (received, expected): (&TxnAnswer, &TxnAnswer), all: &mut Vec<AnsweredRange>) {
+    if received.succeeded != expected.succeeded {
         return;
     }
-    let branch = if told.succeeded { &txn.success } else { &txn.failure };
-    for ((op, told), expected) in branch.iter().zip(&told.ops).zip(&expected.ops) {
-        match (op, told, expected) {
+    let branch = if received.succeeded { &txn.success } else { &txn.failure };
+    for ((op, received), expected) in branch.iter().zip(&received.ops).zip(&expected.ops) {
+        match (op, received, expected) {
             (TxnOp::Range(range), OpAnswer::Range(_, answer), OpAnswer::Range(_, expected)) => {
                 let (answer, expected) = (answer.clone(), expected.clone());
-                all.push(Told { range: range.clone(), answer, expected });
+                all.push(AnsweredRange { range: range.clone(), answer, expected });
             }
-            (TxnOp::Txn(inner), OpAnswer::Txn(told), OpAnswer::Txn(expected)) => {
-                of_txn(inner, (told, expected), all);
+            (TxnOp::Txn(inner), OpAnswer::Txn(received), OpAnswer::Txn(expected)) => {
+                of_txn(inner, (received, expected), all);
             }
             _ => {}
         }

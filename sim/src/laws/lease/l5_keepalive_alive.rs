@@ -77,14 +77,15 @@ impl Checker for AcknowledgedLives {
 
 impl AcknowledgedLives {
     /// Checks that a renewed lease had not ended with its keys at the revision in the answer.
-    fn check_revision(&self, id: LeaseId, told: Revision) -> Result<(), String> {
+    fn check_revision(&self, id: LeaseId, received: Revision) -> Result<(), String> {
         let lives = self.0.get(&id).map_or(&[][..], |lives| &lives[..]);
-        match lives.iter().all(|life| life.end.is_some_and(|end| end <= told)) && !lives.is_empty()
+        match lives.iter().all(|life| life.end.is_some_and(|end| end <= received))
+            && !lives.is_empty()
         {
             false => Ok(()),
-            true => {
-                Err(format!("lease {id} is kept alive at {told}, where it has ended: {lives:?}"))
-            }
+            true => Err(format!(
+                "lease {id} is kept alive at {received}, where it has ended: {lives:?}"
+            )),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::clients::history::Outcome;
 use crate::clients::history::lock::{Event, Lock};
 use crate::clients::pair::Pair;
 use crate::clients::workload::lock::{
-    LockCall, PROCLAIMED, Told, key, lease_of, oldest, told, wish, wish_of,
+    LockCall, LockResult, PROCLAIMED, key, lease_of, oldest, result_of, wish, wish_of,
 };
 use crate::laws::{Checker, Scene, Seen};
 
@@ -51,14 +51,14 @@ impl Checker for Fenced {
                     scene.compared();
                     return self.served(scene, wish, answer);
                 }
-                let event = match told(&record.query, &record.outcome) {
-                    Some(Told::Holds { lease, token }) => {
+                let event = match result_of(&record.query, &record.outcome) {
+                    Some(LockResult::Holds { lease, token }) => {
                         Event::Holds { lease, token, now: scene.now.0 }
                     }
-                    Some(Told::Wrote(token)) => {
+                    Some(LockResult::Wrote(token)) => {
                         Event::Wrote { token, revision: answer.header.revision.0 }
                     }
-                    Some(Told::Waits | Told::Lost) | None => return Ok(()),
+                    Some(LockResult::Waits | LockResult::Lost) | None => return Ok(()),
                 };
                 scene.compared();
                 self.0.learn(event)

@@ -19,7 +19,7 @@ use crate::world::member_id;
 pub(in crate::laws) struct QuorumsMeet {
     configs: Configs,
     /// The last entry that each member has acknowledged, by leader and term.
-    told: BTreeMap<(MemberId, Term), BTreeMap<MemberId, Index>>,
+    acknowledged: BTreeMap<(MemberId, Term), BTreeMap<MemberId, Index>>,
     committed: BTreeMap<usize, Index>,
     /// The last membership change that each leader has proposed, by term.
     proposed: BTreeMap<(usize, Term), Index>,
@@ -35,8 +35,8 @@ impl Checker for QuorumsMeet {
         match seen {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
                 RaftKind::AppendResponse if !message.reject => {
-                    let told = self.told.entry((*to, message.term)).or_default();
-                    let last = told.entry(member_id(*member)).or_default();
+                    let acknowledged = self.acknowledged.entry((*to, message.term)).or_default();
+                    let last = acknowledged.entry(member_id(*member)).or_default();
                     *last = (*last).max(message.log.index);
                     Ok(())
                 }
@@ -69,10 +69,11 @@ impl QuorumsMeet {
     ) -> Result<(), String> {
         scene.compared();
         let own = member_id(member);
-        let told = self.told.get(&(own, term));
+        let acknowledged = self.acknowledged.get(&(own, term));
         let count = |voters: &Voters, index: Index| {
             is_quorum(voters, |id| {
-                let acknowledged = told.and_then(|told| told.get(&id)).copied();
+                let acknowledged =
+                    acknowledged.and_then(|acknowledged| acknowledged.get(&id)).copied();
                 let last = if id == own { Some(durable) } else { acknowledged };
                 last.is_some_and(|last| last >= index)
             })
@@ -80,7 +81,7 @@ impl QuorumsMeet {
         let either = self.configs.of(scene, member);
         if !either.iter().any(|voters| count(voters, commit)) {
             return Err(format!(
-                "member {member} commits {commit} in {term} with {told:?} of {:?}",
+                "member {member} commits {commit} in {term} with {acknowledged:?} of {:?}",
                 either[1]
             ));
         }
@@ -88,7 +89,7 @@ impl QuorumsMeet {
             let voters = self.configs.at(Index(change.0 - 1));
             if !count(voters, change) {
                 return Err(format!(
-                    "member {member} commits the change at {change} in {term} with {told:?} of \
+                    "member {member} commits the change at {change} in {term} with {acknowledged:?} of \
                      {voters:?}, who were the voters before it"
                 ));
             }

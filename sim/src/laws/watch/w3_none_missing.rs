@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::id::Revision;
 
-use crate::clients::workload::watch::{Notice, Told, WatchSpec, WatcherId};
+use crate::clients::workload::watch::{Notice, ReceivedEvent, WatchSpec, WatcherId};
 use crate::laws::{Checker, Scene, Seen};
 
 /// The first revision that each watcher has not received yet.
@@ -46,15 +46,15 @@ impl Reliable {
         &mut self,
         scene: &Scene<'_>,
         spec: &WatchSpec,
-        events: &[Told],
+        events: &[ReceivedEvent],
     ) -> Result<(), String> {
         scene.compared();
         let next = self.0.entry(spec.id).or_default();
         let Some(last) = events.iter().map(|event| event.revision).max() else { return Ok(()) };
-        let mut told = events.iter();
+        let mut received = events.iter();
         let owed = scene.model.changes_from(*next).iter().take_while(|c| c.at.main <= last);
         for change in owed.filter(|change| spec.wants(&change.key, change.delete)) {
-            let heard = told.next().map(|event| (event.revision, &event.key, event.delete));
+            let heard = received.next().map(|event| (event.revision, &event.key, event.delete));
             if heard != Some((change.at.main, &change.key, change.delete)) {
                 return Err(format!(
                     "{:?} should be told of {:?} at {}, and hears {heard:?}",
@@ -63,7 +63,7 @@ impl Reliable {
             }
         }
         *next = last.next();
-        match told.next() {
+        match received.next() {
             Some(event) => Err(format!("{:?} is told of {event:?}, which nobody did", spec.id)),
             None => Ok(()),
         }

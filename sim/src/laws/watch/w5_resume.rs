@@ -54,12 +54,12 @@ mod tests {
     use holdfast_core::api::request::Op;
 
     use super::*;
-    use crate::clients::workload::watch::Told;
+    use crate::clients::workload::watch::ReceivedEvent;
     use crate::laws::trial::{Trial, all, key, put, watch};
 
     /// The checker's verdict if a watcher that starts at revision 5 gets this notice. Revision 4 is
     /// the compacted revision.
-    fn told(notice: &Notice) -> Result<(), String> {
+    fn receive(notice: &Notice) -> Result<(), String> {
         let (mut trial, mut checker) = (Trial::default(), Resumable::default());
         for _ in 0..5 {
             trial.commit(put("a", "x"));
@@ -76,12 +76,12 @@ mod tests {
         let event = |revision| {
             let (key, kv) = (key("a"), key("unread"));
             let revision = Revision(revision);
-            Notice::Events(vec![Told { revision, key, delete: false, kv, prev: None }])
+            Notice::Events(vec![ReceivedEvent { revision, key, delete: false, kv, prev: None }])
         };
-        told(&event(5)).expect("that is owed");
-        assert!(told(&event(4)).is_err(), "it had that before");
+        receive(&event(5)).expect("that is owed");
+        assert!(receive(&event(4)).is_err(), "it had that before");
         let compacted = |begins, owed| {
-            told(&Notice::Compacted { begins: Revision(begins), owed: Revision(owed) })
+            receive(&Notice::Compacted { begins: Revision(begins), owed: Revision(owed) })
         };
         compacted(4, 3).expect("that is gone");
         assert!(compacted(4, 4).is_err(), "that is there");

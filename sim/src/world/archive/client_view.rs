@@ -38,7 +38,7 @@ pub(super) const COPY_PAUSE: Duration = Duration::from_secs(7);
 const ARCHIVED_MS: u64 = 8_000;
 
 /// A request that is in the log, as its client has seen it.
-struct Told {
+struct LoggedRequest {
     /// Its command, as an index into the model's steps.
     step: usize,
     sent: Time,
@@ -48,10 +48,10 @@ struct Told {
 
 impl World {
     fn true_time(&self, moment: Moment) -> Time {
-        self.shelf.clocks.at(moment)
+        self.archive.clocks.at(moment)
     }
 
-    fn told(&self) -> impl Iterator<Item = Told> {
+    fn logged_requests(&self) -> impl Iterator<Item = LoggedRequest> {
         // A restore ignores changes of members, and their entries have no time.
         let is_restored = |step: usize| !matches!(self.model.steps()[step].op, Op::Member(_));
         let steps = self.requests.steps.iter().filter(move |(_, step)| is_restored(**step));
@@ -63,14 +63,14 @@ impl World {
                 }
                 _ => None,
             };
-            Told { step: *step, sent: self.true_time(record.invoked), answer }
+            LoggedRequest { step: *step, sent: self.true_time(record.invoked), answer }
         })
     }
 
     /// Checks that the state after the entry `last` is one that clients can have seen at `time`.
     pub(super) fn judge_time(&self, time: Time, last: Position) -> Result<(), String> {
         let steps = log_place(last.index).map_or(0, |place| self.log[place].steps_after);
-        for Told { step, sent, answer } in self.told() {
+        for LoggedRequest { step, sent, answer } in self.logged_requests() {
             if step < steps && sent.since(time) > BEHIND_MAX {
                 return Err(format!("{WRONG}entry {last} has a request that was sent at {sent}"));
             }
@@ -87,9 +87,9 @@ impl World {
 
     /// Whether a jump of a clock may have left a time without entries of known times.
     pub(super) fn is_in_jump(&self, time: Time) -> bool {
-        let Some(jump) = &self.shelf.clocks.jump else { return false };
+        let Some(jump) = &self.archive.clocks.jump else { return false };
         let [from, until] = [jump.during.start, jump.during.end].map(|one| self.true_time(one));
-        let (times, now) = (&self.shelf.entry_times, self.true_time(self.now));
+        let (times, now) = (&self.archive.entry_times, self.true_time(self.now));
         let is_ahead = |time: &Time| time.since(now) > JUMP_MIN / 2;
         let first = times.iter().position(|time| *time >= Time(from.0 - BEHIND_MAX));
         let before = times[..first.unwrap_or(times.len())].last().map_or(0, |time| time.0);
@@ -113,10 +113,10 @@ impl World {
 
     /// Checks B1 for the last seconds before each copy of the archive.
     pub(super) fn check_copies(&self, rng: &mut Rng) -> Result<(), String> {
-        for (made, objects) in &self.shelf.copies {
+        for (made, objects) in &self.archive.copies {
             let catalog = catalog(objects);
             // An earlier timeline is that of another run.
-            let Some(history) = catalog.history(self.shelf.timeline) else { continue };
+            let Some(history) = catalog.history(self.archive.timeline) else { continue };
             let now = self.true_time(*made);
             let end = history.stretches().last().map_or(now, |last| last.last.time.min(now));
             let times = (1..TIMES).map(|_| Time(now.0 - rng.below(6_000)));
@@ -131,7 +131,7 @@ impl World {
     /// The true times that the archive must have, unless it has a gap.
     fn owed_times(&self) -> Option<RangeInclusive<u64>> {
         let now = self.true_time(self.now).0;
-        let begun = *self.shelf.place.borrow().begun.get(&self.shelf.timeline)?;
+        let begun = *self.archive.store.borrow().begun.get(&self.archive.timeline)?;
         Some(begun.0.max(now - KEPT_MS) + BEHIND_MAX..=now - ARCHIVED_MS)
             .filter(|times| !times.is_empty())
     }
@@ -139,7 +139,7 @@ impl World {
     /// The revisions that clients were told, for the requests that the archive must have.
     fn owed_revisions(&self) -> Vec<Revision> {
         let Some(times) = self.owed_times() else { return Vec::new() };
-        let owed = self.told().filter_map(|Told { step, sent, answer }| {
+        let owed = self.logged_requests().filter_map(|LoggedRequest { step, sent, answer }| {
             let (answered, revision) = answer?;
             // The answer to a call of several steps may name a later revision.
             let is_own = revision == self.model.steps()[step].revision;

@@ -20,7 +20,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::{Index, Term};
 use holdfast_core::support::rng::Rng;
 
-use super::{Life, PACE, Phase, World};
+use super::{PACE, Phase, Process, World};
 use crate::hardware::clock::Moment;
 use crate::world::member_id;
 
@@ -76,8 +76,8 @@ impl Losses {
 
 impl World {
     /// Notes after a turn whether the member may have lost entries.
-    pub(super) fn observe_losses(&mut self, member: usize, life: &Life) {
-        let (driver, losses) = (&life.driver, &mut self.shelf.losses);
+    pub(super) fn observe_losses(&mut self, member: usize, process: &Process) {
+        let (driver, losses) = (&process.driver, &mut self.archive.losses);
         let is_small = self.members[member].disk.capacity() < self.swarm.storage.capacity
             || losses.waiting_bytes < PACE.waiting_bytes;
         let is_losing = is_small || driver.wal().is_full() || driver.node().is_installing();
@@ -91,11 +91,11 @@ impl World {
 
     /// Whether there are gaps between these stretches, and the faults of the run excuse all.
     pub(super) fn may_have_gap(&self, stretches: &[Stretch]) -> bool {
-        let members = self.members.iter().filter(|slot| slot.life.is_some() && !slot.over);
+        let members = self.members.iter().filter(|slot| slot.process.is_some() && !slot.over);
         let members =
             members.filter(|slot| self.model.members().contains_key(&member_id(slot.number)));
         let kept_after =
-            members.map(|slot| self.shelf.losses.kept_after.get(&slot.number).copied());
+            members.map(|slot| self.archive.losses.kept_after.get(&slot.number).copied());
         let kept_after = kept_after.map(Option::unwrap_or_default).min();
         let is_excused =
             |pair: &[Stretch]| kept_after.is_none_or(|kept| kept >= pair[0].first.at.index);
@@ -103,35 +103,38 @@ impl World {
     }
 
     /// Empties the archive in a turn of the leader if that is planned, and checks B6 later.
-    pub(super) fn empty_archive(&mut self, member: usize, life: &Life) {
-        let (status, Some(archive)) = (life.driver.output.status, &life.archive) else { return };
-        let before = self.shelf.losses.gaps.insert(member, archive.counts().gaps);
-        if let Emptying::Done { is_counted, .. } = &mut self.shelf.losses.emptying {
+    pub(super) fn empty_archive(&mut self, member: usize, process: &Process) {
+        let (status, Some(archive)) = (process.driver.output.status, &process.archive) else {
+            return;
+        };
+        let before = self.archive.losses.gaps.insert(member, archive.counts().gaps);
+        if let Emptying::Done { is_counted, .. } = &mut self.archive.losses.emptying {
             *is_counted |= archive.counts().gaps > before.unwrap_or(0);
         }
         if let (Emptying::Planned(latest), Phase::Settle) =
-            (&mut self.shelf.losses.emptying, self.phase)
+            (&mut self.archive.losses.emptying, self.phase)
         {
             *latest = self.now.after(Duration::from_secs(2)).min(*latest);
         }
         // The copies of a restored cluster's archive must keep the numbers of their timelines.
-        if self.phase != Phase::Settle || status.role != Role::Leader || self.shelf.is_restored() {
+        if self.phase != Phase::Settle || status.role != Role::Leader || self.archive.is_restored()
+        {
             return;
         }
         let has_snapshot = |world: &World| {
-            let place = world.shelf.place.borrow();
-            place.objects.values().any(|(one, _)| matches!(one.name.content, Content::Base(_)))
+            let store = world.archive.store.borrow();
+            store.objects.values().any(|(one, _)| matches!(one.name.content, Content::Base(_)))
         };
-        match self.shelf.losses.emptying {
+        match self.archive.losses.emptying {
             Emptying::Planned(_) if !archive.is_complete() || !has_snapshot(self) => return,
             // A later fault would leave too little time for the final checks.
             Emptying::Planned(latest) if self.now > latest => {}
             Emptying::Planned(_) => {
                 self.say(|| "the archive is emptied".to_owned());
-                let mut place = self.shelf.place.borrow_mut();
-                (place.objects, place.owners, place.begun) = Default::default();
+                let mut store = self.archive.store.borrow_mut();
+                (store.objects, store.owners, store.begun) = Default::default();
                 let (when, term) = (self.now, status.term);
-                self.shelf.losses.emptying = Emptying::Done { when, term, is_counted: false };
+                self.archive.losses.emptying = Emptying::Done { when, term, is_counted: false };
                 return;
             }
             Emptying::Done { when, .. } if self.now < when.after(NOTICED) => return,
@@ -145,6 +148,6 @@ impl World {
             }
             Emptying::None => {}
         }
-        self.shelf.losses.emptying = Emptying::None;
+        self.archive.losses.emptying = Emptying::None;
     }
 }
