@@ -44,9 +44,6 @@ const CIRCULAR_IMPORTS: [(&str, &str, &str); 4] = [
     ("fuzz", "disk", "seeds"),
 ];
 
-/// Packages with too many such imports to list them.
-const CIRCULAR_PACKAGES: [&str; 1] = ["sim"];
-
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_BYTES_MAX: u64 = 256 << 10;
@@ -135,9 +132,7 @@ fn edges(manifest: &str) -> BTreeSet<String> {
 #[test]
 fn modules_do_not_import_each_other_in_a_circle() {
     let sources = sources();
-    let packages = EDGES.iter().map(|(package, _)| *package);
-    let checked = packages.filter(|package| !CIRCULAR_PACKAGES.contains(package));
-    let circles = checked.filter_map(|package| {
+    let circles = EDGES.iter().filter_map(|(package, _)| {
         let circle = circle(module_imports(package, &sources))?;
         Some(format!("{package}: {}", circle.join(" imports ")))
     });

@@ -11,6 +11,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::limits::Limits;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::edge::HashChecks;
@@ -314,6 +315,22 @@ impl SeedConfig {
         }
     }
 }
+
+/// The cluster id of all runs.
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x0c1a_57e5);
+
+/// The id of the member with the index `place`.
+pub(crate) fn member_id(place: usize) -> MemberId {
+    MemberId(0x10 + place as u64)
+}
+
+/// The index of the member with this id. The markers of histories are no members.
+pub(crate) fn place_of(id: MemberId) -> Option<usize> {
+    id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
+}
+
+/// The time to live of tokens. It is short, so that some tokens end while clients use them.
+pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(10);
 
 /// The highest rate of a clock in any seed.
 pub const RATE_FASTEST: u64 = RATE_TRUE * 6 / 5;

@@ -1,28 +1,55 @@
-//! Carries out the schedule of faults: begins and ends each fault, and heals everything at the end.
+//! The faults of a run: begins and ends each fault of the [`schedule`], and ends all at last.
+//!
+//! This file has the faults of links, clocks and the speed of disks. Each other fault has a module.
 
-pub(crate) mod data_loss;
-pub(crate) mod foreign_cluster;
-pub(crate) mod lost_log;
-pub(crate) mod older_copy;
-pub mod schedule;
-pub mod shrink;
-
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_core::api::status::Role;
 
+use crate::cluster::Cluster;
 use crate::cluster::member::{PlannedCrash, Process};
-use crate::hardware::clock::Moment;
-use crate::hardware::network::Quality;
+use crate::config::{SeedConfig, place_of};
+use crate::context::Context;
+use crate::context::event::{Event, Phase};
+use crate::context::races::{Race, Trouble};
+use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::Seen;
+use crate::traffic::Traffic;
 use crate::traffic::operator::Goal;
-use crate::world::report::{Race, Trouble};
-use crate::world::{Event, Phase, World, place_of};
-use schedule::{Direction, Fault, FaultKind, MemberOrder, Target, Then, When};
+use foreign_cluster::connect_foreign_member;
+use older_copy::OlderCopy;
+use schedule::{Direction, Fault, FaultKind, Mask, MemberOrder, Target, Then};
+
+mod data_loss;
+mod foreign_cluster;
+mod lost_log;
+mod older_copy;
+mod power_cut;
+mod process_end;
+pub mod schedule;
+pub mod shrink;
+
+/// The faults of a run, and the state of those that have begun.
+pub(crate) struct Faults {
+    schedule: Vec<Fault>,
+    /// The faults that last at present, by their index in the schedule.
+    active: BTreeMap<usize, Active>,
+    /// The older copy of a member's disk. Only one member has one at a time.
+    older_copy: Option<OlderCopy>,
+}
+
+/// Carries out faults. It borrows the parts of a run that faults change.
+pub(crate) struct FaultHandler<'a> {
+    pub faults: &'a mut Faults,
+    pub cluster: &'a mut Cluster,
+    pub traffic: &'a mut Traffic,
+    pub cx: &'a mut Context,
+}
 
 /// An active fault, with the state to restore when it ends.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Active {
+struct Active {
     /// The member that it hits.
     member: usize,
     /// The links that it cuts, as sender and receiver.
@@ -35,197 +62,188 @@ pub(crate) struct Active {
     then: Option<Then>,
 }
 
-/// The time for which clients continue after the last fault.
-const HEAL: Duration = Duration::from_secs(8);
+impl Faults {
+    pub(crate) fn new(schedule: Vec<Fault>) -> Faults {
+        Faults { schedule, active: BTreeMap::new(), older_copy: None }
+    }
 
-impl World {
-    /// The member that a target means now.
-    fn resolve(&self, target: Target) -> usize {
-        let leads = |n: &usize| {
-            let process = self.members[*n].process.as_ref()?;
-            let status = process.driver.output.status;
-            (status.role == Role::Leader).then_some((status.term, *n))
-        };
-        let leader = (0..self.members.len()).filter_map(|n| leads(&n)).max().map(|(_, n)| n);
-        let running = (0..self.members.len()).find(|n| self.members[*n].process.is_some());
-        let there = |member: usize| match self.members[member].over {
-            true => running.unwrap_or(member),
-            false => member,
-        };
-        match target {
-            Target::Member(member) => there(member),
-            Target::Leader(member) => leader.unwrap_or(there(member)),
-            Target::Follower(member) if leader == Some(there(member)) => {
-                let others = (1..self.members.len()).map(|n| (member + n) % self.members.len());
-                let mut others = others.filter(|n| self.members[*n].process.is_some());
-                others.next().unwrap_or(there(member))
+    /// Schedules the beginning of each fault that the mask does not leave out.
+    pub(crate) fn prepare(&self, mask: &Mask, cx: &mut Context) {
+        for (place, fault) in self.schedule.iter().enumerate() {
+            if !mask.0.contains(&fault.ordinal) {
+                cx.at(fault.at, Event::BeginFault(place));
             }
-            Target::Follower(member) => there(member),
         }
     }
 
+    /// The number of faults in the schedule.
+    pub(crate) fn count(&self) -> u32 {
+        self.schedule.len() as u32
+    }
+
     /// The faults that are present now.
-    fn trouble(&self) -> Trouble {
-        let mut started = self.members.iter().filter(|slot| slot.started && !slot.over);
+    fn trouble(&self, cluster: &Cluster, cx: &Context) -> Trouble {
+        let mut started = cluster.iter().filter(|slot| slot.started && !slot.over);
         Trouble {
             // A member that has its turn now has no `process` in its slot, so only `is_down` tells
             // whether it runs.
             crash: started.any(|slot| slot.is_down),
             partition: self.active.values().any(|active| !active.cuts.is_empty()),
-            pause: self.members.iter().any(|slot| slot.paused_until > self.now),
+            pause: cluster.iter().any(|slot| slot.paused_until > cx.now()),
         }
     }
 
     /// Counts an operation that may happen during a fault.
-    pub(crate) fn count_race(&mut self, race: Race) {
-        let trouble = self.trouble();
-        self.counts.races.note(race, trouble);
+    pub(crate) fn count_race(&mut self, race: Race, cluster: &Cluster, cx: &mut Context) {
+        let trouble = self.trouble(cluster, cx);
+        cx.counts.races.note(race, trouble);
     }
+}
 
+impl FaultHandler<'_> {
     pub(crate) fn begin_fault(&mut self, place: usize) {
-        if self.phase != Phase::Chaos {
+        if self.cx.phase() != Phase::Chaos {
             return;
         }
-        let fault = self.faults[place];
-        self.say(|| format!("fault {fault}"));
-        self.counts.faults += 1;
+        let fault = self.faults.schedule[place];
+        self.cx.say(|| format!("fault {fault}"));
+        self.cx.counts.faults += 1;
         let active = match fault.kind {
             FaultKind::Crash { .. } | FaultKind::PowerCut => {
                 self.begin_crash(fault);
                 return;
             }
             FaultKind::Pause { target, asking } => {
-                let member = self.resolve(target);
+                let member = resolve(target, self.cluster);
                 match asking {
-                    true => self.members[member].pause_after_read = Some(fault.lasts),
-                    false => self.pause(member, self.now.after(fault.lasts)),
+                    true => self.cluster[member].pause_after_read = Some(fault.lasts),
+                    false => self.cluster.pause(member, self.cx.now().after(fault.lasts), self.cx),
                 }
                 return;
             }
             FaultKind::Stranger { target, copy } => {
-                return self.connect_foreign_member(self.resolve(target), copy);
+                return connect_foreign_member(
+                    resolve(target, self.cluster),
+                    copy,
+                    self.cluster,
+                    self.cx,
+                );
             }
-            FaultKind::Reset { a, b } => return self.disconnect(a, b),
-            FaultKind::Sever { target } => return self.break_connections(self.resolve(target)),
+            FaultKind::Reset { a, b } => return self.cluster.disconnect(a, b, self.cx),
+            FaultKind::Sever { target } => {
+                return self.traffic.break_connections(
+                    resolve(target, self.cluster),
+                    self.cluster,
+                    self.cx,
+                );
+            }
             FaultKind::Leave { target } => {
-                return self.begin_shutdown(self.resolve(target), fault.lasts);
+                return self.cluster.begin_shutdown(
+                    resolve(target, self.cluster),
+                    fault.lasts,
+                    self.cx,
+                );
             }
             FaultKind::Members(order) => return self.give_order(order),
-            FaultKind::Wipe { target } => return self.wipe(self.resolve(target), fault.lasts),
+            FaultKind::Wipe { target } => {
+                return self.wipe(resolve(target, self.cluster), fault.lasts);
+            }
             FaultKind::ForceNew { target } => {
-                return self.force_new(self.resolve(target), fault.lasts);
+                return self.force_new(resolve(target, self.cluster), fault.lasts);
             }
             FaultKind::Flap { .. } => {
-                self.after(Duration::ZERO, Event::FaultStep { fault: place, on: true });
+                self.cx.after(Duration::ZERO, Event::FaultStep { fault: place, on: true });
                 return;
             }
             _ => self.begin_lasting(fault),
         };
-        for (from, to) in &active.cuts {
-            self.network.link(*from, *to).cut();
-        }
-        self.active.insert(place, active);
-        self.after(fault.lasts, Event::EndFault(place));
+        self.cluster.cut(&active.cuts);
+        self.faults.active.insert(place, active);
+        self.cx.after(fault.lasts, Event::EndFault(place));
         if matches!(fault.kind, FaultKind::Storm | FaultKind::OlderCopy { .. }) {
-            self.after(
-                self.swarm.limits.election_timeout,
+            self.cx.after(
+                self.cx.config.limits.election_timeout,
                 Event::FaultStep { fault: place, on: true },
             );
-        }
-    }
-
-    fn begin_crash(&mut self, fault: Fault) {
-        let FaultKind::Crash { target, power, when, again } = fault.kind else {
-            for member in 0..self.members.len() {
-                self.crash(member, true, fault.lasts);
-            }
-            return;
-        };
-        let member = self.resolve(target);
-        self.members[member].power_failures_left = again;
-        match when {
-            When::Now => self.crash(member, power, fault.lasts),
-            When::Writing | When::Receiving => {
-                let receiving = when == When::Receiving;
-                self.members[member].planned_crash =
-                    Some(PlannedCrash { power, lasts: fault.lasts, receiving });
-            }
         }
     }
 
     /// Gives the operator a new goal.
     fn give_order(&mut self, order: MemberOrder) {
         let goal = match order {
-            MemberOrder::Replace(target) => Goal::Replace(self.resolve(target)),
-            MemberOrder::Remove(target) => Goal::Remove(self.resolve(target)),
-            MemberOrder::Move(target) => Goal::Move(self.resolve(target)),
+            MemberOrder::Replace(target) => Goal::Replace(resolve(target, self.cluster)),
+            MemberOrder::Remove(target) => Goal::Remove(resolve(target, self.cluster)),
+            MemberOrder::Move(target) => Goal::Move(resolve(target, self.cluster)),
             MemberOrder::Grow => Goal::Grow,
             MemberOrder::Return => Goal::Return,
         };
-        self.operator.goals.push_back(goal);
+        self.traffic.operator().add_goal(goal);
     }
 
     fn begin_lasting(&mut self, fault: Fault) -> Active {
         match fault.kind {
             FaultKind::Isolate { target, direction } => {
-                let member = self.resolve(target);
-                Active { member, cuts: self.links_around(member, direction), ..Active::default() }
+                let member = resolve(target, self.cluster);
+                Active {
+                    member,
+                    cuts: links_around(member, direction, self.cluster),
+                    ..Active::default()
+                }
             }
             FaultKind::Split { side } => {
                 let inside = |n: usize| side & (1 << n) != 0;
-                let all = 0..self.members.len();
+                let all = 0..self.cluster.len();
                 let pairs = all.clone().flat_map(|a| all.clone().map(move |b| (a, b)));
                 let cuts = pairs.filter(|(a, b)| inside(*a) != inside(*b)).collect();
                 Active { cuts, ..Active::default() }
             }
             FaultKind::SlowDisk { target, factor } => {
-                let member = self.resolve(target);
-                self.members[member].disk.set_slowdown(factor);
+                let member = resolve(target, self.cluster);
+                self.cluster[member].disk.set_slowdown(factor);
                 Active { member, disk: true, ..Active::default() }
             }
             FaultKind::FullDisk { target } => {
-                let member = self.resolve(target);
-                let slot = &mut self.members[member];
+                let member = resolve(target, self.cluster);
+                let slot = &mut self.cluster[member];
                 slot.disk.set_capacity(slot.disk.used());
                 slot.full = true;
-                self.see(&Seen::Full { member });
+                self.cx.see(&Seen::Full { member });
                 Active { member, disk: true, ..Active::default() }
             }
             FaultKind::Drift { target, rate } => {
-                let member = self.resolve(target);
-                self.set_rate(member, rate);
+                let member = resolve(target, self.cluster);
+                self.cluster.set_rate(member, rate, self.cx);
                 Active { member, clock: true, ..Active::default() }
             }
             FaultKind::StaleLeader { rate, pause, repeats } => {
-                let member = self.resolve(Target::Leader(0));
-                self.set_rate(member, rate);
-                self.pause(member, self.now.after(pause));
+                let member = resolve(Target::Leader(0), self.cluster);
+                self.cluster.set_rate(member, rate, self.cx);
+                self.cluster.pause(member, self.cx.now().after(pause), self.cx);
                 if repeats {
-                    self.repeat_reads(member, fault.lasts);
+                    self.cluster.repeat_reads(member, fault.lasts, self.cx);
                 }
                 // Half of the clients send their next requests to this member.
-                for client in self.clients.iter_mut().step_by(2) {
-                    client.member = member;
-                }
-                let cuts = self.links_around(member, Direction::Both);
+                self.traffic.redirect_every_second_client(member);
+                let cuts = links_around(member, Direction::Both, self.cluster);
                 Active { member, cuts, clock: true, ..Active::default() }
             }
             FaultKind::Storm => {
-                let member = self.resolve(Target::Leader(0));
-                let cuts = self.links_around(member, Direction::Both);
+                let member = resolve(Target::Leader(0), self.cluster);
+                let cuts = links_around(member, Direction::Both, self.cluster);
                 Active { member, cuts, ..Active::default() }
             }
             FaultKind::OlderCopy { target, .. } => {
-                let member = self.resolve(target);
-                let cuts = self.links_around(member, Direction::Both);
+                let member = resolve(target, self.cluster);
+                let cuts = links_around(member, Direction::Both, self.cluster);
                 Active { member, cuts, ..Active::default() }
             }
             FaultKind::LeftBehind { target, both, then } => {
-                let member = self.resolve(target);
-                let mut cuts = self.links_around(member, Direction::Both);
+                let member = resolve(target, self.cluster);
+                let mut cuts = links_around(member, Direction::Both, self.cluster);
                 if both {
-                    let other = self.resolve(Target::Follower((member + 1) % self.members.len()));
-                    cuts.extend(self.links_around(other, Direction::Both));
+                    let other =
+                        resolve(Target::Follower((member + 1) % self.cluster.len()), self.cluster);
+                    cuts.extend(links_around(other, Direction::Both, self.cluster));
                     cuts.sort_unstable();
                     cuts.dedup();
                 }
@@ -235,51 +253,30 @@ impl World {
         }
     }
 
-    /// The links between a member and all others.
-    pub(crate) fn links_around(&self, member: usize, direction: Direction) -> Vec<(usize, usize)> {
-        let peers = (0..self.members.len()).filter(|peer| *peer != member);
-        peers
-            .flat_map(|peer| match direction {
-                Direction::Both => vec![(member, peer), (peer, member)],
-                Direction::In => vec![(peer, member)],
-                Direction::Out => vec![(member, peer)],
-            })
-            .collect()
-    }
-
-    fn set_rate(&mut self, member: usize, rate: u64) {
-        let now = self.now;
-        self.members[member].clock.set_rate(now, rate);
-        // The timers were set for the old rate, so the member needs a turn soon.
-        self.wake_soon(member);
-    }
-
     pub(crate) fn end_fault(&mut self, place: usize) {
-        let Some(active) = self.active.remove(&place) else { return };
-        let fault = self.faults[place];
-        self.say(|| format!("end of fault {fault}"));
-        for (from, to) in &active.cuts {
-            self.network.link(*from, *to).mend();
-        }
+        let Some(active) = self.faults.active.remove(&place) else { return };
+        let fault = self.faults.schedule[place];
+        self.cx.say(|| format!("end of fault {fault}"));
+        self.cluster.mend(&active.cuts);
         // A long cut ends connections. A short one only delays messages.
         if fault.lasts > Duration::from_secs(2) {
             for (from, to) in &active.cuts {
-                self.disconnect(*from, *to);
+                self.cluster.disconnect(*from, *to, self.cx);
             }
         }
         let member = active.member;
         if active.disk {
-            let capacity = self.swarm.storage.capacity;
-            let slot = &mut self.members[member];
+            let capacity = self.cx.config.storage.capacity;
+            let slot = &mut self.cluster[member];
             slot.disk.set_slowdown(1);
             slot.disk.set_capacity(capacity);
             slot.full = false;
         }
         if active.clock {
-            let rate = self.members[member].rate;
-            self.set_rate(member, rate);
+            let rate = self.cluster[member].rate;
+            self.cluster.set_rate(member, rate, self.cx);
         }
-        if self.phase != Phase::Chaos {
+        if self.cx.phase() != Phase::Chaos {
             return;
         }
         if let FaultKind::OlderCopy { early, .. } = fault.kind {
@@ -288,30 +285,28 @@ impl World {
         match active.then {
             Some(Then::Crash) => {
                 let lasts = Duration::from_millis(200);
-                self.members[member].planned_crash =
+                self.cluster[member].planned_crash =
                     Some(PlannedCrash { power: true, lasts, receiving: true });
             }
-            Some(Then::Stall) => self.members[member].stalls = Some(place),
+            Some(Then::Stall) => self.cluster[member].stalls = Some(place),
             Some(Then::Nothing) | None => {}
         }
     }
 
     /// A member that installs a snapshot is cut off, and its disk becomes slow.
     pub(crate) fn stall(&mut self, member: usize, place: usize) {
-        self.say(|| format!("m{member} installs a snapshot, and is cut off"));
-        let cuts = self.links_around(member, Direction::Both);
-        for (from, to) in &cuts {
-            self.network.link(*from, *to).cut();
-        }
-        self.members[member].disk.set_slowdown(300);
-        self.active.insert(place, Active { member, cuts, disk: true, ..Active::default() });
-        self.after(self.swarm.limits.election_timeout * 4, Event::EndFault(place));
+        self.cx.say(|| format!("m{member} installs a snapshot, and is cut off"));
+        let cuts = links_around(member, Direction::Both, self.cluster);
+        self.cluster.cut(&cuts);
+        self.cluster[member].disk.set_slowdown(300);
+        self.faults.active.insert(place, Active { member, cuts, disk: true, ..Active::default() });
+        self.cx.after(self.cx.config.limits.election_timeout * 4, Event::EndFault(place));
     }
 
     /// The next step of a fault with several steps. `Flap` cuts off a member and reconnects it, at
     /// intervals of about an election timeout.
     pub(crate) fn step_fault(&mut self, place: usize, on: bool) {
-        let fault = self.faults[place];
+        let fault = self.faults.schedule[place];
         let target = match fault.kind {
             FaultKind::Flap { target } => target,
             FaultKind::OlderCopy { .. } if on => return self.copy(place),
@@ -321,80 +316,45 @@ impl World {
         if !on {
             self.end_fault(place);
         }
-        let over = self.now >= fault.at.after(fault.lasts) || self.phase != Phase::Chaos;
+        let over = self.cx.now() >= fault.at.after(fault.lasts) || self.cx.phase() != Phase::Chaos;
         if over {
             return self.end_fault(place);
         }
         if on {
-            let member = self.resolve(target);
-            let cuts = self.links_around(member, Direction::Both);
-            for (from, to) in &cuts {
-                self.network.link(*from, *to).cut();
-            }
-            self.active.insert(place, Active { member, cuts, ..Active::default() });
+            let member = resolve(target, self.cluster);
+            let cuts = links_around(member, Direction::Both, self.cluster);
+            self.cluster.cut(&cuts);
+            self.faults.active.insert(place, Active { member, cuts, ..Active::default() });
         }
-        let timeout = self.swarm.limits.election_timeout.as_millis() as u64;
-        let delay = Duration::from_millis(self.chance.between(timeout / 2, timeout * 3 / 2));
-        self.after(delay, Event::FaultStep { fault: place, on: !on });
+        let timeout = self.cx.config.limits.election_timeout.as_millis() as u64;
+        let delay = Duration::from_millis(self.cx.chance.between(timeout / 2, timeout * 3 / 2));
+        self.cx.after(delay, Event::FaultStep { fault: place, on: !on });
     }
 
     /// Reconnects a member that was cut off, and copies its disk while it restarts.
     fn copy(&mut self, place: usize) {
-        let Some(active) = self.active.get_mut(&place) else { return };
+        let Some(active) = self.faults.active.get_mut(&place) else { return };
         let (member, cuts) = (active.member, std::mem::take(&mut active.cuts));
-        self.mend(&cuts);
+        self.cluster.mend(&cuts);
         self.copy_disk(member);
     }
 
-    pub(crate) fn cut(&mut self, links: &[(usize, usize)]) {
-        for (from, to) in links {
-            self.network.link(*from, *to).cut();
-        }
-    }
-
-    pub(crate) fn mend(&mut self, links: &[(usize, usize)]) {
-        for (from, to) in links {
-            self.network.link(*from, *to).mend();
-        }
-    }
-
-    /// One of the members that elect a leader loses its power for a moment.
-    fn cut_power_of_voter(&mut self, place: usize) {
-        let Some(active) = self.active.get(&place).filter(|_| self.phase == Phase::Chaos) else {
-            return;
-        };
-        let others: Vec<usize> = (0..self.members.len()).filter(|n| *n != active.member).collect();
-        let struck = others[self.chance.below(others.len() as u64) as usize];
-        let lasts = Duration::from_millis(self.chance.between(1, 40));
-        if self.chance.chance(50) {
-            // It crashes during its next write, which probably saves a vote.
-            let planned_crash = PlannedCrash { power: true, lasts, receiving: false };
-            self.members[struck].planned_crash = Some(planned_crash);
-        } else {
-            self.crash(struck, true, lasts);
-        }
-        let timeout = self.swarm.limits.election_timeout.as_millis() as u64;
-        let delay = Duration::from_millis(self.chance.between(20, timeout / 2));
-        self.after(delay, Event::FaultStep { fault: place, on: true });
-    }
-
-    /// Ends all faults, and restarts all members that can return.
-    pub(crate) fn heal(&mut self) {
-        self.say(|| "heal".to_string());
-        for place in self.active.keys().copied().collect::<Vec<_>>() {
+    /// Ends all active faults.
+    pub(crate) fn end_all(&mut self) {
+        for place in self.faults.active.keys().copied().collect::<Vec<_>>() {
             self.end_fault(place);
         }
-        self.network.set_quality(&Quality::calm());
-        for link in &mut self.client_links {
-            link.set_quality(Quality::calm());
-        }
-        self.calm_connections();
-        let new: Vec<usize> = self.model.members().keys().filter_map(|id| place_of(*id)).collect();
+    }
+
+    /// Cancels the faults that wait for their moment, and starts all members that can return.
+    pub(crate) fn restore_members(&mut self) {
+        let new: Vec<usize> =
+            self.cx.model().members().keys().filter_map(|id| place_of(*id)).collect();
         for place in new {
-            self.start_spare(place);
+            self.cluster.start_spare(place, self.cx);
         }
-        for member in 0..self.members.len() {
-            let slot = &mut self.members[member];
+        for member in 0..self.cluster.len() {
+            let slot = &mut self.cluster[member];
             slot.planned_crash = None;
             slot.stalls = None;
             slot.pause_after_read = None;
@@ -406,13 +366,60 @@ impl World {
             if slot.process.as_deref().is_some_and(Process::is_stopping) {
                 self.crash(member, false, Duration::from_millis(20));
             } else if slot.process.is_none() {
-                self.schedule_boot(member, Duration::from_millis(20));
+                self.cluster.schedule_boot(member, Duration::from_millis(20), self.cx);
             } else {
-                self.wake_soon(member);
+                self.cluster.wake_soon(member, self.cx);
             }
         }
-        self.liveness.healed(self.now);
-        self.after(Duration::from_millis(50), Event::Probe);
-        self.after(HEAL, Event::Phase(Phase::Settle));
     }
+}
+
+/// The member that a target means now.
+fn resolve(target: Target, cluster: &Cluster) -> usize {
+    let leads = |n: &usize| {
+        let process = cluster[*n].process.as_ref()?;
+        let status = process.driver.output.status;
+        (status.role == Role::Leader).then_some((status.term, *n))
+    };
+    let leader = (0..cluster.len()).filter_map(|n| leads(&n)).max().map(|(_, n)| n);
+    let running = (0..cluster.len()).find(|n| cluster[*n].process.is_some());
+    let there = |member: usize| match cluster[member].over {
+        true => running.unwrap_or(member),
+        false => member,
+    };
+    match target {
+        Target::Member(member) => there(member),
+        Target::Leader(member) => leader.unwrap_or(there(member)),
+        Target::Follower(member) if leader == Some(there(member)) => {
+            let others = (1..cluster.len()).map(|n| (member + n) % cluster.len());
+            let mut others = others.filter(|n| cluster[*n].process.is_some());
+            others.next().unwrap_or(there(member))
+        }
+        Target::Follower(member) => there(member),
+    }
+}
+
+/// The links between a member and all others.
+pub(crate) fn links_around(
+    member: usize,
+    direction: Direction,
+    cluster: &Cluster,
+) -> Vec<(usize, usize)> {
+    let peers = (0..cluster.len()).filter(|peer| *peer != member);
+    peers
+        .flat_map(|peer| match direction {
+            Direction::Both => vec![(member, peer), (peer, member)],
+            Direction::In => vec![(peer, member)],
+            Direction::Out => vec![(member, peer)],
+        })
+        .collect()
+}
+
+/// The lowest rate of any clock, including clocks that a fault changes.
+pub(crate) fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
+    let of_faults = faults.iter().filter_map(|fault| match fault.kind {
+        FaultKind::Drift { rate, .. } | FaultKind::StaleLeader { rate, .. } => Some(rate),
+        _ => None,
+    });
+    swarm.rates.iter().copied().chain(of_faults).fold(RATE_TRUE, u64::min)
 }

@@ -147,6 +147,7 @@ mod state_comparison;
 mod storage;
 #[cfg(test)]
 mod trial;
+pub(crate) mod verifier;
 mod watch;
 
 pub use state_comparison::equals_model;

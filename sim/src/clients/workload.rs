@@ -19,9 +19,8 @@ use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
 
-use crate::config::{RngPurpose, SeedConfig, WorkMix};
+use crate::config::{RngPurpose, SeedConfig, WorkMix, member_id};
 use crate::hardware::clock::Moment;
-use crate::world::member_id;
 
 pub mod hostile;
 pub mod kv;

@@ -23,19 +23,19 @@ use holdfast_core::id::{Index, Term};
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_member::driver::DriverInput;
+use holdfast_member::driver::{Driver, DriverInput};
 use holdfast_member::edge::Edge;
 use holdfast_member::router::{
     Mailbox, MailboxAccess, MailboxBounds, MailboxContent, Router, SharedMailbox, least_loaded,
 };
 use holdfast_storage::disk::FileName;
 
+use super::Cluster;
 use super::endpoint::Endpoint;
-use super::member::{OWN_CALL, Process, panic_message};
-use crate::clients::history::OpId;
-use crate::hardware::clock::Moment;
-use crate::laws::Seen;
-use crate::world::World;
+use super::member::{Slot, panic_message};
+use crate::context::Context;
+use crate::hardware::clock::{Clock, Moment};
+use crate::laws::{Requests, Seen};
 
 /// The percentage of turns that are interleaved with the steps of other threads.
 const INTERLEAVED: u64 = 20;
@@ -142,6 +142,19 @@ pub(crate) struct Further {
 }
 
 impl Further {
+    /// Takes the driver's results from the mailbox, and the new requests of the edge's clients.
+    fn begin_turn(&mut self, now: Instant, requests: &mut Requests) {
+        self.endpoint.with_edge(|edge| self.mailbox.take_up(now, edge));
+        self.endpoint.collect(now, &mut self.offered, requests);
+    }
+
+    /// Decides when the edge needs its next turn.
+    fn end_turn(&mut self, clock: &Clock, now: Moment) {
+        self.resting = Some(self.endpoint.with_edge(|edge| edge.is_attentive()));
+        self.is_busy = self.endpoint.is_woken() || !self.offered.is_empty();
+        self.due = clock.when(self.endpoint.deadline()).max(now.after(TURN));
+    }
+
     /// Does the last step of the edge's turn, if that is still to do.
     fn rest(&mut self) {
         if let Some(attentive) = self.resting.take() {
@@ -188,7 +201,7 @@ impl Edges {
     }
 
     /// Decides whether the other edges run between the router's steps, until
-    /// [`World::end_routing`].
+    /// [`Edges::end_routing`].
     pub(crate) fn begin_routing(&mut self, now: Instant) {
         if !self.further.is_empty() && self.rng.chance(INTERLEAVED) {
             let (further, rng) = (std::mem::take(&mut self.further), Rng::new(self.rng.next()));
@@ -244,114 +257,96 @@ impl Edges {
         };
         self.further.iter().map(due).min().unwrap_or(Moment::NEVER)
     }
+
+    /// Ends the router's work, and shows the checkers what the edges would have served meanwhile.
+    pub(crate) fn end_routing(&mut self, member: usize, cx: &mut Context) {
+        let Some(Interleaving { further, mut looks, .. }) = self.interleaving.take() else {
+            return;
+        };
+        self.further = further;
+        if !looks.is_empty() {
+            looks.push(self.first.with_edge(|edge| Look::at(0, edge)));
+        }
+        for Look { edge, applied, term } in looks {
+            cx.see(&Seen::EdgeLooked { member, edge, applied, term });
+        }
+    }
+
+    /// Runs the turns of the other edges that are due. `deliver` sends the answers of an edge.
+    pub(crate) fn run_further(
+        &mut self,
+        slot: &mut Slot,
+        now: Instant,
+        cx: &mut Context,
+        deliver: &mut dyn FnMut(&Slot, &mut Endpoint, &mut Context),
+    ) {
+        for (place, further) in self.further.iter_mut().enumerate() {
+            further.rest();
+            if further.mailbox.rung.take() | std::mem::take(&mut further.is_busy) {
+                let due = cx.now().after(Duration::from_nanos(slot.edge_delay(&cx.config)));
+                further.due = further.due.min(due);
+            }
+            if further.due > cx.now() {
+                continue;
+            }
+            let ran = catch_unwind(AssertUnwindSafe(|| {
+                further.begin_turn(now, cx.verifier.requests_mut());
+                deliver(slot, &mut further.endpoint, cx);
+                further.end_turn(&slot.clock, cx.now());
+            }));
+            if let Err(panic) = ran {
+                let (edge, member, what) = (place + 1, slot.number, panic_message(&*panic));
+                cx.broke("P0", format!("edge {edge} of member {member} panics: {what}"));
+            }
+            // Otherwise the driver has its next turn first.
+            if !self.rng.chance(INTERLEAVED) {
+                further.rest();
+            }
+            if std::mem::take(&mut further.is_busy) {
+                further.due = cx.now().after(TURN);
+            }
+        }
+    }
+
+    /// After a new checkpoint, shows the checkers which files the other edges keep, and when they
+    /// will run next.
+    pub(crate) fn show_files(&mut self, member: usize, driver: &Driver, cx: &mut Context) {
+        if !std::mem::take(&mut self.has_checkpoint) {
+            return;
+        }
+        let newest = driver.engine().snapshot();
+        let used: Vec<FileName> = newest.value_files().cloned().collect();
+        for (place, Further { endpoint, due, .. }) in self.further.iter_mut().enumerate() {
+            let kept: Vec<FileName> =
+                endpoint.with_edge(|edge| edge.snapshot().value_files().cloned().collect());
+            let (edge, until) = (place + 1, *due);
+            cx.see(&Seen::EdgeWaits { member, edge, until, kept: &kept, used: &used });
+        }
+    }
 }
 
-impl World {
+impl Cluster {
     /// Schedules a turn for an edge that has received something.
-    pub(crate) fn wake_edge(&mut self, member: usize, place: usize) {
+    pub(crate) fn wake_edge(&mut self, member: usize, place: usize, cx: &mut Context) {
         if place == 0 {
-            return self.wake_soon(member);
+            return self.wake_soon(member, cx);
         }
-        let delay = Duration::from_nanos(5_000 + self.edge_delay(member));
-        let due = self.now.after(delay);
+        let delay = Duration::from_nanos(5_000 + self.members[member].edge_delay(&cx.config));
+        let due = cx.now().after(delay);
         if let Some(process) = &mut self.members[member].process {
             let further = &mut process.edges.further[place - 1];
             further.due = further.due.min(due);
             let due = further.due;
-            self.wake(member, due);
+            self.wake(member, due, cx);
         }
     }
 
-    /// Draws the delay, in nanoseconds, until a woken thread runs.
-    fn edge_delay(&mut self, member: usize) -> u64 {
-        let longest = self.swarm.edge_delay.as_nanos() as u64;
-        let rng = &mut self.members[member].rng;
-        if rng.chance(20) { rng.below(longest + 1) } else { rng.below(60_000) }
-    }
-
-    /// Ends the router's work, and shows the checkers what the edges would have served meanwhile.
-    pub(crate) fn end_routing(&mut self, member: usize, edges: &mut Edges) {
-        let Some(Interleaving { further, mut looks, .. }) = edges.interleaving.take() else {
-            return;
-        };
-        edges.further = further;
-        if !looks.is_empty() {
-            looks.push(edges.first.with_edge(|edge| Look::at(0, edge)));
-        }
-        for Look { edge, applied, term } in looks {
-            self.see(&Seen::EdgeLooked { member, edge, applied, term });
-        }
-    }
-
-    /// Runs the turns of the other edges that are due.
-    pub(crate) fn run_edges(&mut self, member: usize, process: &mut Process, now: Instant) {
-        let Edges { further, rng, .. } = &mut process.edges;
-        for (place, further) in further.iter_mut().enumerate() {
-            further.rest();
-            if further.mailbox.rung.take() | std::mem::take(&mut further.is_busy) {
-                let due = self.now.after(Duration::from_nanos(self.edge_delay(member)));
-                further.due = further.due.min(due);
-            }
-            if further.due > self.now {
-                continue;
-            }
-            let ran = catch_unwind(AssertUnwindSafe(|| self.run_edge(member, further, now)));
-            if let Err(panic) = ran {
-                let what = panic_message(&*panic);
-                self.broke("P0", format!("edge {} of member {member} panics: {what}", place + 1));
-            }
-            // Otherwise the driver has its next turn first.
-            if !rng.chance(INTERLEAVED) {
-                further.rest();
-            }
-            if std::mem::take(&mut further.is_busy) {
-                further.due = self.now.after(TURN);
-            }
-        }
-        if std::mem::take(&mut process.edges.has_checkpoint) {
-            self.show_files(member, process);
-        }
-    }
-
-    fn run_edge(&mut self, member: usize, further: &mut Further, now: Instant) {
-        let Further { endpoint, mailbox, offered, .. } = further;
-        endpoint.with_edge(|edge| mailbox.take_up(now, edge));
-        endpoint.collect(now, offered, &mut self.requests);
-        self.deliver(member, endpoint, now);
-        further.resting = Some(endpoint.with_edge(|edge| edge.is_attentive()));
-        further.is_busy = endpoint.is_woken() || !offered.is_empty();
-        further.due =
-            self.members[member].clock.when(endpoint.deadline()).max(self.now.after(TURN));
-    }
-
-    /// Shows the checkers which files the other edges keep, and when they will run next.
-    fn show_files(&mut self, member: usize, process: &mut Process) {
-        let newest = process.driver.engine().snapshot();
-        let used: Vec<FileName> = newest.value_files().cloned().collect();
-        for (place, Further { endpoint, due, .. }) in process.edges.further.iter_mut().enumerate() {
-            let kept: Vec<FileName> =
-                endpoint.with_edge(|edge| edge.snapshot().value_files().cloned().collect());
-            let (edge, until) = (place + 1, *due);
-            self.see(&Seen::EdgeWaits { member, edge, until, kept: &kept, used: &used });
-        }
-    }
-
-    /// Sends the answers of an edge.
-    pub(crate) fn deliver(&mut self, member: usize, endpoint: &mut Endpoint, now: Instant) {
-        match endpoint {
-            Endpoint::Direct(direct) => {
-                let mut answers = Vec::new();
-                direct.edge.take_answers(now, &mut answers);
-                for (call, answered) in answers {
-                    if call != OWN_CALL {
-                        let op = OpId(call.0 as usize);
-                        self.show_compaction(op, &answered, direct.edge.snapshot());
-                        self.send_answer(member, op, answered);
-                    }
-                }
-                self.serve_watches(member, direct, now);
-            }
-            Endpoint::Grpc(server) => server.deliver(now),
+    /// Schedules turns for the edges that have woken tasks.
+    pub(crate) fn wake_ready_edges(&mut self, member: usize, cx: &mut Context) {
+        let Some(process) = &self.members[member].process else { return };
+        let woken = process.edges.endpoints().filter(|(_, endpoint)| endpoint.is_woken());
+        for place in woken.map(|(place, _)| place).collect::<Vec<_>>() {
+            self.wake_edge(member, place, cx);
         }
     }
 }

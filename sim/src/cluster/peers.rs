@@ -9,31 +9,25 @@ use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
-use holdfast_net::peer::frame::FrameReader;
 
-use super::member::PlannedCrash;
-use crate::hardware::clock::Moment;
+use super::Cluster;
+use super::member::{PlannedCrash, Slot};
+use crate::config::{member_id, place_of};
+use crate::context::Context;
+use crate::context::event::{Event, decode};
 use crate::laws::Seen;
-use crate::world::report::Race;
-use crate::world::{Event, World, member_id, place_of};
 
 /// The interval at which two unconnected members try to connect.
 const REDIAL: Duration = Duration::from_millis(150);
 
-/// The largest frame that a member accepts.
-const FRAME_MAX: usize = 64 << 20;
-
-impl World {
+impl Cluster {
     /// Two members try to connect. The next try is scheduled, whether this one succeeds or not.
-    pub(crate) fn dial(&mut self, a: usize, b: usize) {
-        let jitter = Duration::from_micros(self.chance.below(100_000));
-        self.after(REDIAL + jitter, Event::Dial { a, b });
-        let up = |world: &World, n: usize| {
-            let slot = &world.members[n];
-            slot.process.is_some() && slot.paused_until <= world.now
-        };
-        let possible = up(self, a) && up(self, b) && !self.network.is_cut(a, b);
-        if self.network.connection(a, b).up || !possible || !self.shake_hands(a, b) {
+    pub(crate) fn dial(&mut self, a: usize, b: usize, cx: &mut Context) {
+        let jitter = Duration::from_micros(cx.chance.below(100_000));
+        cx.after(REDIAL + jitter, Event::Dial { a, b });
+        let up = |slot: &Slot| slot.process.is_some() && slot.paused_until <= cx.now();
+        let possible = up(&self.members[a]) && up(&self.members[b]) && !self.network.is_cut(a, b);
+        if self.network.connection(a, b).up || !possible || !self.shake_hands(a, b, cx) {
             return;
         }
         let connection = self.network.set_connection(a, b, true).number;
@@ -42,15 +36,15 @@ impl World {
             let mut hello = process.driver.hello();
             // One start in 16 claims to be an older release, so the others write older formats.
             hello.reads_changes = hello.incarnation.0 % 16 != 1;
-            let [arrival, _] = self.network.link(peer, at).send(self.now, 64);
-            let when = arrival.unwrap_or(self.now.after(Duration::from_millis(3)));
-            self.at(when, Event::Greet { at, peer, connection, hello });
+            let [arrival, _] = self.network.link(peer, at).send(cx.now(), 64);
+            let when = arrival.unwrap_or(cx.now().after(Duration::from_millis(3)));
+            cx.at(when, Event::Greet { at, peer, connection, hello });
         }
     }
 
     /// Two running members introduce themselves, as in the shipped handshake. Returns whether both
     /// accept. A member that refuses the other tells it the reason.
-    fn shake_hands(&mut self, a: usize, b: usize) -> bool {
+    fn shake_hands(&mut self, a: usize, b: usize, cx: &mut Context) -> bool {
         let [of_a, of_b] = [a, b].map(|member| {
             let slot = &self.members[member];
             let birth = slot.process.as_ref().expect("it is up").driver.engine().birth();
@@ -62,33 +56,39 @@ impl World {
         });
         let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, introduction)| {
             let why = self.members[at].admission.objection(&introduction);
-            self.hand_over(at, DriverInput::Met(introduction));
+            self.hand_over(at, DriverInput::Met(introduction), cx);
             why.map(|why| (at, peer, why))
         });
         for (at, peer, why) in refusals.into_iter().flatten() {
             if why != PeerRefusal::Unknown {
                 self.members[peer].admission.refused_by(member_id(at));
-                self.hand_over(peer, DriverInput::Refused { peer: member_id(at), why });
+                self.hand_over(peer, DriverInput::Refused { peer: member_id(at), why }, cx);
             }
         }
         refusals == [None, None]
     }
 
-    fn hand_over(&mut self, member: usize, input: DriverInput) {
+    pub(super) fn hand_over(&mut self, member: usize, input: DriverInput, cx: &mut Context) {
         self.members[member].process.as_mut().expect("it is up").inbox.push(input);
-        self.wake_soon(member);
+        self.wake_soon(member, cx);
     }
 
     /// After a membership change, a member closes its connections to removed members.
-    pub(crate) fn disconnect_removed(&mut self, member: usize) {
+    pub(crate) fn disconnect_removed(&mut self, member: usize, cx: &mut Context) {
         for peer in (0..self.members.len()).filter(|peer| *peer != member) {
             if self.members[member].admission.membership().removed.contains(&member_id(peer)) {
-                self.disconnect(member, peer);
+                self.disconnect(member, peer, cx);
             }
         }
     }
 
-    pub(crate) fn greet(&mut self, at: usize, peer: usize, connection: u64, hello: PeerHello) {
+    pub(crate) fn greet(
+        &mut self,
+        (at, peer): (usize, usize),
+        connection: u64,
+        hello: PeerHello,
+        cx: &mut Context,
+    ) {
         if self.network.connection(at, peer).number != connection {
             return;
         }
@@ -96,10 +96,10 @@ impl World {
         let Some(process) = &mut slot.process else { return };
         slot.greeted.insert(peer, connection);
         process.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
-        self.wake_soon(at);
+        self.wake_soon(at, cx);
     }
 
-    pub(crate) fn broken(&mut self, at: usize, peer: usize, connection: u64) {
+    pub(crate) fn broken(&mut self, at: usize, peer: usize, connection: u64, cx: &mut Context) {
         if self.network.connection(at, peer).number != connection {
             return;
         }
@@ -107,25 +107,25 @@ impl World {
         slot.greeted.remove(&peer);
         let Some(process) = &mut slot.process else { return };
         process.inbox.push(DriverInput::Disconnected { peer: member_id(peer) });
-        self.wake_soon(at);
-        let delay = Duration::from_micros(100 + self.chance.below(5_000));
-        self.after(delay, Event::DialLost { at, peer });
+        self.wake_soon(at, cx);
+        let delay = Duration::from_micros(100 + cx.chance.below(5_000));
+        cx.after(delay, Event::DialLost { at, peer });
     }
 
     /// A member that has lost a connection dials again. If only the process of the peer has ended,
     /// its machine refuses the connection. Sometimes a healthy peer is refused, too, as by a proxy.
-    pub(crate) fn dial_lost(&mut self, at: usize, peer: usize) {
+    pub(crate) fn dial_lost(&mut self, at: usize, peer: usize, cx: &mut Context) {
         let slot = &self.members[peer];
         let has_ended = slot.process.is_none() && slot.has_power && !self.network.is_cut(at, peer);
-        let is_refused = has_ended || self.chance.below(20) == 0;
+        let is_refused = has_ended || cx.chance.below(20) == 0;
         if let Some(process) = self.members[at].process.as_mut().filter(|_| is_refused) {
             process.inbox.push(DriverInput::Ended { peer: member_id(peer) });
-            self.wake_soon(at);
+            self.wake_soon(at, cx);
         }
     }
 
     /// Breaks a connection. Its ends notice that at different times.
-    pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
+    pub(crate) fn disconnect(&mut self, a: usize, b: usize, cx: &mut Context) {
         if !self.network.connection(a, b).up {
             return;
         }
@@ -134,59 +134,71 @@ impl World {
             // Nobody closes the connections of a machine without power. The other end notices its
             // silence.
             let most = if self.members[peer].has_power { 50_000 } else { 5_000_000 };
-            let delay = Duration::from_micros(500 + self.chance.below(most));
-            self.after(delay, Event::Broken { at, peer, connection });
+            let delay = Duration::from_micros(500 + cx.chance.below(most));
+            cx.after(delay, Event::Broken { at, peer, connection });
         }
     }
 
-    pub(crate) fn disconnect_all(&mut self, member: usize) {
+    pub(crate) fn disconnect_all(&mut self, member: usize, cx: &mut Context) {
         for peer in (0..self.members.len()).filter(|peer| *peer != member) {
-            self.disconnect(member, peer);
+            self.disconnect(member, peer, cx);
         }
     }
 
-    /// A member sends a message.
-    pub(crate) fn send(&mut self, from: usize, to: MemberId, message: &Message) {
-        self.see(&Seen::Said { member: from, to, message });
+    /// A member sends a message. Returns whether a connection has taken it.
+    pub(crate) fn send(
+        &mut self,
+        from: usize,
+        to: MemberId,
+        message: &Message,
+        cx: &mut Context,
+    ) -> bool {
+        cx.see(&Seen::Said { member: from, to, message });
         if asks_for_a_read(message)
             && let Some(lasts) = self.members[from].pause_after_read.take()
         {
-            self.pause(from, self.now.after(lasts));
+            self.pause(from, cx.now().after(lasts), cx);
         }
         let Some(place) = place_of(to).filter(|place| *place < self.members.len()) else {
-            return self.broke("P2", format!("member {from} sends to {to}, which does not exist"));
+            cx.broke("P2", format!("member {from} sends to {to}, which does not exist"));
+            return false;
         };
         let connection = self.network.connection(from, place);
         if !connection.up {
-            return;
+            return false;
         }
         let mut frame = BytesMut::new();
         codec::encode_frame(message, &mut frame);
         let frame = frame.freeze();
-        self.counts.messages += 1;
-        if matches!(message, Message::Raft(raft) if raft.kind == RaftKind::TimeoutNow) {
-            self.count_race(Race::Transfer);
-        }
+        cx.counts.messages += 1;
+
         // A real connection never duplicates a message, and nobody sends a forwarded proposal
         // again. A second copy would be a second request. Raft must tolerate copies of all other
         // messages.
         let once = matches!(message, Message::Raft(raft) if raft.kind == RaftKind::Propose);
-        let [first, again] = self.network.link(from, place).send(self.now, frame.len());
+        let [first, again] = self.network.link(from, place).send(cx.now(), frame.len());
         for when in [first, again.filter(|_| !once)].into_iter().flatten() {
             let (connection, frame) = (connection.number, frame.clone());
-            self.at(when, Event::Arrive { from, to: place, connection, frame });
+            cx.at(when, Event::Arrive { from, to: place, connection, frame });
         }
+        true
     }
 
     /// A message arrives. The member accepts it if it has received a greeting on the same
     /// connection.
-    pub(crate) fn arrive(&mut self, from: usize, to: usize, connection: u64, frame: &Bytes) {
+    pub(crate) fn arrive(
+        &mut self,
+        (from, to): (usize, usize),
+        connection: u64,
+        frame: &Bytes,
+        cx: &mut Context,
+    ) {
         let current = self.network.connection(from, to);
         let slot = &mut self.members[to];
         let greeted = slot.greeted.get(&from) == Some(&connection);
         let Some(process) = slot.process.as_mut().filter(|_| current.up && greeted) else { return };
         let Some(message) = decode(frame) else {
-            return self.broke("P2", format!("what member {from} sent cannot be read"));
+            return cx.broke("P2", format!("what member {from} sent cannot be read"));
         };
         if let Message::Raft(raft) = &message
             && raft.kind == RaftKind::TimeoutNow
@@ -198,14 +210,14 @@ impl World {
             slot.reads.note(raft, (from, connection, frame));
         }
         if self.members[from].wiped {
-            self.see(&Seen::AcceptedFromWiped { member: to, from });
+            cx.see(&Seen::AcceptedFromWiped { member: to, from });
         }
         let slot = &mut self.members[to];
         let Some(process) = slot.process.as_mut() else { return };
         let chunk = matches!(&message, Message::Transfer(Transfer::Chunk { .. }));
         process.inbox.push(DriverInput::Message { from: member_id(from), message });
         if chunk {
-            self.liveness.last_chunk(self.now);
+            self.last_chunk = Some(cx.now());
             slot.chunks += 1;
             let number = slot.process_number;
             if let Some(PlannedCrash { power, lasts, .. }) =
@@ -213,35 +225,27 @@ impl World {
             {
                 slot.planned_crash = None;
                 let event = Event::Crash { member: to, process: number, power, lasts };
-                let delay = Duration::from_micros(self.chance.below(20_000));
-                self.after(delay, event);
+                let delay = Duration::from_micros(cx.chance.below(20_000));
+                cx.after(delay, event);
             }
         }
-        self.wake_soon(to);
+        self.wake_soon(to, cx);
     }
 
     /// The messages of the last confirmed read arrive at a leader again and again, as if they had
     /// been delayed.
-    pub(crate) fn repeat_reads(&mut self, leader: usize, lasts: Duration) {
-        let pause = self.swarm.limits.election_timeout / 2;
+    pub(crate) fn repeat_reads(&mut self, leader: usize, lasts: Duration, cx: &mut Context) {
+        let pause = cx.config.limits.election_timeout / 2;
         let round = self.members[leader].reads.last_answered().to_vec();
         let mut at = pause;
         while at < lasts {
             for (from, connection, frame) in &round {
                 let (from, connection, frame) = (*from, *connection, frame.clone());
-                self.after(at, Event::Arrive { from, to: leader, connection, frame });
+                cx.after(at, Event::Arrive { from, to: leader, connection, frame });
                 at += Duration::from_micros(300);
             }
             at += pause;
         }
-    }
-
-    /// Pauses a member's process until the time `until`.
-    pub(crate) fn pause(&mut self, member: usize, until: Moment) {
-        let slot = &mut self.members[member];
-        slot.paused_until = slot.paused_until.max(until);
-        slot.shown.hindered(until);
-        self.wake(member, until);
     }
 }
 
@@ -284,31 +288,4 @@ fn asks_for_a_read(message: &Message) -> bool {
     let Message::Raft(raft) = message else { return false };
     let round = raft.kind == RaftKind::Heartbeat && !raft.context.is_empty();
     raft.kind == RaftKind::ReadIndex || round
-}
-
-fn decode(frame: &[u8]) -> Option<Message> {
-    let mut reader = FrameReader::new(FRAME_MAX);
-    reader.push(frame);
-    let frame = reader.pop().ok()??;
-    codec::decode(&frame).ok()
-}
-
-/// A readable description of a message.
-pub(crate) fn describe(frame: &[u8]) -> String {
-    match decode(frame) {
-        Some(Message::Raft(m)) => format!(
-            "{:?} {} log {} +{} commit {} {}",
-            m.kind,
-            m.term,
-            m.log,
-            m.entries.len(),
-            m.commit,
-            if m.reject { "no" } else { "" }
-        ),
-        Some(Message::Transfer(Transfer::Chunk { number, file, offset, data })) => {
-            format!("Chunk {number} file {file} {offset}+{}", data.len())
-        }
-        Some(other) => format!("{other:?}"),
-        None => format!("{} bytes that cannot be read", frame.len()),
-    }
 }

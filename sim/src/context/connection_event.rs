@@ -1,10 +1,7 @@
 //! The events of client connections, in seeds over HTTP/2.
 
-use std::time::Duration;
-
-use crate::hardware::clock::Moment;
+use super::event::Event;
 use crate::hardware::pipe::Piece;
-use crate::world::{Event, World};
 
 /// A future event of a client connection.
 #[derive(Debug)]
@@ -23,8 +20,7 @@ pub(crate) enum ConnectionEvent {
     HostileConnect,
     /// A hostile client makes its next step.
     HostileStep { connection: u64, first: bool },
-    /// Checks whether a stopping member has stopped.
-    CheckShutdown { member: usize, process: u64, asked: Moment, lasts: Duration },
+
     /// The next stage in ending all connections.
     EndAll { stage: u8 },
 }
@@ -56,9 +52,7 @@ impl ConnectionEvent {
             ConnectionEvent::HostileStep { connection, first } => {
                 (28, *connection, u64::from(*first))
             }
-            ConnectionEvent::CheckShutdown { member, process, .. } => {
-                (29, *member as u64, *process)
-            }
+
             ConnectionEvent::EndAll { stage } => (30, u64::from(*stage), 0),
         }
     }
@@ -74,28 +68,6 @@ impl ConnectionEvent {
                 )
             }
             other => format!("{other:?}"),
-        }
-    }
-}
-
-impl World {
-    pub(crate) fn handle_connection_event(&mut self, event: ConnectionEvent) {
-        match event {
-            ConnectionEvent::Connect { connection } => self.accept_connection(connection),
-            ConnectionEvent::Arrive { connection, up, piece, .. } => {
-                self.piece_arrives(connection, up, &piece)
-            }
-            ConnectionEvent::Closed { connection } => self.close_at_client(connection),
-            ConnectionEvent::ResumeReading { connection } => self.resume_reading(connection),
-            ConnectionEvent::KeepAlive => self.keep_alive(),
-            ConnectionEvent::HostileConnect => self.connect_hostile(),
-            ConnectionEvent::HostileStep { connection, first } => {
-                self.step_hostile(connection, first)
-            }
-            ConnectionEvent::CheckShutdown { member, process, asked, lasts } => {
-                self.check_shutdown(member, process, asked, lasts)
-            }
-            ConnectionEvent::EndAll { stage } => self.end_connections(stage),
         }
     }
 }

@@ -13,8 +13,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use super::event::Event;
 use crate::hardware::clock::Moment;
-use crate::world::Event;
 
 /// The queue of future events.
 #[derive(Default)]

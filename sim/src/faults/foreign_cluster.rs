@@ -16,71 +16,71 @@ use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::link::{Link, LinkEvent, LocalPeer, Role};
 
-use crate::world::{CLUSTER, World, member_id};
+use crate::cluster::Cluster;
+use crate::config::{CLUSTER, member_id};
+use crate::context::Context;
 
 /// The other cluster.
 const OTHER: ClusterId = ClusterId(0x0bad_c1a5);
 
-impl World {
-    /// The copy of a member connects to another member.
-    pub(crate) fn connect_foreign_member(&mut self, at: usize, copy: usize) {
-        let (own, peer) = (member_id(at), member_id(copy));
-        let Some(process) = &self.members[at].process else { return };
-        let Some(birth) = self.members[at].admission.membership().births.get(&peer).copied() else {
-            return;
-        };
-        if own == peer {
-            return;
-        }
-        let last = process.driver.hello().last;
-        let incarnation = Incarnation(self.chance.next() | 1);
-        let hello = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
-        let urls = Vec::new;
-        let local = LocalPeer {
-            cluster: CLUSTER,
-            member: own,
-            hello: process.driver.hello(),
-            urls: urls(),
-        };
-        let mut here = Link::new(Role::Acceptor, local, None);
-        let local = LocalPeer { cluster: OTHER, member: peer, hello: hello, urls: urls() };
-        let mut there = Link::new(Role::Dialer, local, Some(own));
-        let (mut heard, mut ignored) = (Vec::new(), Vec::new());
-        here.receive(&there.take_output(), &mut heard);
-        there.receive(&here.take_output(), &mut ignored);
-        let refused = there.send(&self.foreign_put(at, copy)).is_err();
-        self.counts.strangers_refused += u64::from(refused);
-        here.receive(&there.take_output(), &mut heard);
-        let objection = self.members[at].admission.membership().refusal(peer, birth);
-        let Some(process) = self.members[at].process.as_mut().filter(|_| objection.is_none())
-        else {
-            return;
-        };
-        for event in heard {
-            if let LinkEvent::Message(message) = event {
-                process.inbox.push(DriverInput::Message { from: peer, message });
-            }
-        }
-        self.wake_soon(at);
+/// The copy of a member connects to another member.
+pub(super) fn connect_foreign_member(
+    at: usize,
+    copy: usize,
+    cluster: &mut Cluster,
+    cx: &mut Context,
+) {
+    let (own, peer) = (member_id(at), member_id(copy));
+    let Some(process) = &cluster[at].process else { return };
+    let Some(birth) = cluster[at].admission.membership().births.get(&peer).copied() else {
+        return;
+    };
+    if own == peer {
+        return;
     }
+    let last = process.driver.hello().last;
+    let incarnation = Incarnation(cx.chance.next() | 1);
+    let hello = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
+    let urls = Vec::new;
+    let local =
+        LocalPeer { cluster: CLUSTER, member: own, hello: process.driver.hello(), urls: urls() };
+    let mut here = Link::new(Role::Acceptor, local, None);
+    let local = LocalPeer { cluster: OTHER, member: peer, hello, urls: urls() };
+    let mut there = Link::new(Role::Dialer, local, Some(own));
+    let (mut heard, mut ignored) = (Vec::new(), Vec::new());
+    here.receive(&there.take_output(), &mut heard);
+    there.receive(&here.take_output(), &mut ignored);
+    let refused = there.send(&foreign_put(at, copy, cx)).is_err();
+    cx.counts.strangers_refused += u64::from(refused);
+    here.receive(&there.take_output(), &mut heard);
+    let objection = cluster[at].admission.membership().refusal(peer, birth);
+    let Some(process) = cluster[at].process.as_mut().filter(|_| objection.is_none()) else {
+        return;
+    };
+    for event in heard {
+        if let LinkEvent::Message(message) = event {
+            process.inbox.push(DriverInput::Message { from: peer, message });
+        }
+    }
+    cluster.wake_soon(at, cx);
+}
 
-    /// A proposal with a request from the other cluster.
-    fn foreign_put(&mut self, at: usize, copy: usize) -> Message {
-        let (from, to) = (member_id(copy), member_id(at));
-        let (incarnation, sequence) = (Incarnation(self.chance.next() | 1), 1);
-        let put = Put {
-            key: "k/of-another-cluster".into(),
-            value: "x".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
-        let id = RequestId { member: from, incarnation, sequence };
-        let command = Command { id, identity: Identity::default(), op: Op::Put(put) };
-        let data = codec::encode_entry(&[command]);
-        let entries = vec![Entry { at: Position::default(), kind: EntryKind::Normal, data }];
-        let plain = RaftMessage::new(RaftKind::Propose, from, to, Term(0));
-        Message::Raft(RaftMessage { entries, ..plain })
-    }
+/// A proposal with a request from the other cluster.
+fn foreign_put(at: usize, copy: usize, cx: &mut Context) -> Message {
+    let (from, to) = (member_id(copy), member_id(at));
+    let (incarnation, sequence) = (Incarnation(cx.chance.next() | 1), 1);
+    let put = Put {
+        key: "k/of-another-cluster".into(),
+        value: "x".into(),
+        lease: LeaseId::NONE,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    };
+    let id = RequestId { member: from, incarnation, sequence };
+    let command = Command { id, identity: Identity::default(), op: Op::Put(put) };
+    let data = codec::encode_entry(&[command]);
+    let entries = vec![Entry { at: Position::default(), kind: EntryKind::Normal, data }];
+    let plain = RaftMessage::new(RaftKind::Propose, from, to, Term(0));
+    Message::Raft(RaftMessage { entries, ..plain })
 }

@@ -30,18 +30,20 @@ use std::time::Duration;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Position, Term};
 
+use super::schedule::Direction;
+use super::{FaultHandler, Faults, links_around};
 use crate::cluster::member::Slot;
-use crate::config::RngPurpose;
-use crate::faults::schedule::Direction;
+use crate::config::{RngPurpose, member_id};
+use crate::context::event::{Event, Phase};
 use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
-use crate::world::{Event, Phase, World, member_id};
 
 /// The interval between two checks whether a member may return, or may connect to all members.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// An older copy of a member's disk, and the promises that the copy lacks.
-pub(crate) struct OlderCopy {
+pub(super) struct OlderCopy {
+    member: usize,
     /// The copy. While the member uses the copy, this is the disk that it has replaced.
     disk: Arc<SimDisk>,
     /// The members when the copy was made, and whether each was a learner.
@@ -56,39 +58,40 @@ pub(crate) struct OlderCopy {
     early: bool,
 }
 
-impl Slot {
-    /// Whether the member uses an older copy of its disk, and has not caught up yet.
-    pub(crate) fn is_restored(&self) -> bool {
-        self.older_copy.as_ref().is_some_and(|copy| copy.promised.is_some())
+impl Faults {
+    /// The member that uses an older copy of its disk, and has not caught up yet.
+    pub(crate) fn member_on_older_copy(&self) -> Option<usize> {
+        self.older_copy.as_ref().filter(|copy| copy.promised.is_some()).map(|copy| copy.member)
     }
 }
 
-impl World {
+impl FaultHandler<'_> {
     /// Copies a member's disk while it restarts after a power failure.
-    pub(crate) fn copy_disk(&mut self, member: usize) {
-        if self.phase != Phase::Chaos || !self.may_copy(member) {
+    pub(super) fn copy_disk(&mut self, member: usize) {
+        if self.cx.phase() != Phase::Chaos || !self.may_copy(member) {
             return;
         }
         self.crash(member, true, Duration::from_millis(50));
-        let disks = RngPurpose::Disks.rng(self.swarm.seed).fork(2_000 + member as u64);
+        let disks = RngPurpose::Disks.rng(self.cx.config.seed).fork(2_000 + member as u64);
         let voters = self.who_votes();
-        let slot = &mut self.members[member];
+        let slot = &mut self.cluster[member];
         let disk = Arc::new(slot.disk.copied(disks));
         let (promised, has_run, cuts, early) = (None, false, Vec::new(), false);
-        slot.older_copy = Some(OlderCopy { disk, voters, promised, has_run, cuts, early });
-        self.say(|| format!("m{member}'s disk is copied"));
+        self.faults.older_copy =
+            Some(OlderCopy { member, disk, voters, promised, has_run, cuts, early });
+        self.cx.say(|| format!("m{member}'s disk is copied"));
     }
 
     /// Whether a member's disk may be copied. The member must be one of at least three voters, and
     /// must know the present membership. No other member may have lost data.
     fn may_copy(&self, member: usize) -> bool {
-        let slot = &self.members[member];
-        let all = self.model.members();
+        let slot = &self.cluster[member];
+        let all = self.cx.model().members();
         let voters = all.values().filter(|member| !member.is_learner);
         let is_voter = all.get(&member_id(member)).is_some_and(|member| !member.is_learner);
-        let other = self.members.iter().any(|slot| slot.older_copy.is_some());
+        let other = self.faults.older_copy.is_some();
         let lost =
-            self.members.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
+            self.cluster.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
         let known = slot
             .admission
             .membership()
@@ -101,52 +104,52 @@ impl World {
     }
 
     fn who_votes(&self) -> Vec<(MemberId, bool)> {
-        let all = self.model.members().values();
+        let all = self.cx.model().members().values();
         all.map(|member| (member.id, member.is_learner)).collect()
     }
 
     fn copied_member(&self) -> Option<usize> {
-        self.members.iter().position(|slot| slot.older_copy.is_some())
+        self.faults.older_copy.as_ref().map(|copy| copy.member)
     }
 
     /// The copy is old enough to be used. Before an early return, another follower is cut off.
-    pub(crate) fn end_of_copy(&mut self, place: usize, early: bool) {
+    pub(super) fn end_of_copy(&mut self, place: usize, early: bool) {
         let Some(member) = self.copied_member() else { return };
         if early && let Some(absent) = self.another_follower(member) {
-            let cuts = self.links_around(absent, Direction::Both);
-            self.cut(&cuts);
-            let copy = self.members[member].older_copy.as_mut().expect("it was just found");
+            let cuts = links_around(absent, Direction::Both, self.cluster);
+            self.cluster.cut(&cuts);
+            let copy = self.faults.older_copy.as_mut().expect("it was just found");
             (copy.cuts, copy.early) = (cuts, true);
         }
-        let delay = Duration::from_millis(if early { self.chance.between(200, 900) } else { 0 });
-        self.after(delay, Event::FaultStep { fault: place, on: false });
+        let delay = Duration::from_millis(if early { self.cx.chance.between(200, 900) } else { 0 });
+        self.cx.after(delay, Event::FaultStep { fault: place, on: false });
     }
 
     fn another_follower(&self, member: usize) -> Option<usize> {
         let leader = self.leader_of(None)?;
         let voters = self.who_votes();
         let votes = |n: &usize| voters.contains(&(member_id(*n), false));
-        (0..self.members.len()).find(|n| *n != member && *n != leader && votes(n))
+        (0..self.cluster.len()).find(|n| *n != member && *n != leader && votes(n))
     }
 
     /// The leader of the latest term that has one. With `term`, only if it is the leader of that
     /// term.
     fn leader_of(&self, term: Option<Term>) -> Option<usize> {
         let leads = |n: usize| {
-            let slot = &self.members[n];
+            let slot = &self.cluster[n];
             let status = slot.process.as_ref()?.driver.output.status;
-            let awake = slot.paused_until <= self.now;
+            let awake = slot.paused_until <= self.cx.now();
             (status.role == Role::Leader && awake).then_some((status.term, n))
         };
-        let (latest, leader) = (0..self.members.len()).filter_map(leads).max()?;
+        let (latest, leader) = (0..self.cluster.len()).filter_map(leads).max()?;
         (term.is_none_or(|term| term == latest)).then_some(leader)
     }
 
     /// Replaces the disk by the copy, or checks whether a member with a copy has caught up.
-    pub(crate) fn advance_copy(&mut self, place: usize) {
+    pub(super) fn advance_copy(&mut self, place: usize) {
         let Some(member) = self.copied_member() else { return };
-        let slot = &self.members[member];
-        let copy = slot.older_copy.as_ref().expect("it was just found");
+        let slot = &self.cluster[member];
+        let copy = self.faults.older_copy.as_ref().expect("it was just found");
         let Some((term, last)) = copy.promised else {
             return self.replace_disk(member, place);
         };
@@ -155,64 +158,67 @@ impl World {
             copy.has_run && durable >= last && durable.term >= term
         });
         if slot.over || has_all || (copy.has_run && self.has_committed_past(term, last)) {
-            return self.forget_copy(member);
+            return self.forget_copy();
         }
-        if self.phase > Phase::Chaos || self.leader_of(Some(term)).is_none() {
+        if self.cx.phase() > Phase::Chaos || self.leader_of(Some(term)).is_none() {
             // Without the leader that knows the missing entries, the cluster needs the follower
             // that was cut off.
-            let copy = self.members[member].older_copy.as_mut().expect("it was just found");
+            let copy = self.faults.older_copy.as_mut().expect("it was just found");
             let own = |link: &(usize, usize)| link.0 == member || link.1 == member;
             let (kept, others) = std::mem::take(&mut copy.cuts).into_iter().partition(own);
             copy.cuts = kept;
-            self.mend(&others);
+            self.cluster.mend(&others);
         }
-        self.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
+        self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
     }
 
     fn replace_disk(&mut self, member: usize, place: usize) {
-        let slot = &self.members[member];
+        let slot = &self.cluster[member];
         let lost = |slot: &Slot| slot.wiped || slot.forced;
-        let fit = !slot.over && !self.members.iter().any(lost) && self.phase == Phase::Chaos;
+        let fit = !slot.over && !self.cluster.iter().any(lost) && self.cx.phase() == Phase::Chaos;
         let Some(process) = slot.process.as_ref().filter(|_| fit) else {
-            return self.forget_copy(member);
+            return self.forget_copy();
         };
         let status = process.driver.output.status;
-        self.say(|| format!("m{member} gets an older copy of its disk"));
-        self.members[member].power_failures_left = 0;
+        self.cx.say(|| format!("m{member} gets an older copy of its disk"));
+        self.cluster[member].power_failures_left = 0;
         self.crash(member, true, Duration::from_millis(50));
-        let slot = &mut self.members[member];
-        let copy = slot.older_copy.as_mut().expect("it has one");
+        let slot = &mut self.cluster[member];
+        let copy = self.faults.older_copy.as_mut().expect("it has one");
         copy.promised = Some((status.term, status.last));
         copy.disk.replace(&slot.disk);
         std::mem::swap(&mut slot.disk, &mut copy.disk);
-        self.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
+        self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
     }
 
     /// Whether a member may start now. It may have to wait if its disk is an older copy.
     pub(crate) fn may_return(&mut self, member: usize) -> bool {
-        let Some(copy) = &self.members[member].older_copy else { return true };
+        let Some(copy) = self.faults.older_copy.as_ref().filter(|copy| copy.member == member)
+        else {
+            return true;
+        };
         let Some((term, last)) = copy.promised else { return true };
-        let is_late = self.phase != Phase::Chaos || copy.voters != self.who_votes();
+        let is_late = self.cx.phase() != Phase::Chaos || copy.voters != self.who_votes();
         if !copy.has_run && is_late {
-            let slot = &mut self.members[member];
-            let copy = slot.older_copy.as_mut().expect("it was just looked at");
+            let slot = &mut self.cluster[member];
+            let copy = self.faults.older_copy.as_mut().expect("it was just looked at");
             copy.disk.replace(&slot.disk);
             std::mem::swap(&mut slot.disk, &mut copy.disk);
-            self.forget_copy(member);
+            self.forget_copy();
             return true;
         }
         if !self.has_committed_past(term, last) {
             let Some(leader) = self.leader_of(Some(term)) else { return false };
-            let mut cuts = self.links_around(member, Direction::Both);
+            let mut cuts = links_around(member, Direction::Both, self.cluster);
             cuts.retain(|link| *link != (member, leader) && *link != (leader, member));
-            self.cut(&cuts);
-            let copy = self.members[member].older_copy.as_mut().expect("it was just looked at");
+            self.cluster.cut(&cuts);
+            let copy = self.faults.older_copy.as_mut().expect("it was just looked at");
             copy.cuts.extend(cuts);
         }
-        let copy = self.members[member].older_copy.as_mut().expect("it was just looked at");
+        let copy = self.faults.older_copy.as_mut().expect("it was just looked at");
         if !std::mem::replace(&mut copy.has_run, true) {
-            self.counts.older_copies += 1;
-            self.see(&Seen::Restored { member });
+            self.cx.counts.older_copies += 1;
+            self.cx.see(&Seen::Restored { member });
         }
         true
     }
@@ -221,27 +227,32 @@ impl World {
     /// acknowledged.
     fn has_committed_past(&self, term: Term, last: Position) -> bool {
         let promised = Position { term, index: last.index };
-        self.log.last().is_some_and(|entry| entry.at > promised)
+        self.cx.log().last().is_some_and(|entry| entry.at > promised)
     }
 
     /// The leader has told a member which entries it lacks. The member may now connect to all
     /// members.
     pub(crate) fn reminded(&mut self, member: usize) {
-        let Some(copy) = &mut self.members[member].older_copy else { return };
+        let Some(copy) = self.faults.older_copy.as_mut().filter(|copy| copy.member == member)
+        else {
+            return;
+        };
         let (cuts, early) = (std::mem::take(&mut copy.cuts), std::mem::take(&mut copy.early));
-        self.mend(&cuts);
-        self.counts.reminded += 1;
-        if let Some(leader) = self.leader_of(None).filter(|_| early && self.phase == Phase::Chaos) {
-            let process = self.members[leader].process_number;
-            let lasts = Duration::from_millis(self.chance.between(1_500, 6_000));
-            self.at(self.now, Event::Crash { member: leader, process, power: true, lasts });
+        self.cluster.mend(&cuts);
+        self.cx.counts.reminded += 1;
+        if let Some(leader) =
+            self.leader_of(None).filter(|_| early && self.cx.phase() == Phase::Chaos)
+        {
+            let process = self.cluster[leader].process_number;
+            let lasts = Duration::from_millis(self.cx.chance.between(1_500, 6_000));
+            self.cx.at(self.cx.now(), Event::Crash { member: leader, process, power: true, lasts });
         }
     }
 
     /// Ends the fault. The member is like all others again.
-    fn forget_copy(&mut self, member: usize) {
-        if let Some(copy) = self.members[member].older_copy.take() {
-            self.mend(&copy.cuts);
+    fn forget_copy(&mut self) {
+        if let Some(copy) = self.faults.older_copy.take() {
+            self.cluster.mend(&copy.cuts);
         }
     }
 }

@@ -17,29 +17,34 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::query::Query;
 use holdfast_core::support::rng::Rng;
 use holdfast_net::sniff::{Sniffed, sniff};
 
+use super::TrafficHandler;
+use super::links::ClientLinks;
 use crate::clients::history::OpId;
 use crate::clients::http2::{Caller, Habits};
 use crate::clients::tls::ClientSession;
+use crate::clients::wire::multi_step;
 use crate::clients::workload::hostile::Hostile;
+use crate::cluster::Cluster;
 use crate::cluster::endpoint::Endpoint;
-use crate::config::RngPurpose;
-use crate::config::transport::TransportMix;
+use crate::config::{RngPurpose, SeedConfig};
+use crate::context::Context;
 use crate::context::connection_event::ConnectionEvent;
+use crate::context::event::Phase;
 use crate::hardware::clock::Moment;
 use crate::hardware::pipe::{Found, Piece, Pipe, Shared, Socket};
-use crate::world::{Phase, World};
 
 /// The client of a connection.
-pub(crate) enum ClientKind {
+pub(super) enum ClientKind {
     Honest(Box<Caller>),
     Hostile(Box<Hostile>),
 }
 
 /// One connection.
-pub(crate) struct Connection {
+pub(super) struct Connection {
     pub host: usize,
     pub member: usize,
     /// The process of the member that has accepted it.
@@ -79,7 +84,7 @@ enum Acceptance {
 }
 
 /// All client connections.
-pub(crate) struct Connections {
+pub(super) struct Connections {
     pub all: BTreeMap<u64, Connection>,
     /// The connection that a client process uses for its next call to a member.
     pub current: BTreeMap<(usize, usize), u64>,
@@ -90,19 +95,22 @@ pub(crate) struct Connections {
     next: u64,
     pub rng: Rng,
     /// Draws which requests use a call that consists of several requests.
-    pub multi_step: Rng,
+    multi_step: Rng,
+    links: ClientLinks,
 }
 
 impl Connection {
     /// Sends bytes of a hostile client, as far as there is room for them.
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
+    pub(super) fn push(&mut self, bytes: &[u8]) {
         self.up.borrow_mut().write(bytes);
     }
 }
 
 impl Connections {
-    pub(crate) fn new(seed: u64) -> Connections {
+    pub(super) fn new(config: &SeedConfig) -> Connections {
+        let seed = config.seed;
         Connections {
+            links: ClientLinks::new(config),
             all: BTreeMap::new(),
             current: BTreeMap::new(),
             ops: BTreeMap::new(),
@@ -112,21 +120,25 @@ impl Connections {
             multi_step: RngPurpose::Transport.rng(seed).fork(2),
         }
     }
-}
 
-impl World {
-    /// The properties of the client connections. Only seeds over HTTP/2 have them.
-    pub(crate) fn mix(&self) -> &TransportMix {
-        self.swarm.transport.as_ref().expect("only such seeds have connections")
+    /// Ends all losses and long delays.
+    pub(super) fn calm_links(&mut self) {
+        self.links.calm();
     }
 
     /// Opens a connection from a client process to a member.
-    pub(crate) fn open_connection(&mut self, host: usize, member: usize, hostile: bool) -> u64 {
-        self.connections.next += 1;
-        let number = self.connections.next;
-        let mut rng = self.connections.rng.fork(number);
-        let mix = self.swarm.transport.as_ref().expect("only such seeds have connections");
-        let calm = self.phase > Phase::Chaos;
+    pub(super) fn open_connection(
+        &mut self,
+        host: usize,
+        member: usize,
+        hostile: bool,
+        cx: &mut Context,
+    ) -> u64 {
+        self.next += 1;
+        let number = self.next;
+        let mut rng = self.rng.fork(number);
+        let mix = cx.transport();
+        let calm = cx.phase() > Phase::Chaos;
         let habits = Habits {
             window: mix.window,
             connection: mix.connection,
@@ -144,7 +156,7 @@ impl World {
             tls,
             up: pipe(),
             down: pipe(),
-            latest: [self.now; 2],
+            latest: [cx.now(); 2],
             phase: Acceptance::No,
             rests_until: Moment(0),
             cut_after: cut.then(|| rng.between(50, 60_000) as usize),
@@ -155,19 +167,19 @@ impl World {
             },
             rng: rng.fork(2),
         };
-        self.connections.all.insert(number, connection);
-        self.counts.connections += 1;
-        let when = self.arrival_time(number, true, 60);
-        self.at(when, ConnectionEvent::Connect { connection: number });
+        self.all.insert(number, connection);
+        cx.counts.connections += 1;
+        let when = self.arrival_time(number, true, 60, cx);
+        cx.at(when, ConnectionEvent::Connect { connection: number });
         number
     }
 
     /// The arrival time of bytes that are sent now. They arrive in order.
-    fn arrival_time(&mut self, number: u64, up: bool, bytes: usize) -> Moment {
-        let connection = &self.connections.all[&number];
-        let (host, member, now) = (connection.host, connection.member, self.now);
-        let [first, _] = self.client_link(host, member, !up).send(now, bytes);
-        let connection = self.connections.all.get_mut(&number).expect("it is looked up above");
+    fn arrival_time(&mut self, number: u64, up: bool, bytes: usize, cx: &Context) -> Moment {
+        let connection = &self.all[&number];
+        let (host, member, now) = (connection.host, connection.member, cx.now());
+        let [first, _] = self.links.get(host, member, !up).send(now, bytes);
+        let connection = self.all.get_mut(&number).expect("it is looked up above");
         let again = Duration::from_millis(200 + connection.rng.below(400));
         let latest = &mut connection.latest[usize::from(up)];
         let when = first.unwrap_or(now.after(again)).max(latest.after(Duration::from_nanos(1)));
@@ -176,34 +188,40 @@ impl World {
     }
 
     /// The first packet of a connection arrives at a member's machine.
-    pub(crate) fn accept_connection(&mut self, number: u64) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
-        let slot = &mut self.members[connection.member];
+    fn accept_connection(&mut self, number: u64, cluster: &mut Cluster, cx: &mut Context) {
+        let Some(connection) = self.all.get_mut(&number) else { return };
+        let slot = &mut cluster[connection.member];
         let open = matches!(&slot.process, Some(process) if !process.is_stopping());
         if !open || connection.phase != Acceptance::No {
             // No process is listening. The client's library tries for some time before it reports
             // that.
             let patience = Duration::from_millis(connection.rng.between(20, 300));
-            return self.after(patience, ConnectionEvent::Closed { connection: number });
+            return cx.after(patience, ConnectionEvent::Closed { connection: number });
         }
         connection.process = slot.process_number;
         // The transport must detect a silent client by its own timeout.
         let silent = matches!(connection.who, ClientKind::Hostile(_)) && connection.rng.chance(50);
         connection.phase = Acceptance::Sniffed;
         if silent {
-            self.serve_connection(number, Bytes::new());
+            self.serve_connection(number, Bytes::new(), cluster, cx);
         }
-        self.flush_connection(number);
+        self.flush_connection(number, cluster, cx);
     }
 
     /// A member begins to serve a connection, from which it has already read `first`.
-    fn serve_connection(&mut self, number: u64, first: Bytes) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+    fn serve_connection(
+        &mut self,
+        number: u64,
+        first: Bytes,
+        cluster: &mut Cluster,
+        cx: &mut Context,
+    ) {
+        let Some(connection) = self.all.get_mut(&number) else { return };
         connection.phase = Acceptance::Served;
         let member = connection.member;
         let socket = Socket { up: connection.up.clone(), down: connection.down.clone() };
         let secure = connection.tls.is_some();
-        let Some(process) = &mut self.members[member].process else { return };
+        let Some(process) = &mut cluster[member].process else { return };
         let place = process.edges.place_of_connection();
         connection.place = place;
         if let Endpoint::Grpc(server) = process.edges.endpoint(place) {
@@ -211,13 +229,18 @@ impl World {
                 true => server.accept_securely(number, socket),
                 false => server.accept(number, socket, first),
             }
-            self.wake_edge(member, place);
+            cluster.wake_edge(member, place, cx);
         }
     }
 
     /// Sends the waiting bytes of both ends.
-    pub(crate) fn flush_connection(&mut self, number: u64) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+    pub(super) fn flush_connection(
+        &mut self,
+        number: u64,
+        cluster: &mut Cluster,
+        cx: &mut Context,
+    ) {
+        let Some(connection) = self.all.get_mut(&number) else { return };
         if connection.phase == Acceptance::No {
             return;
         }
@@ -232,14 +255,14 @@ impl World {
         }
         for up in [true, false] {
             loop {
-                let Some(connection) = self.connections.all.get_mut(&number) else { return };
+                let Some(connection) = self.all.get_mut(&number) else { return };
                 let pipe = if up { &connection.up } else { &connection.down };
                 let Some(piece) = pipe.borrow_mut().depart(&mut connection.rng) else { break };
                 let bytes = match &piece {
                     Piece::Bytes(bytes) => bytes.len(),
                     Piece::End => 0,
                 };
-                let chaos = self.phase == Phase::Chaos;
+                let chaos = cx.phase() == Phase::Chaos;
                 let breaks = match &mut connection.cut_after {
                     Some(left) if chaos && *left < bytes => true,
                     Some(left) => {
@@ -250,9 +273,9 @@ impl World {
                 };
                 let left = connection.cut_after.unwrap_or(0);
                 let encrypted = connection.tls.is_some();
-                let when = self.arrival_time(number, up, bytes.max(40));
+                let when = self.arrival_time(number, up, bytes.max(40), cx);
                 if !breaks {
-                    self.at(
+                    cx.at(
                         when,
                         ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
                     );
@@ -261,19 +284,85 @@ impl World {
                 // The connection breaks within this piece.
                 if let Piece::Bytes(bytes) = piece {
                     let piece = Piece::Bytes(bytes.slice(..left));
-                    self.at(
+                    cx.at(
                         when,
                         ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
                     );
                 }
-                return self.break_connection(number);
+                return self.break_connection(number, cluster, cx);
             }
         }
     }
 
+    /// Breaks a connection. Its ends notice that at different times.
+    pub(super) fn break_connection(
+        &mut self,
+        number: u64,
+        cluster: &mut Cluster,
+        cx: &mut Context,
+    ) {
+        let Some(connection) = self.all.get_mut(&number) else { return };
+        connection.up.borrow_mut().break_off();
+        connection.down.borrow_mut().break_off();
+        let member = connection.member;
+        let delay = Duration::from_micros(1 + connection.rng.below(200_000));
+        cluster.wake_ready_edges(member, cx);
+        cx.after(delay, ConnectionEvent::Closed { connection: number });
+        cx.counts.connections_broken += 1;
+    }
+
+    /// Breaks all client connections of a member.
+    pub(crate) fn break_connections(
+        &mut self,
+        member: usize,
+        cluster: &mut Cluster,
+        cx: &mut Context,
+    ) {
+        let connections = self.all.iter().filter(|(_, connection)| connection.member == member);
+        for number in connections.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.break_connection(number, cluster, cx);
+        }
+    }
+
+    pub(super) fn caller(&mut self, connection: u64) -> Option<&mut Caller> {
+        match &mut self.all.get_mut(&connection)?.who {
+            ClientKind::Honest(caller) => Some(caller),
+            ClientKind::Hostile(_) => None,
+        }
+    }
+
+    /// Draws whether a request uses a call that the member carries out with several requests.
+    pub(super) fn is_multi_step(&mut self, query: &Query, cx: &Context) -> bool {
+        cx.config.transport.is_some()
+            && multi_step::path(query).is_some()
+            && self.multi_step.chance(40)
+    }
+}
+
+impl TrafficHandler<'_> {
+    pub(crate) fn handle_connection_event(&mut self, event: ConnectionEvent) {
+        match event {
+            ConnectionEvent::Connect { connection } => {
+                self.traffic.connections.accept_connection(connection, self.cluster, self.cx)
+            }
+            ConnectionEvent::Arrive { connection, up, piece, .. } => {
+                self.piece_arrives(connection, up, &piece)
+            }
+            ConnectionEvent::Closed { connection } => self.close_at_client(connection),
+            ConnectionEvent::ResumeReading { connection } => self.resume_reading(connection),
+            ConnectionEvent::KeepAlive => self.keep_alive(),
+            ConnectionEvent::HostileConnect => self.connect_hostile(),
+            ConnectionEvent::HostileStep { connection, first } => {
+                self.step_hostile(connection, first)
+            }
+
+            ConnectionEvent::EndAll { stage } => self.end_connections(stage),
+        }
+    }
+
     /// A piece arrives.
-    pub(crate) fn piece_arrives(&mut self, number: u64, up: bool, piece: &Piece) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
+    fn piece_arrives(&mut self, number: u64, up: bool, piece: &Piece) {
+        let Some(connection) = self.traffic.connections.all.get_mut(&number) else { return };
         if !up {
             connection.down.borrow_mut().arrive(piece);
             return self.read_at_client(number);
@@ -284,34 +373,25 @@ impl World {
         };
         connection.up.borrow_mut().arrive(piece);
         let (member, process) = (connection.member, connection.process);
-        if connection.phase == Acceptance::Sniffed && self.members[member].is_running(process) {
+        if connection.phase == Acceptance::Sniffed && self.cluster[member].is_running(process) {
             // The process has read the piece from the socket if it is HTTP/2. Otherwise the piece
             // is still there.
             let sniffed = !first.is_empty() && sniff(&first) == Sniffed::Http2;
             let first = if sniffed { first } else { Bytes::new() };
             if !first.is_empty() {
-                let connection = &self.connections.all[&number];
+                let connection = &self.traffic.connections.all[&number];
                 connection.up.borrow_mut().read(&mut vec![0; first.len()]);
             }
-            self.serve_connection(number, first);
+            self.traffic.connections.serve_connection(number, first, self.cluster, self.cx);
         }
-        self.wake_ready_edges(member);
-        self.flush_connection(number);
-    }
-
-    /// Schedules turns for the edges that have woken tasks.
-    pub(crate) fn wake_ready_edges(&mut self, member: usize) {
-        let Some(process) = &self.members[member].process else { return };
-        let woken = process.edges.endpoints().filter(|(_, endpoint)| endpoint.is_woken());
-        for place in woken.map(|(place, _)| place).collect::<Vec<_>>() {
-            self.wake_edge(member, place);
-        }
+        self.cluster.wake_ready_edges(member, self.cx);
+        self.traffic.connections.flush_connection(number, self.cluster, self.cx);
     }
 
     /// A client reads the bytes that have arrived.
-    pub(crate) fn read_at_client(&mut self, number: u64) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
-        if self.now < connection.rests_until {
+    pub(super) fn read_at_client(&mut self, number: u64) {
+        let Some(connection) = self.traffic.connections.all.get_mut(&number) else { return };
+        if self.cx.now() < connection.rests_until {
             return;
         }
         if let ClientKind::Hostile(hostile) = &connection.who
@@ -328,7 +408,7 @@ impl World {
         if connection.tls.is_some() {
             // The trace contains only the lengths of encrypted pieces, so the decrypted bytes are
             // added here.
-            self.trace_number(u64::from(crc32fast::hash(&all)));
+            self.cx.trace_number(u64::from(crc32fast::hash(&all)));
         }
         if !all.is_empty() {
             self.receive(number, &all);
@@ -336,18 +416,18 @@ impl World {
         if found == Found::End {
             self.close_at_client(number);
         }
-        self.wake_ready_edges(member);
-        self.flush_connection(number);
+        self.cluster.wake_ready_edges(member, self.cx);
+        self.traffic.connections.flush_connection(number, self.cluster, self.cx);
     }
 
     /// The client learns that its connection is over, and forgets it.
-    pub(crate) fn close_at_client(&mut self, number: u64) {
-        let Some(mut connection) = self.connections.all.remove(&number) else { return };
-        self.connections.current.retain(|_, current| *current != number);
+    fn close_at_client(&mut self, number: u64) {
+        let Some(mut connection) = self.traffic.connections.all.remove(&number) else { return };
+        self.traffic.connections.current.retain(|_, current| *current != number);
         let mut pipes = [connection.up.borrow_mut(), connection.down.borrow_mut()];
         pipes.iter_mut().for_each(|pipe| pipe.break_off());
         drop(pipes);
-        self.wake_ready_edges(connection.member);
+        self.cluster.wake_ready_edges(connection.member, self.cx);
         if let ClientKind::Honest(caller) = &mut connection.who {
             let heard = caller.lose();
             let notes = caller.take_notes();
@@ -355,31 +435,10 @@ impl World {
         }
     }
 
-    /// Breaks a connection. Its ends notice that at different times.
-    pub(crate) fn break_connection(&mut self, number: u64) {
-        let Some(connection) = self.connections.all.get_mut(&number) else { return };
-        connection.up.borrow_mut().break_off();
-        connection.down.borrow_mut().break_off();
-        let member = connection.member;
-        let delay = Duration::from_micros(1 + connection.rng.below(200_000));
-        self.wake_ready_edges(member);
-        self.after(delay, ConnectionEvent::Closed { connection: number });
-        self.counts.connections_broken += 1;
-    }
-
-    /// Breaks all client connections of a member.
-    pub(crate) fn break_connections(&mut self, member: usize) {
-        let connections =
-            self.connections.all.iter().filter(|(_, connection)| connection.member == member);
-        for number in connections.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.break_connection(number);
-        }
-    }
-
     /// Sends the bytes that connections have produced in a member's turn, and notes ended
     /// connections.
     pub(crate) fn flush_member(&mut self, member: usize) {
-        let Some(process) = &mut self.members[member].process else { return };
+        let Some(process) = &mut self.cluster[member].process else { return };
         let (mut ended, mut polled) = (Vec::new(), Vec::new());
         for (_, endpoint) in process.edges.endpoints_mut() {
             if let Endpoint::Grpc(server) = endpoint {
@@ -389,11 +448,11 @@ impl World {
         }
         for (connection, result) in ended {
             if let Err(error) = result {
-                self.say(|| format!("m{member} ends connection {connection}: {error}"));
+                self.cx.say(|| format!("m{member} ends connection {connection}: {error}"));
             }
         }
         for number in polled {
-            self.flush_connection(number);
+            self.traffic.connections.flush_connection(number, self.cluster, self.cx);
         }
     }
 }

@@ -15,10 +15,14 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::auth::Credential;
 
+use super::{Traffic, TrafficHandler};
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::clients::workload::users::Account;
+use crate::cluster::Cluster;
+use crate::config::{member_id, place_of};
+use crate::context::Context;
+use crate::context::event::{Event, Phase};
 use crate::laws::Seen;
-use crate::world::{Event, Phase, World, member_id};
 
 /// A goal of the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +60,10 @@ const PATIENCE: u32 = 12;
 #[derive(Debug)]
 pub(crate) struct Operator {
     rng: Rng,
-    pub goals: VecDeque<Goal>,
+    goals: VecDeque<Goal>,
     steps: VecDeque<Step>,
     failures: u32,
-    pub waits_for: Option<OpId>,
+    waits_for: Option<OpId>,
 }
 
 impl Operator {
@@ -73,138 +77,39 @@ impl Operator {
         }
     }
 
+    /// Adds a goal after all others.
+    pub fn add_goal(&mut self, goal: Goal) {
+        self.goals.push_back(goal);
+    }
+
+    /// Adds a goal before all others.
+    pub fn add_urgent_goal(&mut self, goal: Goal) {
+        self.goals.push_front(goal);
+    }
+
+    /// Replaces all goals that the operator has not begun.
+    pub fn replace_goals(&mut self, goals: &[Goal]) {
+        self.goals = goals.iter().copied().collect();
+    }
+
     /// Whether the operator has no goal in progress.
     pub fn is_idle(&self) -> bool {
         self.steps.is_empty() && self.waits_for.is_none()
     }
-}
-
-impl World {
-    /// The operator's number as a client, which is the last one.
-    pub(crate) fn operator_client(&self) -> usize {
-        self.clients.len() + self.watchers.len()
-    }
-
-    /// The operator makes its next step.
-    pub(crate) fn operate(&mut self) {
-        if self.phase > Phase::Heal {
-            return;
-        }
-        let pause = Duration::from_millis(100 + self.operator.rng.below(700));
-        self.after(pause, Event::Operate);
-        if self.operator.waits_for.is_some() {
-            return;
-        }
-        if self.operator.steps.is_empty() && self.phase == Phase::Chaos {
-            let Some(goal) = self.operator.goals.pop_front() else { return };
-            self.operator.failures = 0;
-            self.operator.steps = self.steps_of(goal).into();
-        }
-        let Some(step) = self.operator.steps.front().copied() else { return };
-        let query = query_of(step);
-        let running: Vec<usize> = (0..self.members.len()).filter(|n| self.may_serve(*n)).collect();
-        if running.is_empty() {
-            return;
-        }
-        let member = running[self.operator.rng.below(running.len() as u64) as usize];
-        let (by, user) = self.operator_credential();
-        let login = self.clients[0].account.as_ref().and_then(|account| account.login);
-        let op = self.history.invoke(Record {
-            client: self.operator_client(),
-            member,
-            user,
-            login,
-            query,
-            multi_step: false,
-            invoked: self.now,
-            returned: None,
-            outcome: Outcome::Pending,
-            floor: holdfast_core::id::Revision(0),
-            steps_before: self.model.steps().len(),
-            run: 0,
-        });
-        self.see(&Seen::Asked { op });
-        self.say(|| format!("operator asks m{member} for {step:?}"));
-        self.operator.waits_for = Some(op);
-        match self.swarm.transport.is_some() {
-            true => self.call(op, &by),
-            false => self.after(Duration::from_millis(2), Event::Request { op, by }),
-        }
-        self.after(Duration::from_secs(8), Event::Timeout { op });
-    }
-
-    /// The token of client 0, who is root, if it has one.
-    fn operator_credential(&self) -> (Credential, Option<String>) {
-        let account = self.clients[0].account.as_ref();
-        let by = account.map_or(Credential::None, Account::credential);
-        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
-        (by, user)
-    }
-
-    /// Whether a member is running and is not a learner, which would refuse all requests.
-    fn may_serve(&self, member: usize) -> bool {
-        let process = self.members[member].process.as_ref();
-        process.is_some_and(|process| !process.is_learner())
-    }
-
-    fn steps_of(&mut self, goal: Goal) -> Vec<Step> {
-        let spare = self.spare();
-        let lost = self
-            .members
-            .iter()
-            .any(|slot| slot.wiped && self.model.members().contains_key(&member_id(slot.number)));
-        let voters = self.model.members().values().filter(|member| !member.is_learner).count();
-        let removed = self.model.removed().iter().rev().find_map(|id| crate::world::place_of(*id));
-        match (goal, spare) {
-            (Goal::Renew(place), Some(spare)) => vec![
-                Step::Remove(place),
-                Step::Add { place: spare, learner: true },
-                Step::Promote(spare),
-            ],
-            // A member that has lost its data must be replaced first.
-            _ if lost => Vec::new(),
-            (Goal::Enlarge, Some(place)) => {
-                vec![Step::Add { place, learner: true }, Step::Promote(place)]
-            }
-            (Goal::Replace(target), Some(place)) => vec![
-                Step::Add { place, learner: true },
-                Step::Promote(place),
-                Step::Remove(self.member_or_voter(target)),
-            ],
-            (Goal::Grow, Some(place)) => vec![Step::Add { place, learner: false }],
-            (Goal::Remove(target), _) if voters > 2 => {
-                vec![Step::Remove(self.member_or_voter(target))]
-            }
-            (Goal::Move(target), _) => vec![Step::Move(self.member_or_voter(target))],
-            (Goal::Return, _) => removed.map(Step::Return).into_iter().collect(),
-            _ => Vec::new(),
-        }
-    }
-
-    /// The index of a member that can still be added.
-    pub(crate) fn spare(&self) -> Option<usize> {
-        (0..self.members.len())
-            .find(|n| !self.members[*n].started && !self.model.removed().contains(&member_id(*n)))
-    }
-
-    /// The wanted member if it belongs to the cluster, otherwise a voter.
-    fn member_or_voter(&self, wanted: usize) -> usize {
-        let all = self.model.members();
-        if all.contains_key(&member_id(wanted)) {
-            return wanted;
-        }
-        let voter = all.values().find(|member| !member.is_learner);
-        voter.and_then(|member| crate::world::place_of(member.id)).unwrap_or(wanted)
-    }
 
     /// Handles the outcome of the operator's request.
-    pub(crate) fn take_outcome(&mut self, outcome: &Outcome) {
-        self.operator.waits_for = None;
-        let Some(step) = self.operator.steps.front().copied() else { return };
-        self.say(|| format!("operator: {step:?} {}", describe(outcome)));
+    pub(super) fn take_outcome(
+        &mut self,
+        outcome: &Outcome,
+        cluster: &mut Cluster,
+        cx: &mut Context,
+    ) {
+        self.waits_for = None;
+        let Some(step) = self.steps.front().copied() else { return };
+        cx.say(|| format!("operator: {step:?} {}", describe(outcome)));
         let done = match (step, outcome) {
             (_, Outcome::Answered(_)) => {
-                self.counts.members_changed += 1;
+                cx.counts.members_changed += 1;
                 true
             }
             (Step::Add { .. }, Outcome::Rejected(why)) => *why == Rejection::MemberExists,
@@ -217,27 +122,134 @@ impl World {
         {
             // If the outcome is unknown, the member may have been added. At the end of a run, all
             // members must run.
-            self.start_spare(place);
+            cluster.start_spare(place, cx);
         }
         if done {
-            self.operator.failures = 0;
-            self.operator.steps.pop_front();
+            self.failures = 0;
+            self.steps.pop_front();
             return;
         }
-        self.operator.failures += 1;
-        if self.operator.failures > PATIENCE || matches!(step, Step::Return(_) | Step::Move(_)) {
-            self.operator.steps.clear();
+        self.failures += 1;
+        if self.failures > PATIENCE || matches!(step, Step::Return(_) | Step::Move(_)) {
+            self.steps.clear();
         }
+    }
+}
+
+impl Traffic {
+    /// The operator's number as a client, which is the last one.
+    pub(super) fn operator_client(&self) -> usize {
+        self.clients.len() + self.watchers.len()
     }
 
-    /// Starts a new member with an empty disk.
-    pub(crate) fn start_spare(&mut self, place: usize) {
-        let slot = &mut self.members[place];
-        if !slot.started {
-            slot.started = true;
-            self.schedule_boot(place, Duration::from_millis(50));
-        }
+    /// The token of client 0, who is root, if it has one.
+    fn operator_credential(&self) -> (Credential, Option<String>) {
+        let account = self.clients[0].account.as_ref();
+        let by = account.map_or(Credential::None, Account::credential);
+        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
+        (by, user)
     }
+}
+
+impl TrafficHandler<'_> {
+    /// The operator makes its next step.
+    pub(crate) fn operate(&mut self) {
+        if self.cx.phase() > Phase::Heal {
+            return;
+        }
+        let pause = Duration::from_millis(100 + self.traffic.operator.rng.below(700));
+        self.cx.after(pause, Event::Operate);
+        if self.traffic.operator.waits_for.is_some() {
+            return;
+        }
+        if self.traffic.operator.steps.is_empty() && self.cx.phase() == Phase::Chaos {
+            let Some(goal) = self.traffic.operator.goals.pop_front() else { return };
+            self.traffic.operator.failures = 0;
+            self.traffic.operator.steps = steps_of(goal, self.cluster, self.cx).into();
+        }
+        let Some(step) = self.traffic.operator.steps.front().copied() else { return };
+        let query = query_of(step);
+        let running: Vec<usize> =
+            (0..self.cluster.len()).filter(|n| may_serve(*n, self.cluster)).collect();
+        if running.is_empty() {
+            return;
+        }
+        let member = running[self.traffic.operator.rng.below(running.len() as u64) as usize];
+        let (by, user) = self.traffic.operator_credential();
+        let login = self.traffic.clients[0].account.as_ref().and_then(|account| account.login);
+        let op = self.cx.verifier.invoke(Record {
+            client: self.traffic.operator_client(),
+            member,
+            user,
+            login,
+            query,
+            multi_step: false,
+            invoked: self.cx.now(),
+            returned: None,
+            outcome: Outcome::Pending,
+            floor: holdfast_core::id::Revision(0),
+            steps_before: self.cx.model().steps().len(),
+            run: 0,
+        });
+        self.cx.see(&Seen::Asked { op });
+        self.cx.say(|| format!("operator asks m{member} for {step:?}"));
+        self.traffic.operator.waits_for = Some(op);
+        match self.cx.config.transport.is_some() {
+            true => self.call(op, &by),
+            false => self.cx.after(Duration::from_millis(2), Event::Request { op, by }),
+        }
+        self.cx.after(Duration::from_secs(8), Event::Timeout { op });
+    }
+}
+
+/// Whether a member is running and is not a learner, which would refuse all requests.
+fn may_serve(member: usize, cluster: &Cluster) -> bool {
+    let process = cluster[member].process.as_ref();
+    process.is_some_and(|process| !process.is_learner())
+}
+
+/// The requests that reach a goal.
+fn steps_of(goal: Goal, cluster: &Cluster, cx: &Context) -> Vec<Step> {
+    let spare = cluster.spare(cx);
+    let lost = cluster
+        .iter()
+        .any(|slot| slot.wiped && cx.model().members().contains_key(&member_id(slot.number)));
+    let voters = cx.model().members().values().filter(|member| !member.is_learner).count();
+    let removed = cx.model().removed().iter().rev().find_map(|id| place_of(*id));
+    match (goal, spare) {
+        (Goal::Renew(place), Some(spare)) => vec![
+            Step::Remove(place),
+            Step::Add { place: spare, learner: true },
+            Step::Promote(spare),
+        ],
+        // A member that has lost its data must be replaced first.
+        _ if lost => Vec::new(),
+        (Goal::Enlarge, Some(place)) => {
+            vec![Step::Add { place, learner: true }, Step::Promote(place)]
+        }
+        (Goal::Replace(target), Some(place)) => vec![
+            Step::Add { place, learner: true },
+            Step::Promote(place),
+            Step::Remove(member_or_voter(target, cx)),
+        ],
+        (Goal::Grow, Some(place)) => vec![Step::Add { place, learner: false }],
+        (Goal::Remove(target), _) if voters > 2 => {
+            vec![Step::Remove(member_or_voter(target, cx))]
+        }
+        (Goal::Move(target), _) => vec![Step::Move(member_or_voter(target, cx))],
+        (Goal::Return, _) => removed.map(Step::Return).into_iter().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The wanted member if it belongs to the cluster, otherwise a voter.
+fn member_or_voter(wanted: usize, cx: &Context) -> usize {
+    let all = cx.model().members();
+    if all.contains_key(&member_id(wanted)) {
+        return wanted;
+    }
+    let voter = all.values().find(|member| !member.is_learner);
+    voter.and_then(|member| place_of(member.id)).unwrap_or(wanted)
 }
 
 fn describe(outcome: &Outcome) -> String {

@@ -10,13 +10,15 @@ use holdfast_member::auth::Credential;
 use holdfast_member::services::learner::may_answer;
 use holdfast_storage::snapshot::Snapshot;
 
+use super::{Traffic, TrafficHandler};
 use crate::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::clients::workload::users::Account;
 use crate::clients::workload::{KnownRevisions, lease};
 use crate::cluster::endpoint::Endpoint;
-use crate::hardware::network::Link;
+use crate::cluster::member::Slot;
+use crate::context::Context;
+use crate::context::event::{Event, Phase};
 use crate::laws::Seen;
-use crate::world::{Event, Phase, World};
 
 /// Whether a request goes through the log.
 pub(crate) fn is_write(query: &Query) -> bool {
@@ -28,30 +30,23 @@ pub(crate) fn is_write(query: &Query) -> bool {
     }
 }
 
-impl World {
-    /// The link between a client and a member. Watching clients have numbers after those of the
-    /// others.
-    pub(crate) fn client_link(&mut self, client: usize, member: usize, back: bool) -> &mut Link {
-        let members = self.members.len();
-        &mut self.client_links[(client * members + member) * 2 + usize::from(back)]
-    }
-
+impl TrafficHandler<'_> {
     pub(crate) fn send_request(&mut self, client: usize) {
-        if self.phase > Phase::Heal || self.clients[client].waits_for.is_some() {
+        if self.cx.phase() > Phase::Heal || self.traffic.clients[client].waits_for.is_some() {
             return;
         }
         let known = KnownRevisions {
-            revision: self.model.revision().0,
-            compacted: self.model.compacted().0,
+            revision: self.cx.model().revision().0,
+            compacted: self.cx.model().compacted().0,
         };
-        let query = self.clients[client].next(&self.swarm.work, self.now, known);
-        let member = self.in_use(self.clients[client].member);
-        self.clients[client].member = member;
-        let account = self.clients[client].account.as_ref();
+        let query = self.traffic.clients[client].next(&self.cx.config.work, self.cx.now(), known);
+        let member = self.cluster.in_use(self.traffic.clients[client].member);
+        self.traffic.clients[client].member = member;
+        let account = self.traffic.clients[client].account.as_ref();
         let by = account.map_or(Credential::None, Account::credential);
         let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
         let login = account.and_then(|account| account.login);
-        let multi_step = self.is_multi_step(&query);
+        let multi_step = self.traffic.connections.is_multi_step(&query, self.cx);
         let record = Record {
             client,
             member,
@@ -59,121 +54,155 @@ impl World {
             login,
             query,
             multi_step,
-            invoked: self.now,
+            invoked: self.cx.now(),
             returned: None,
             outcome: Outcome::Pending,
             floor: holdfast_core::id::Revision(0),
-            steps_before: self.model.steps().len(),
+            steps_before: self.cx.model().steps().len(),
             run: 0,
         };
-        let op = self.history.invoke(record);
-        self.see(&Seen::Asked { op });
-        self.clients[client].waits_for = Some(op);
-        self.say(|| {
-            let query = &self.history.record(op).query;
+        let op = self.cx.verifier.invoke(record);
+        self.cx.see(&Seen::Asked { op });
+        self.traffic.clients[client].waits_for = Some(op);
+        self.cx.say(|| {
+            let query = &self.cx.history().record(op).query;
             format!("client {client} asks m{member}, request {}: {query:?}", op.0)
         });
-        if self.swarm.transport.is_some() {
+        if self.cx.config.transport.is_some() {
             self.call(op, &by);
         } else {
-            let now = self.now;
-            let [first, _] = self.client_link(client, member, false).send(now, 200);
+            let now = self.cx.now();
+            let [first, _] = self.traffic.links.get(client, member, false).send(now, 200);
             if let Some(when) = first {
-                self.at(when, Event::Request { op, by });
+                self.cx.at(when, Event::Request { op, by });
             }
         }
-        self.after(self.swarm.work.patience, Event::Timeout { op });
-    }
-
-    /// The member that a client uses: the wanted one, or the next one that was started and not
-    /// removed.
-    pub(crate) fn in_use(&self, wanted: usize) -> usize {
-        let places = (0..self.members.len()).map(|n| (wanted + n) % self.members.len());
-        let mut used = places.filter(|n| self.members[*n].started && !self.members[*n].over);
-        used.next().unwrap_or(wanted)
+        self.cx.after(self.cx.config.work.patience, Event::Timeout { op });
     }
 
     pub(crate) fn request_arrives(&mut self, op: OpId, by: Credential) {
-        let record = self.history.record(op);
+        let record = self.cx.history().record(op);
         let (member, query) = (record.member, record.query.clone());
-        let process = self.members[member].process.as_mut();
+        let process = self.cluster[member].process.as_mut();
         // In the server, the sessions in front of the edge refuse this.
         if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
             let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
-            return self.send_answer(member, op, refused);
+            return self.traffic.send_answer(&self.cluster[member], op, refused, self.cx);
         }
         let place = process.as_ref().map_or(0, |process| process.edges.place_of(op.0));
         match process.map(|process| process.edges.endpoint(place)) {
             Some(Endpoint::Direct(direct)) => {
                 direct.asks.push((op, query, by));
-                self.wake_edge(member, place);
+                self.cluster.wake_edge(member, place, self.cx);
             }
             _ => {
                 // The connection is refused. The client learns this at once, but cannot know
                 // whether an earlier attempt has reached the member.
                 let delay = Duration::from_millis(1);
                 let refused = Box::new(Err(holdfast_core::api::rejection::Rejection::Stopped));
-                self.after(delay, Event::Answer { op, run: 0, answered: refused });
+                self.cx.after(delay, Event::Answer { op, run: 0, answered: refused });
             }
-        }
-    }
-
-    /// Shows the checkers the member's state when a physical compaction is answered.
-    pub(crate) fn show_compaction(&mut self, op: OpId, answered: &Answered, view: &Snapshot) {
-        let asked = &self.history.record(op).query;
-        if !matches!(asked, Query::Write(Write::Compact { physical: true, .. })) {
-            return;
-        }
-        match answered {
-            Ok(_) => self.see(&Seen::CarriedOut { op, view }),
-            Err(holdfast_core::api::rejection::Rejection::Compacted) => {
-                self.see(&Seen::CompactedBefore { op, view });
-            }
-            Err(_) => {}
-        }
-    }
-
-    pub(crate) fn send_answer(&mut self, member: usize, op: OpId, answered: Answered) {
-        let client = self.history.record(op).client;
-        let now = self.now;
-        let [first, _] = self.client_link(client, member, true).send(now, 200);
-        if let Some(when) = first {
-            let (run, answered) = (self.members[member].process_number, Box::new(answered));
-            self.at(when, Event::Answer { op, run, answered });
         }
     }
 
     pub(crate) fn answer_arrives(&mut self, op: OpId, run: u64, answered: Answered) {
         let answered = answered.map(taken);
-        let record = self.history.record(op);
+        let record = self.cx.history().record(op);
         if record.outcome != Outcome::Pending {
             return;
         }
         let (client, query) = (record.client, record.query.clone());
-        if client == self.operator_client() {
+        if client == self.traffic.operator_client() {
             let outcome = answered.map_or_else(outcome_of_rejection, Outcome::Answered);
             return self.complete_operation(op, run, outcome);
         }
         match &answered {
             Ok(answer) => {
-                self.learn_leases(client, &answer.body, &query);
-                self.clients[client].wander(self.members.len());
+                self.traffic.learn_leases(client, &answer.body, &query);
+                self.traffic.clients[client].wander(self.cluster.len());
             }
             Err(rejection) => {
-                self.say(|| format!("request {} is refused: {rejection}", op.0));
-                self.clients[client].refused(*rejection);
-                self.see(&Seen::Refused { op, rejection: *rejection });
+                self.cx.say(|| format!("request {} is refused: {rejection}", op.0));
+                self.traffic.clients[client].refused(*rejection);
+                self.cx.see(&Seen::Refused { op, rejection: *rejection });
                 if *rejection == holdfast_core::api::rejection::Rejection::NotSupportedForLearner {
-                    let members = self.members.len();
-                    self.clients[client].move_on(members);
+                    let members = self.cluster.len();
+                    self.traffic.clients[client].move_on(members);
                 }
             }
         }
         let outcome = answered.map_or_else(outcome_of_rejection, Outcome::Answered);
         if outcome == Outcome::Unknown {
-            self.clients[client].gave_up(self.members.len(), &query);
+            self.traffic.clients[client].gave_up(self.cluster.len(), &query);
         }
         self.complete(op, run, outcome);
+    }
+
+    pub(crate) fn request_times_out(&mut self, op: OpId) {
+        let record = self.cx.history().record(op);
+        if record.outcome != Outcome::Pending {
+            return;
+        }
+        let (client, query) = (record.client, record.query.clone());
+        if self.cx.config.transport.is_some() {
+            self.abandon(op);
+        }
+        if client == self.traffic.operator_client() {
+            return self.complete_operation(op, 0, Outcome::Unknown);
+        }
+        self.traffic.clients[client].gave_up(self.cluster.len(), &query);
+        self.complete(op, 0, Outcome::Unknown);
+    }
+
+    fn complete_operation(&mut self, op: OpId, run: u64, outcome: Outcome) {
+        self.traffic.operator.take_outcome(&outcome, self.cluster, self.cx);
+        self.cx.verifier.complete(op, self.cx.now(), run, outcome);
+        self.cx.see(&Seen::Returned { op });
+    }
+
+    pub(crate) fn complete(&mut self, op: OpId, run: u64, outcome: Outcome) {
+        self.cx.verifier.complete(op, self.cx.now(), run, outcome);
+        self.cx.see(&Seen::Returned { op });
+        let record = self.cx.history().record(op);
+        let client = record.client;
+        self.traffic.clients[client].lock.learn(&record.query, &record.outcome);
+        if let Some(account) = &mut self.traffic.clients[client].account {
+            account.learn(op, &record.query, &record.outcome);
+        }
+        if let Outcome::Rejected(_) = &record.outcome {
+            // A refusal through the log also shows that the cluster works.
+            self.traffic.writes_answered +=
+                u64::from(self.cx.verifier.requests().steps.contains_key(&op));
+        }
+        if let Outcome::Answered(answer) = &record.outcome {
+            let revision = answer.header.revision;
+            self.traffic.writes_answered += u64::from(is_write(&record.query));
+            // This also holds for a serializable read, because its revision existed.
+            self.cx.verifier.raise_floor(revision);
+        } else {
+            self.cx.counts.unknown += 1;
+        }
+        self.traffic.clients[client].waits_for = None;
+        let pause = self.traffic.clients[client].think(&self.cx.config.work);
+        self.cx.after(pause, Event::NextRequest { client });
+    }
+}
+
+impl Traffic {
+    pub(super) fn send_answer(
+        &mut self,
+        slot: &Slot,
+        op: OpId,
+        answered: Answered,
+        cx: &mut Context,
+    ) {
+        let client = cx.history().record(op).client;
+        let now = cx.now();
+        let [first, _] = self.links.get(client, slot.number, true).send(now, 200);
+        if let Some(when) = first {
+            let (run, answered) = (slot.process_number, Box::new(answered));
+            cx.at(when, Event::Answer { op, run, answered });
+        }
     }
 
     fn learn_leases(&mut self, client: usize, body: &AnswerBody, query: &Query) {
@@ -193,53 +222,20 @@ impl World {
             _ => {}
         }
     }
+}
 
-    pub(crate) fn request_times_out(&mut self, op: OpId) {
-        let record = self.history.record(op);
-        if record.outcome != Outcome::Pending {
-            return;
-        }
-        let (client, query) = (record.client, record.query.clone());
-        if self.swarm.transport.is_some() {
-            self.abandon(op);
-        }
-        if client == self.operator_client() {
-            return self.complete_operation(op, 0, Outcome::Unknown);
-        }
-        self.clients[client].gave_up(self.members.len(), &query);
-        self.complete(op, 0, Outcome::Unknown);
+/// Shows the checkers the member's state when a physical compaction is answered.
+pub(super) fn show_compaction(op: OpId, answered: &Answered, view: &Snapshot, cx: &mut Context) {
+    let asked = &cx.history().record(op).query;
+    if !matches!(asked, Query::Write(Write::Compact { physical: true, .. })) {
+        return;
     }
-
-    fn complete_operation(&mut self, op: OpId, run: u64, outcome: Outcome) {
-        self.take_outcome(&outcome);
-        self.history.complete(op, self.now, run, outcome);
-        self.see(&Seen::Returned { op });
-    }
-
-    fn complete(&mut self, op: OpId, run: u64, outcome: Outcome) {
-        self.history.complete(op, self.now, run, outcome);
-        self.see(&Seen::Returned { op });
-        let record = self.history.record(op);
-        let client = record.client;
-        self.clients[client].lock.learn(&record.query, &record.outcome);
-        if let Some(account) = &mut self.clients[client].account {
-            account.learn(op, &record.query, &record.outcome);
+    match answered {
+        Ok(_) => cx.see(&Seen::CarriedOut { op, view }),
+        Err(holdfast_core::api::rejection::Rejection::Compacted) => {
+            cx.see(&Seen::CompactedBefore { op, view });
         }
-        if let Outcome::Rejected(_) = &record.outcome {
-            // A refusal through the log also shows that the cluster works.
-            self.liveness.answered(self.now, self.requests.steps.contains_key(&op));
-        }
-        if let Outcome::Answered(answer) = &record.outcome {
-            let revision = answer.header.revision;
-            self.liveness.answered(self.now, is_write(&record.query));
-            // This also holds for a serializable read, because its revision existed.
-            self.history.raise_floor(revision);
-        } else {
-            self.counts.unknown += 1;
-        }
-        self.clients[client].waits_for = None;
-        let pause = self.clients[client].think(&self.swarm.work);
-        self.after(pause, Event::NextRequest { client });
+        Err(_) => {}
     }
 }
 

@@ -6,19 +6,25 @@ use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_member::auth::Credential;
 
+use super::{Traffic, TrafficHandler};
 use crate::clients::workload::KnownRevisions;
+use crate::cluster::Cluster;
 use crate::cluster::endpoint::{Direct, Endpoint};
+use crate::context::Context;
+use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
-use crate::world::{Event, Phase, World};
 
 /// The most responses on their way on one stream. With more, the member must wait, as it does for a
 /// slow client.
 const WINDOW: u32 = 4;
 
+/// The most progress requests that may be open at the end. A client sends one every second.
+const UNHEARD_MAX: u32 = 4;
+
 /// The network state of a watching client's present stream.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StreamState {
+pub(super) struct StreamState {
     in_flight: u32,
     latest: Moment,
     /// The arrival time of the client's last request.
@@ -26,81 +32,166 @@ pub(crate) struct StreamState {
     /// The number of the stream, if it has lost a message.
     dead: Option<u64>,
     /// When the client last received events.
-    pub(crate) last_events: Option<Moment>,
+    last_events: Option<Moment>,
 }
 
-impl World {
+impl TrafficHandler<'_> {
     /// A watching client opens a stream, sends requests, or leaves its member.
     pub(crate) fn watch_act(&mut self, client: usize) {
-        if self.phase > Phase::Settle {
+        if self.cx.phase() > Phase::Settle {
             return;
         }
-        if self.phase > Phase::Chaos && self.is_half_closed(client) {
+        if self.cx.phase() > Phase::Chaos && self.is_half_closed(client) {
             self.leave_watch(client);
-            self.watchers[client].lost();
+            self.traffic.watchers[client].lost();
         }
-        if self.phase > Phase::Heal && self.watchers[client].stream.is_some() {
-            self.after(Duration::from_secs(1), Event::WatchAct { client });
-            let mut requests = self.watchers[client].revive();
+        if self.cx.phase() > Phase::Heal && self.traffic.watchers[client].stream.is_some() {
+            self.cx.after(Duration::from_secs(1), Event::WatchAct { client });
+            let mut requests = self.traffic.watchers[client].revive();
             requests.push(WatchRequest::Progress);
-            self.watchers[client].unheard += 1;
+            self.traffic.watchers[client].unheard += 1;
             self.watch_send(client, false, requests);
             return;
         }
-        let pause = Duration::from_millis(100 + self.chance.below(900));
-        self.after(pause, Event::WatchAct { client });
-        if self.watchers[client].stream.is_none() {
-            let requests = self.watchers[client].open(self.members.len());
-            self.borrow_account(client);
-            self.watchers[client].member = self.in_use(self.watchers[client].member);
-            self.streams[client] = StreamState::default();
+        let pause = Duration::from_millis(100 + self.cx.chance.below(900));
+        self.cx.after(pause, Event::WatchAct { client });
+        if self.traffic.watchers[client].stream.is_none() {
+            let requests = self.traffic.watchers[client].open(self.cluster.len());
+            self.traffic.borrow_account(client);
+            self.traffic.watchers[client].member =
+                self.cluster.in_use(self.traffic.watchers[client].member);
+            self.traffic.streams[client] = StreamState::default();
             return self.watch_send(client, true, requests);
         }
         let known = KnownRevisions {
-            revision: self.model.revision().0,
-            compacted: self.model.compacted().0,
+            revision: self.cx.model().revision().0,
+            compacted: self.cx.model().compacted().0,
         };
-        match self.watchers[client].act(known) {
+        match self.traffic.watchers[client].act(known) {
             Some(requests) => self.watch_send(client, false, requests),
             None => {
                 self.leave_watch(client);
-                self.watchers[client].lost();
+                self.traffic.watchers[client].lost();
             }
         }
     }
 
     fn watch_send(&mut self, client: usize, open: bool, requests: Vec<WatchRequest>) {
-        let Some(stream) = self.watchers[client].stream else { return };
+        let Some(stream) = self.traffic.watchers[client].stream else { return };
         for request in &requests {
             if let WatchRequest::Create(create) = request {
-                let watcher = &self.watchers[client];
+                let watcher = &self.traffic.watchers[client];
                 let (spec, member) = (watcher.spec(create.id).clone(), watcher.member);
                 let (user, login) = (watcher.user.clone(), watcher.login);
                 let user = user.as_deref();
-                self.see(&Seen::WatchAsked { spec: &spec, stream, member, user, login });
+                self.cx.see(&Seen::WatchAsked { spec: &spec, stream, member, user, login });
             }
         }
-        if self.swarm.transport.is_some() {
+        if self.cx.config.transport.is_some() {
             return self.watch_send_http2(client, (open, stream), &requests);
         }
-        let member = self.watchers[client].member;
-        let (now, link) = (self.now, self.clients.len() + client);
-        let [first, _] = self.client_link(link, member, false).send(now, 100);
-        let state = &mut self.streams[client];
+        let member = self.traffic.watchers[client].member;
+        let (now, link) = (self.cx.now(), self.traffic.clients.len() + client);
+        let [first, _] = self.traffic.links.get(link, member, false).send(now, 100);
+        let state = &mut self.traffic.streams[client];
         match first.filter(|_| state.dead != Some(stream)) {
             Some(when) => {
                 let when = when.max(state.latest_up.after(Duration::from_nanos(1)));
                 state.latest_up = when;
-                self.at(when, Event::WatchRequests { client, stream, open, requests });
+                self.cx.at(when, Event::WatchRequests { client, stream, open, requests });
             }
             // A lost message breaks the stream. Nothing after it arrives.
             None => {
                 state.dead = Some(stream);
-                self.after(Duration::from_secs(1), Event::WatchBroken { client, stream });
+                self.cx.after(Duration::from_secs(1), Event::WatchBroken { client, stream });
             }
         }
     }
 
+    pub(crate) fn watch_requests_arrive(
+        &mut self,
+        client: usize,
+        stream: u64,
+        open: bool,
+        requests: Vec<WatchRequest>,
+    ) {
+        if self.traffic.watchers[client].stream != Some(stream) {
+            return;
+        }
+        let member = self.traffic.watchers[client].member;
+        let id = WatchStreamId((client as u64) << 32 | stream);
+        let process = self.cluster[member].process.as_mut().filter(|process| !process.is_learner());
+        let place =
+            process.as_ref().map_or(0, |process| process.edges.place_of(client + stream as usize));
+        match process.map(|process| process.edges.endpoint(place)) {
+            Some(Endpoint::Direct(direct)) if open || direct.streams.contains_key(&id) => {
+                direct.streams.insert(id, (client, stream));
+                direct.watch_asks.push((id, open, requests));
+                self.cluster.wake_edge(member, place, self.cx);
+            }
+            // The member has restarted, or does not know the stream. It resets the stream.
+            _ => self.cx.after(Duration::from_millis(2), Event::WatchBroken { client, stream }),
+        }
+    }
+
+    pub(crate) fn watch_response_arrives(
+        &mut self,
+        client: usize,
+        stream: u64,
+        response: &WatchResponse,
+    ) {
+        if self.traffic.watchers[client].stream != Some(stream)
+            || self.traffic.has_stopped_reading(client, self.cx)
+        {
+            return;
+        }
+        self.traffic.streams[client].in_flight -= 1;
+        if self.traffic.streams[client].in_flight + 1 == WINDOW {
+            let member = self.traffic.watchers[client].member;
+            let process = self.cluster[member].process.as_ref();
+            let place =
+                process.map_or(0, |process| process.edges.place_of(client + stream as usize));
+            self.cluster.wake_edge(member, place, self.cx);
+        }
+        if self.traffic.streams[client].dead != Some(stream) {
+            self.receive_watch_response(client, stream, response);
+        }
+    }
+
+    /// A client receives a response of its stream.
+    pub(super) fn receive_watch_response(
+        &mut self,
+        client: usize,
+        stream: u64,
+        response: &WatchResponse,
+    ) {
+        if self.traffic.watchers[client].stream != Some(stream) {
+            return;
+        }
+        if !response.events.is_empty() {
+            self.traffic.streams[client].last_events = Some(self.cx.now());
+        }
+        let mut notices = Vec::new();
+        if let Err(breach) = self.traffic.watchers[client].receive(response, &mut notices) {
+            self.cx.broke("W0", breach);
+        }
+        for (spec, notice) in &notices {
+            self.cx.see(&Seen::Noticed { spec, notice });
+        }
+        self.cx.counts.watch_events += response.events.len() as u64;
+        let highest = notices.iter().filter_map(|(_, notice)| match notice {
+            crate::clients::workload::watch::Notice::Events(events) => {
+                events.iter().map(|event| event.revision).max()
+            }
+            _ => None,
+        });
+        if let Some(revision) = highest.max() {
+            self.cx.verifier.raise_floor(revision);
+        }
+    }
+}
+
+impl Traffic {
     /// Gives a watching client the present token of another client.
     fn borrow_account(&mut self, client: usize) {
         let lender = (client + 1) % self.clients.len();
@@ -111,35 +202,15 @@ impl World {
         (watcher.by, watcher.login) = (by, login);
     }
 
-    pub(crate) fn watch_requests_arrive(
-        &mut self,
-        client: usize,
-        stream: u64,
-        open: bool,
-        requests: Vec<WatchRequest>,
-    ) {
-        if self.watchers[client].stream != Some(stream) {
-            return;
-        }
-        let member = self.watchers[client].member;
-        let id = WatchStreamId((client as u64) << 32 | stream);
-        let process = self.members[member].process.as_mut().filter(|process| !process.is_learner());
-        let place =
-            process.as_ref().map_or(0, |process| process.edges.place_of(client + stream as usize));
-        match process.map(|process| process.edges.endpoint(place)) {
-            Some(Endpoint::Direct(direct)) if open || direct.streams.contains_key(&id) => {
-                direct.streams.insert(id, (client, stream));
-                direct.watch_asks.push((id, open, requests));
-                self.wake_edge(member, place);
-            }
-            // The member has restarted, or does not know the stream. It resets the stream.
-            _ => self.after(Duration::from_millis(2), Event::WatchBroken { client, stream }),
-        }
-    }
-
     /// Sends watch responses, until the edge has used its share of the turn. A stream with more
     /// responses gets another chance later.
-    pub(crate) fn serve_watches(&mut self, member: usize, direct: &mut Direct, now: Instant) {
+    pub(super) fn serve_watches(
+        &mut self,
+        member: usize,
+        direct: &mut Direct,
+        now: Instant,
+        cx: &mut Context,
+    ) {
         self.take_watch_asks(direct, now);
         while let Some(id) = direct.edge.next_watch() {
             let Some((client, stream)) = direct.streams.get(&id).copied() else { continue };
@@ -150,9 +221,9 @@ impl World {
             let mut responses = Vec::new();
             if let Err(fault) = direct.edge.poll_watch(id, &mut responses) {
                 let violation = format!("member {member} cannot read for a watcher: {fault}");
-                return self.broke("P1", violation);
+                return cx.broke("P1", violation);
             }
-            self.send_watch_responses(member, client, stream, responses);
+            self.send_watch_responses(member, (client, stream), responses, cx);
         }
     }
 
@@ -186,92 +257,73 @@ impl World {
     fn send_watch_responses(
         &mut self,
         member: usize,
-        client: usize,
-        stream: u64,
+        (client, stream): (usize, u64),
         responses: Vec<WatchResponse>,
+        cx: &mut Context,
     ) {
-        let (now, link) = (self.now, self.clients.len() + client);
+        let (now, link) = (cx.now(), self.clients.len() + client);
         for response in responses {
-            let [first, _] = self.client_link(link, member, true).send(now, 200);
+            let [first, _] = self.links.get(link, member, true).send(now, 200);
             let state = &mut self.streams[client];
             let Some(when) = first.filter(|_| state.dead != Some(stream)) else {
                 // A lost message breaks the stream. The client must not see later ones.
                 state.dead = Some(stream);
                 let delay = Duration::from_millis(5);
-                return self.after(delay, Event::WatchBroken { client, stream });
+                return cx.after(delay, Event::WatchBroken { client, stream });
             };
             // Messages of a stream arrive in order, whatever the link does.
             let when = when.max(state.latest.after(Duration::from_nanos(1)));
             state.latest = when;
             state.in_flight += 1;
-            self.at(when, Event::WatchResponse { client, stream, response: Box::new(response) });
-        }
-    }
-
-    pub(crate) fn watch_response_arrives(
-        &mut self,
-        client: usize,
-        stream: u64,
-        response: &WatchResponse,
-    ) {
-        if self.watchers[client].stream != Some(stream) || self.has_stopped_reading(client) {
-            return;
-        }
-        self.streams[client].in_flight -= 1;
-        if self.streams[client].in_flight + 1 == WINDOW {
-            let member = self.watchers[client].member;
-            let process = self.members[member].process.as_ref();
-            let place =
-                process.map_or(0, |process| process.edges.place_of(client + stream as usize));
-            self.wake_edge(member, place);
-        }
-        if self.streams[client].dead != Some(stream) {
-            self.receive_watch_response(client, stream, response);
+            cx.at(when, Event::WatchResponse { client, stream, response: Box::new(response) });
         }
     }
 
     /// Whether a client receives nothing. After the faults have ended, this is so for one of
     /// several watching clients, and the others must catch up in spite of it.
-    pub(crate) fn has_stopped_reading(&self, client: usize) -> bool {
-        let several = self.watchers.len() > 1 && self.swarm.transport.is_none();
-        several && client == 0 && self.phase > Phase::Chaos
-    }
-
-    /// A client receives a response of its stream.
-    pub(crate) fn receive_watch_response(
-        &mut self,
-        client: usize,
-        stream: u64,
-        response: &WatchResponse,
-    ) {
-        if self.watchers[client].stream != Some(stream) {
-            return;
-        }
-        if !response.events.is_empty() {
-            self.streams[client].last_events = Some(self.now);
-        }
-        let mut notices = Vec::new();
-        if let Err(breach) = self.watchers[client].receive(response, &mut notices) {
-            self.broke("W0", breach);
-        }
-        for (spec, notice) in &notices {
-            self.see(&Seen::Noticed { spec, notice });
-        }
-        self.counts.watch_events += response.events.len() as u64;
-        let highest = notices.iter().filter_map(|(_, notice)| match notice {
-            crate::clients::workload::watch::Notice::Events(events) => {
-                events.iter().map(|event| event.revision).max()
-            }
-            _ => None,
-        });
-        if let Some(revision) = highest.max() {
-            self.history.raise_floor(revision);
-        }
+    fn has_stopped_reading(&self, client: usize, cx: &Context) -> bool {
+        let several = self.watchers.len() > 1 && cx.config.transport.is_none();
+        several && client == 0 && cx.phase() > Phase::Chaos
     }
 
     pub(crate) fn watch_broken(&mut self, client: usize, stream: u64) {
         if self.watchers[client].stream == Some(stream) {
             self.watchers[client].lost();
         }
+    }
+
+    /// The watching clients that read and still wait for something, each with a description.
+    pub(crate) fn waiting_watchers(&self, cx: &Context) -> Vec<(usize, String)> {
+        let reading =
+            (0..self.watchers.len()).filter(|client| !self.has_stopped_reading(*client, cx));
+        reading.filter_map(|client| Some((client, self.missing_events(client, cx)?))).collect()
+    }
+
+    /// The last time at which a watching client was behind for a reason of its own. A connection
+    /// with a small window needs long for a long history. A client that picks members at random can
+    /// pick a learner again and again.
+    pub(crate) fn last_watcher_progress(&self, cluster: &Cluster, cx: &Context) -> Option<Moment> {
+        let progress = self.waiting_watchers(cx).into_iter().filter_map(|(client, _)| {
+            let process = cluster[self.watchers[client].member].process.as_ref();
+            let refused = process.is_some_and(|process| process.is_learner()).then_some(cx.now());
+            refused.or(self.streams[client].last_events)
+        });
+        progress.max()
+    }
+
+    /// What a watching client still waits for.
+    fn missing_events(&self, client: usize, cx: &Context) -> Option<String> {
+        let owed = self.watchers[client].watchers().find_map(|(spec, next)| {
+            let mut changes = cx.model().changes_from(next).iter();
+            let missed = changes.find(|change| spec.wants(&change.key, change.delete))?;
+            (next.0 > 0).then(|| (spec.id, next, missed.at, missed.key.clone()))
+        });
+        if let Some((id, next, at, key)) = owed {
+            return Some(format!("watcher {id:?} waits at {next} for {key:?} at {at}"));
+        }
+        let watching = &self.watchers[client];
+        let times = watching.unheard;
+        (times > UNHEARD_MAX && watching.is_current(cx.model().revision()))
+            .then(|| format!("watching client {client} has asked {times} times how far it is"))
     }
 }

@@ -24,19 +24,16 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::{LeaseId, MemberId, RevSub};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
-use holdfast_core::time::Instant;
 use holdfast_member::auth::Credential;
-use holdfast_member::driver::DriverInput;
-use holdfast_member::edge::{CallQuery, Edge, HashChecks};
+use holdfast_member::edge::{CallQuery, HashChecks};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
-use super::{RunOptions, World, member_id};
+use super::RunOptions;
+use super::scenario::{Scenario, quiet};
 use crate::cluster::member::OWN_CALL;
-use crate::config::{SeedConfig, WorkMix};
-use crate::hardware::clock::RATE_TRUE;
-use crate::hardware::disk::{Latency, SimDisk};
-use crate::hardware::network::Quality;
+use crate::config::{SeedConfig, member_id};
+use crate::hardware::disk::SimDisk;
 
 /// The result of the test.
 #[derive(Clone, Debug)]
@@ -58,22 +55,34 @@ pub struct Found {
 /// If a member panics, if there is an alarm before the data are corrupt, or if there is none within
 /// `patience`.
 pub fn compared(seed: u64, checks: HashChecks, leads: bool, patience: Duration) -> Found {
-    let (mut world, rotten) = World::calm(seed, checks);
-    world.write_for(Duration::from_secs(3));
-    assert!(world.model.alarms().is_empty(), "nothing is wrong yet: {:?}", world.model.alarms());
-    world.restart(rotten, true);
-    let since = world.now;
-    while world.model.alarms().is_empty() {
-        assert!(world.now.since(since) < patience, "nobody notices that m{rotten} has rotted");
-        if leads && world.leader() != Some(rotten) {
-            world.let_lead(rotten);
+    let (mut scenario, rotten) = Scenario::calm(seed, checks);
+    scenario.write_for(Duration::from_secs(3));
+    assert!(
+        scenario.world.cx.model().alarms().is_empty(),
+        "nothing is wrong yet: {:?}",
+        scenario.world.cx.model().alarms()
+    );
+    scenario.restart(rotten, true);
+    let since = scenario.world.cx.now();
+    while scenario.world.cx.model().alarms().is_empty() {
+        assert!(
+            scenario.world.cx.now().since(since) < patience,
+            "nobody notices that m{rotten} has rotted"
+        );
+        if leads && scenario.leader() != Some(rotten) {
+            scenario.let_lead(rotten);
         }
-        world.write_for(Duration::from_millis(100));
+        scenario.write_for(Duration::from_millis(100));
     }
-    let (after, led) = (world.now.since(since), world.leader() == Some(rotten));
+    let (after, led) = (scenario.world.cx.now().since(since), scenario.leader() == Some(rotten));
     // Later comparisons could raise alarms for other members.
-    world.write_for(patience);
-    Found { rotten: member_id(rotten), alarms: world.model.alarms().clone(), after, led }
+    scenario.write_for(patience);
+    Found {
+        rotten: member_id(rotten),
+        alarms: scenario.world.cx.model().alarms().clone(),
+        after,
+        led,
+    }
 }
 
 /// The results of a member that compares its hash with the others before it serves clients: first
@@ -82,15 +91,15 @@ pub fn compared(seed: u64, checks: HashChecks, leads: bool, patience: Duration) 
 /// # Panics
 /// If a member panics, or gets no result.
 pub fn compared_at_start(seed: u64) -> [Result<(), String>; 2] {
-    let (mut world, member) = World::calm(seed, HashChecks::default());
-    world.write_for(Duration::from_secs(3));
+    let (mut scenario, member) = Scenario::calm(seed, HashChecks::default());
+    scenario.write_for(Duration::from_secs(3));
     [false, true].map(|rots| {
-        world.restart(member, rots);
-        world.ask(Some(member), |edge, _, _| edge.check_initially());
+        scenario.restart(member, rots);
+        scenario.ask(Some(member), |edge, _, _| edge.check_initially());
         for _ in 0..100 {
-            world.pass(Duration::from_millis(100));
+            scenario.pass(Duration::from_millis(100));
             let mut concluded = None;
-            world.ask(Some(member), |edge, _, _| concluded = edge.take_conclusion());
+            scenario.ask(Some(member), |edge, _, _| concluded = edge.take_conclusion());
             if let Some(concluded) = concluded {
                 return concluded;
             }
@@ -99,74 +108,32 @@ pub fn compared_at_start(seed: u64) -> [Result<(), String>; 2] {
     })
 }
 
-/// The settings of a seed, without clients and with good links and clocks.
-pub(crate) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
-    let (drawn, places) = (SeedConfig::draw(seed), members + spares);
-    SeedConfig {
-        members,
-        spares,
-        chaos: Duration::from_secs(3600),
-        peers: Quality::calm(),
-        clients: Quality::calm(),
-        latency: Latency { stalls: 0, ..drawn.latency },
-        rates: vec![RATE_TRUE; places],
-        quotas: vec![None; places],
-        edges: vec![1; places],
-        work: WorkMix { clients: 0, watchers: 0, places, ..drawn.work },
-        transport: None,
-        hash_checks: HashChecks::default(),
-        ..drawn
-    }
-}
-
-impl World {
+impl Scenario {
     /// Starts three members, and waits for a leader. Also selects the member to corrupt. Sizes and
     /// slices come from the seed.
-    fn calm(seed: u64, hash_checks: HashChecks) -> (World, usize) {
+    fn calm(seed: u64, hash_checks: HashChecks) -> (Scenario, usize) {
         let mut swarm = SeedConfig { hash_checks, ..quiet(seed, 3, 0) };
         swarm.limits.checkpoint_entries = 20;
         // Laws that compare data would end the run, so only P0 is checked.
         let options = RunOptions { seed, only: Some("P0"), ..RunOptions::default() };
-        let mut world = World::of(options, swarm, Vec::new());
-        world.prepare();
-        while world.leader().is_none() {
-            world.pass(Duration::from_millis(100));
+        let mut scenario = Scenario::start(options, swarm);
+        while scenario.leader().is_none() {
+            scenario.pass(Duration::from_millis(100));
         }
-        (world, (seed % 3) as usize)
+        (scenario, (seed % 3) as usize)
     }
 
     fn pass(&mut self, time: Duration) {
-        let end = self.now.after(time);
-        while let Some((when, event)) = self.queue.pop_until(end) {
-            self.now = when;
-            self.handle(event);
-            assert!(self.violation.is_none(), "{:?}", self.violation);
-        }
-        self.now = end;
+        self.run_for(time);
+        assert_eq!(self.world.cx.verifier.violation(), None);
     }
 
     fn leader(&self) -> Option<usize> {
         let leads = |place: &usize| {
-            let process = self.members[*place].process.as_ref();
+            let process = self.world.cluster[*place].process.as_ref();
             process.is_some_and(|process| process.driver.output.status.role == Role::Leader)
         };
-        (0..self.members.len()).find(leads)
-    }
-
-    /// Calls `ask` with the first edge of a member.
-    pub(crate) fn ask(
-        &mut self,
-        member: Option<usize>,
-        ask: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>),
-    ) {
-        let Some(member) = member else { return };
-        let slot = &mut self.members[member];
-        let now = slot.clock.read(self.now);
-        if let Some(process) = &mut slot.process {
-            let inbox = &mut process.inbox;
-            process.edges.first.with_edge(|edge| ask(edge, now, inbox));
-            self.wake_soon(member);
-        }
+        (0..self.world.cluster.len()).find(leads)
     }
 
     /// Asks the leader to transfer the leadership to a member.
@@ -180,14 +147,16 @@ impl World {
     /// compactions, and only then: a starting member may have a state from before the last
     /// compaction, and the others could not tell it a hash of that state.
     fn write_for(&mut self, time: Duration) {
-        let end = self.now.after(time);
-        while self.now < end {
-            let revision = self.model.revision();
-            let compacts = self.swarm.hash_checks.compactions_every.is_some();
+        let end = self.world.cx.now().after(time);
+        while self.world.cx.now() < end {
+            let revision = self.world.cx.model().revision();
+            let compacts = self.world.cx.config.hash_checks.compactions_every.is_some();
             let op = match revision.0 % 10 {
-                9 if compacts && self.model.compacted() < revision => Op::Compact { revision },
+                9 if compacts && self.world.cx.model().compacted() < revision => {
+                    Op::Compact { revision }
+                }
                 _ => Op::Put(Put {
-                    key: format!("k/{}", self.now.0).into(),
+                    key: format!("k/{}", self.world.cx.now().0).into(),
                     value: Bytes::from_static(b"sound"),
                     lease: LeaseId::NONE,
                     prev_kv: false,
@@ -202,11 +171,11 @@ impl World {
 
     /// Restarts a member, and corrupts its data in between if `rots`.
     fn restart(&mut self, member: usize, rots: bool) {
-        self.crash(member, false, Duration::from_millis(500));
+        self.world.faults().crash(member, false, Duration::from_millis(500));
         if rots {
-            rot(&self.members[member].disk);
+            rot(&self.world.cluster[member].disk);
         }
-        while self.members[member].process.is_none() || self.leader().is_none() {
+        while self.world.cluster[member].process.is_none() || self.leader().is_none() {
             self.pass(Duration::from_millis(100));
         }
     }

@@ -20,29 +20,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::request::{Op, Put};
-use holdfast_core::id::{LeaseId, Position};
+use holdfast_core::api::request::Op;
+use holdfast_core::id::Position;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Store, View};
 use holdfast_core::{machine, node};
 use holdfast_member::restore::{NewState, copy};
 
-use super::rot::quiet;
-use super::{RunOptions, World, member_id};
-use crate::cluster::member::OWN_CALL;
+use super::RunOptions;
+use super::report::Report;
+use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, quiet};
+use crate::config::member_id;
+use crate::faults::links_around;
 use crate::faults::schedule::Direction;
 use crate::hardware::disk::SimDisk;
-use crate::world::report::Report;
 
 /// The laws that only these runs check.
-pub(crate) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
-
-/// `Err` says how the law was broken.
-type Verdict = Result<(), String>;
-
-/// The longest wait for something that a healthy cluster does.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
 
 /// The longest time that an old copy may serve after its links work again. It includes a start and
 /// an election.
@@ -52,16 +47,11 @@ const CONTACT: Duration = Duration::from_secs(6);
 /// of a member before it stops.
 const SIDE_BY_SIDE: Duration = Duration::from_secs(10);
 
-const STEP: Duration = Duration::from_millis(50);
-
-/// The pause after which the operator repeats a request.
-const REPEAT: Duration = Duration::from_millis(500);
-
 /// Longer than any run: the member stays down until the operator starts it.
 const DOWN: Duration = Duration::from_secs(100_000);
 
 /// Runs the fault of a seed, if it has one, and adds the result to its report.
-pub(crate) fn follow(options: &RunOptions, report: &mut Report) {
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let (seed, variant) = (options.seed, options.seed / 6);
     let (law, members, spares) = match seed % 6 {
         0 => ("R20", 1, 3),
@@ -74,23 +64,20 @@ pub(crate) fn follow(options: &RunOptions, report: &mut Report) {
     }
     let mut swarm = quiet(seed, members, spares);
     (swarm.archives, swarm.limits.strict_reconfig_check) = (false, false);
-    let mut world = World::of(RunOptions { only: Some(law), ..options.clone() }, swarm, Vec::new());
-    world.prepare();
+    let mut scenario = Scenario::start(RunOptions { only: Some(law), ..options.clone() }, swarm);
     let kept = match law {
-        "R20" => world.old_copy_returns(variant % 4),
-        "R21" => world.stale_members_return(variant % 3),
-        _ => world.forced_member_meets_its_past(variant % 3),
+        "R20" => scenario.old_copy_returns(variant % 4),
+        "R21" => scenario.stale_members_return(variant % 3),
+        _ => scenario.forced_member_meets_its_past(variant % 3),
     };
     if let Err(what) = kept {
-        world.broke(law, format!("in the run with two histories: {what}"));
+        scenario.world.cx.broke(law, format!("in the run with two histories: {what}"));
     }
     report.counts.two_histories += 1;
-    report.trace = report.trace.rotate_left(1) ^ world.trace;
-    report.violation = world.violation;
-    report.broken.extend(world.checkers.broken);
+    scenario.finish(report);
 }
 
-impl World {
+impl Scenario {
     /// R20. Before the copy is made, m0 has founded its cluster, has added a learner, was forced,
     /// or has removed another voter.
     fn old_copy_returns(&mut self, past: u64) -> Verdict {
@@ -102,34 +89,36 @@ impl World {
             _ => {}
         }
         self.write(0, "before the copy")?;
-        self.crash(0, true, STEP);
-        let copy = Arc::new(self.members[0].disk.copied(self.chance.fork(1)));
+        self.world.faults().crash(0, true, STEP);
+        let copy = Arc::new(self.world.cluster[0].disk.copied(self.world.cx.chance.fork(1)));
         self.add_voter(0, 1)?;
         self.add_voter(0, 2)?;
         self.write(1, "grown")?;
         self.must_continue(0..3, "grown")?;
-        let links = self.links_around(0, Direction::Both);
-        self.cut(&links);
-        self.crash(0, true, STEP);
-        self.members[0].disk = copy;
+        let links = links_around(0, Direction::Both, &self.world.cluster);
+        self.world.cluster.cut(&links);
+        self.world.faults().crash(0, true, STEP);
+        self.world.cluster[0].disk = copy;
         let mut written = "has written nothing".to_owned();
-        if self.chance.chance(70) {
+        if self.world.cx.chance.chance(70) {
             self.write(0, "alone")?;
             self.run_for(REPEAT * 2);
-            let state = self.members[0].process.as_ref().ok_or("m0 stops alone")?.driver.engine();
+            let state =
+                self.world.cluster[0].process.as_ref().ok_or("m0 stops alone")?.driver.engine();
             let row = state.row(b"alone").ok_or("m0 loses a key")?;
             written = format!("revisions {} to {}", row.created.0, row.modified.main.0);
         }
-        self.mend(&links);
-        let has_halted = |world: &World| world.members[0].halt.is_some();
+        self.world.cluster.mend(&links);
+        let has_halted = |scenario: &Scenario| scenario.world.cluster[0].halt.is_some();
         self.wait(CONTACT, "the old copy m0 to stop", has_halted)?;
-        let fault = self.members[0].halt.clone().expect("it has halted");
+        let fault = self.world.cluster[0].halt.clone().expect("it has halted");
         if !node::is_old_copy(&fault) || !fault.cause.contains(&written) {
             return Err(format!("m0 does not say {written:?}, but: {fault}"));
         }
-        self.cut(&links);
-        self.members[0].disk.crash();
-        if self.wait(REPEAT * 4, "", |world| world.members[0].process.is_some()).is_ok() {
+        self.world.cluster.cut(&links);
+        self.world.cluster[0].disk.crash();
+        if self.wait(REPEAT * 4, "", |scenario| scenario.world.cluster[0].process.is_some()).is_ok()
+        {
             return Err("the old copy m0 starts again".to_owned());
         }
         self.write(1, "last")?;
@@ -140,37 +129,39 @@ impl World {
     /// R21. The majority is restored; it is restored a second time from the same snapshot; or it is
     /// founded anew.
     fn stale_members_return(&mut self, how: u64) -> Verdict {
-        let all = self.members.len();
+        let all = self.world.cluster.len();
         let (fresh, stale) = (0..all / 2 + 1, all / 2 + 1..all);
         self.write(0, "good")?;
         let backup = self.backup(0)?;
         if how == 1 {
-            (0..all).for_each(|member| self.crash(member, true, DOWN));
+            (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
             (0..all).for_each(|member| self.replace_data(member, Some(&backup)));
         }
         self.know_births(0..all)?;
         self.write(0, "broken")?;
         self.must_continue(0..all, "broken")?;
-        (0..all).for_each(|member| self.crash(member, true, DOWN));
+        (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
         fresh.clone().for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
         // Members that begin without data cannot know that they have not lost theirs, until a
         // majority has their births.
-        if how == 2 || self.chance.chance(50) {
+        if how == 2 || self.world.cx.chance.chance(50) {
             self.know_births(fresh.clone())?;
         }
-        stale.clone().for_each(|member| self.schedule_boot(member, Duration::ZERO));
+        stale.clone().for_each(|member| {
+            self.world.cluster.schedule_boot(member, Duration::ZERO, &mut self.world.cx)
+        });
         self.write(0, "after")?;
         self.run_for(SIDE_BY_SIDE);
         self.must_continue(fresh.clone(), "after")?;
         self.lack(fresh, "broken")?;
         for member in stale.clone() {
-            let halt = &self.members[member].halt;
+            let halt = &self.world.cluster[member].halt;
             if *halt != Some(node::left_behind(member_id(member))) {
                 return Err(format!("the stale m{member} must stop, and ends with {halt:?}"));
             }
         }
         // The operator follows the advice.
-        stale.clone().for_each(|member| self.crash(member, true, DOWN));
+        stale.clone().for_each(|member| self.world.faults().crash(member, true, DOWN));
         stale.for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
         self.must_continue(0..all, "after")
     }
@@ -183,7 +174,7 @@ impl World {
         // m4 will join m0.
         let links: Vec<(usize, usize)> =
             (1..4).flat_map(|old| [(0, old), (old, 0), (4, old), (old, 4)]).collect();
-        self.cut(&links);
+        self.world.cluster.cut(&links);
         self.add_voter(1, 3)?;
         self.write(3, "old")?;
         match how {
@@ -192,16 +183,16 @@ impl World {
             _ => {}
         }
         self.force(0)?;
-        let is_early = self.chance.chance(50);
+        let is_early = self.world.cx.chance.chance(50);
         if is_early {
-            self.mend(&links);
+            self.world.cluster.mend(&links);
             self.stay_apart(0, 3)?;
         }
         self.add_voter(0, 4)?;
         self.write(4, "new")?;
-        self.crash(0, true, STEP);
+        self.world.faults().crash(0, true, STEP);
         if !is_early {
-            self.mend(&links);
+            self.world.cluster.mend(&links);
         }
         self.stay_apart(0, 3)?;
         self.write(0, "last")?;
@@ -214,25 +205,14 @@ impl World {
     }
 
     fn stay_apart(&mut self, forced: usize, old: usize) -> Verdict {
-        let end = self.now.after(SIDE_BY_SIDE / 2);
-        while self.now < end {
+        let end = self.world.cx.now().after(SIDE_BY_SIDE / 2);
+        while self.world.cx.now() < end {
             self.run_for(STEP);
-            if self.network.connection(forced, old).up {
+            if self.world.cluster.is_connected(forced, old) {
                 return Err(format!("the forced m{forced} listens to m{old} of the old cluster"));
             }
         }
         Ok(())
-    }
-
-    /// Requires that these members have never stopped by themselves, and get a key.
-    fn must_continue(&mut self, members: Range<usize>, key: &str) -> Verdict {
-        let have = |world: &World| members.clone().all(|member| world.has(member, key));
-        let waited = self.wait(PATIENCE, &format!("{key:?} on the members {members:?}"), have);
-        let mut slots = self.members[members].iter();
-        match slots.find(|slot| slot.halt.is_some() || slot.failures > 0) {
-            Some(slot) => Err(format!("m{} must go on, and ends: {:?}", slot.number, slot.halt)),
-            None => waited,
-        }
     }
 
     fn lack(&self, mut members: Range<usize>, key: &str) -> Verdict {
@@ -240,137 +220,71 @@ impl World {
         found.map_or(Ok(()), |member| Err(format!("m{member} has {key:?} of the other history")))
     }
 
-    fn has(&self, member: usize, key: &str) -> bool {
-        let process = self.members[member].process.as_ref();
-        process
-            .is_some_and(|process| process.driver.engine().snapshot().row(key.as_bytes()).is_some())
-    }
-
-    fn know_births(&mut self, members: Range<usize>) -> Verdict {
-        let knows = |world: &World, member: usize| {
-            let slot = &world.members[member];
-            let births = &slot.admission.membership().births;
-            slot.process.is_some() && members.clone().all(|of| births.contains_key(&member_id(of)))
-        };
-        self.wait(PATIENCE, "the births", |world| members.clone().all(|one| knows(world, one)))
-    }
-
-    fn write(&mut self, member: usize, key: &str) -> Verdict {
-        let put = Put {
-            key: key.to_owned().into(),
-            value: "v".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
-        self.repeat_until(member, &Op::Put(put), |world| world.has(member, key))
-    }
-
     /// Asks the member `at` to add a learner, and starts the learner.
     fn add_learner(&mut self, at: usize, new: usize) -> Verdict {
         let (id, peer_urls) = (member_id(new), vec![format!("http://m{new}:2380")]);
         let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 4 };
-        self.repeat_until(at, &Op::Member(add), |world| world.votes(at, new).is_some())?;
-        self.start_spare(new);
-        self.wait(PATIENCE, "a learner", |world| world.votes(new, new).is_some())
+        self.repeat_until(at, &Op::Member(add), |scenario| scenario.votes(at, new).is_some())?;
+        self.world.cluster.start_spare(new, &mut self.world.cx);
+        self.wait(PATIENCE, "a learner", |scenario| scenario.votes(new, new).is_some())
     }
 
     fn add_voter(&mut self, at: usize, new: usize) -> Verdict {
         self.add_learner(at, new)?;
         let promote = Op::Member(MemberChange::Promote { id: member_id(new) });
-        self.repeat_until(at, &promote, |world| world.votes(new, new) == Some(true))
+        self.repeat_until(at, &promote, |scenario| scenario.votes(new, new) == Some(true))
     }
 
-    fn remove(&mut self, at: usize, old: usize) -> Verdict {
+    pub(super) fn remove(&mut self, at: usize, old: usize) -> Verdict {
         let remove = Op::Member(MemberChange::Remove { id: member_id(old) });
-        self.repeat_until(at, &remove, |world| world.votes(at, old).is_none())
+        self.repeat_until(at, &remove, |scenario| scenario.votes(at, old).is_none())
     }
 
     /// Whether a member has a vote in the list of the member `at`, if it is listed there.
     fn votes(&self, at: usize, member: usize) -> Option<bool> {
-        let listed = self.members[at].admission.membership().members.get(&member_id(member));
+        let listed = self.world.cluster[at].admission.membership().members.get(&member_id(member));
         listed.map(|listed| !listed.is_learner)
     }
 
     fn force(&mut self, member: usize) -> Verdict {
-        self.members[member].forced = true;
-        self.crash(member, true, STEP);
+        self.world.cluster[member].forced = true;
+        self.world.faults().crash(member, true, STEP);
         self.write(member, "forced")?;
-        self.members[member].forced = false;
+        self.world.cluster[member].forced = false;
         Ok(())
     }
 
     fn backup(&self, member: usize) -> Result<MemoryStore, String> {
-        let process = self.members[member].process.as_ref().ok_or("the member is down")?;
+        let process = self.world.cluster[member].process.as_ref().ok_or("the member is down")?;
         let mut backup = MemoryStore::default();
         self.restore(&process.driver.engine().snapshot(), &mut backup);
         Ok(backup)
     }
 
     fn restore(&self, from: &dyn View, into: &mut dyn Store) {
-        let target = NewState { at: RESTORED_AT, members: &self.genesis, removed: &[], bump: None };
+        let target =
+            NewState { at: RESTORED_AT, members: &self.world.cx.genesis, removed: &[], bump: None };
         copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
     }
 
     /// Gives a member that is down a new disk, restores a backup onto it, and starts the member
     /// soon.
     fn replace_data(&mut self, member: usize, backup: Option<&MemoryStore>) {
-        let (rng, latency) = (self.chance.fork(member as u64), self.swarm.latency.clone());
-        let slot = &mut self.members[member];
-        slot.disk = Arc::new(SimDisk::new(rng, latency, self.swarm.storage.capacity));
+        let (rng, latency) =
+            (self.world.cx.chance.fork(member as u64), self.world.cx.config.latency.clone());
+        let slot = &mut self.world.cluster[member];
+        slot.disk = Arc::new(SimDisk::new(rng, latency, self.world.cx.config.storage.capacity));
         (slot.halt, slot.failures) = (None, 0);
         if let Some(backup) = backup {
-            let mut store = slot.begin_restored(&self.swarm, RESTORED_AT);
+            let mut store = slot.begin_restored(&self.world.cx.config, RESTORED_AT);
             self.restore(backup, &mut store);
             machine::mark_restored(&mut store);
-            let voters = self.genesis.iter().map(|member| member.id).collect();
+            let voters = self.world.cx.genesis.iter().map(|member| member.id).collect();
             let meta = SnapshotMeta { at: RESTORED_AT, voters, learners: Vec::new() };
             store.finish(meta).expect("the disk works");
         }
-        let delay = Duration::from_millis(self.chance.below(6_000));
-        self.schedule_boot(member, delay);
-    }
-
-    /// Repeats a request until it has had its effect.
-    fn repeat_until(
-        &mut self,
-        member: usize,
-        op: &Op,
-        is_done: impl Fn(&World) -> bool,
-    ) -> Verdict {
-        let end = self.now.after(PATIENCE);
-        while !is_done(self) {
-            if self.now >= end {
-                let halt = &self.members[member].halt;
-                return Err(format!("m{member} does not carry out {op:?}; its end: {halt:?}"));
-            }
-            self.ask(Some(member), |edge, now, inbox| {
-                edge.propose(now, OWN_CALL, op.clone(), inbox)
-            });
-            drop(self.wait(REPEAT, "", &is_done));
-        }
-        Ok(())
-    }
-
-    fn wait(&mut self, most: Duration, what: &str, is_done: impl Fn(&World) -> bool) -> Verdict {
-        let end = self.now.after(most);
-        while !is_done(self) {
-            if self.now >= end {
-                return Err(format!("the operator has waited {most:?} for {what}"));
-            }
-            self.run_for(STEP);
-        }
-        Ok(())
-    }
-
-    fn run_for(&mut self, time: Duration) {
-        let end = self.now.after(time);
-        while let Some((when, event)) = self.queue.pop_until(end) {
-            self.now = when;
-            self.handle(event);
-        }
-        self.now = end;
+        let delay = Duration::from_millis(self.world.cx.chance.below(6_000));
+        self.world.cluster.schedule_boot(member, delay, &mut self.world.cx);
     }
 }
 

@@ -17,7 +17,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_member::auth::Credential;
 
 use crate::clients::history::{OpId, Outcome};
-use crate::world::member_id;
+use crate::config::member_id;
 
 /// The user of a client.
 #[derive(Clone, Debug)]

@@ -29,10 +29,10 @@ use holdfast_core::node::fact::Fact;
 
 use crate::clients::history::{OpId, Outcome};
 use crate::clients::workload::watch::{Notice, WatcherId};
+use crate::config::TOKEN_TTL;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen, Terms};
-use crate::world::TOKEN_TTL;
 
 /// A token, named by the command that issued it, as an index into the model's steps.
 type TokenId = usize;

@@ -11,8 +11,8 @@ use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
 
 use super::voters::{Configs, Voters, is_quorum};
+use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
-use crate::world::member_id;
 
 /// The granted votes, and the ids that each member knows to be removed.
 #[derive(Default)]

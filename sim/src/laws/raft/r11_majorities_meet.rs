@@ -11,8 +11,8 @@ use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
 use super::voters::{Configs, Voters, is_quorum};
+use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
-use crate::world::member_id;
 
 /// The acknowledgements that each leader has received, and the last entry that it has committed.
 #[derive(Default)]

@@ -13,9 +13,9 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, MemberId};
 use holdfast_core::node::fact::Fact;
 
+use crate::config::member_id;
 use crate::hardware::clock::Moment;
 use crate::laws::{Scene, Seen};
-use crate::world::member_id;
 
 /// The voting members.
 pub(in crate::laws) type Voters = BTreeSet<MemberId>;

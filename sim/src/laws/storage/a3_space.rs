@@ -24,9 +24,9 @@ use holdfast_core::machine;
 use holdfast_core::store::View;
 
 use crate::clients::history::{OpId, Outcome};
+use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::space::{cost, slack};
-use crate::world::member_id;
 
 /// The members' disks and alarms, and the highest number of stored bytes so far.
 #[derive(Default)]

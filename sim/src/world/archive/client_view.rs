@@ -24,9 +24,12 @@ use holdfast_core::id::{Position, Revision};
 use holdfast_core::support::rng::Rng;
 
 use super::wall_clocks::{BEHIND_MAX, JUMP_MIN};
-use super::{KEPT_MS, Objects, WRONG, World, catalog, log_place, segment};
+use super::{KEPT_MS, Objects, SimArchive, WRONG, catalog, piece};
 use crate::clients::history::Outcome;
+use crate::cluster::Cluster;
+use crate::context::Context;
 use crate::hardware::clock::Moment;
+use crate::laws::verifier::log_place;
 
 /// The number of times that are looked up in the archive, and in each copy of it.
 const TIMES: u64 = 6;
@@ -46,17 +49,18 @@ struct LoggedRequest {
     answer: Option<(Time, Revision)>,
 }
 
-impl World {
+impl SimArchive {
     fn true_time(&self, moment: Moment) -> Time {
-        self.archive.clocks.at(moment)
+        self.clocks.at(moment)
     }
 
-    fn logged_requests(&self) -> impl Iterator<Item = LoggedRequest> {
+    fn logged_requests(&self, cx: &Context) -> impl Iterator<Item = LoggedRequest> {
         // A restore ignores changes of members, and their entries have no time.
-        let is_restored = |step: usize| !matches!(self.model.steps()[step].op, Op::Member(_));
-        let steps = self.requests.steps.iter().filter(move |(_, step)| is_restored(**step));
+        let is_restored = |step: usize| !matches!(cx.model().steps()[step].op, Op::Member(_));
+        let steps =
+            cx.verifier.requests().steps.iter().filter(move |(_, step)| is_restored(**step));
         steps.map(|(op, step)| {
-            let record = self.history.record(*op);
+            let record = cx.history().record(*op);
             let answer = match (&record.outcome, record.returned) {
                 (Outcome::Answered(answer), Some(returned)) => {
                     Some((self.true_time(returned), answer.header.revision))
@@ -68,9 +72,14 @@ impl World {
     }
 
     /// Checks that the state after the entry `last` is one that clients can have seen at `time`.
-    pub(super) fn judge_time(&self, time: Time, last: Position) -> Result<(), String> {
-        let steps = log_place(last.index).map_or(0, |place| self.log[place].steps_after);
-        for LoggedRequest { step, sent, answer } in self.logged_requests() {
+    pub(super) fn judge_time(
+        &self,
+        time: Time,
+        last: Position,
+        cx: &Context,
+    ) -> Result<(), String> {
+        let steps = log_place(last.index).map_or(0, |place| cx.log()[place].steps_after);
+        for LoggedRequest { step, sent, answer } in self.logged_requests(cx) {
             if step < steps && sent.since(time) > BEHIND_MAX {
                 return Err(format!("{WRONG}entry {last} has a request that was sent at {sent}"));
             }
@@ -86,10 +95,10 @@ impl World {
     }
 
     /// Whether a jump of a clock may have left a time without entries of known times.
-    pub(super) fn is_in_jump(&self, time: Time) -> bool {
-        let Some(jump) = &self.archive.clocks.jump else { return false };
+    pub(super) fn is_in_jump(&self, time: Time, cx: &Context) -> bool {
+        let Some(jump) = &self.clocks.jump else { return false };
         let [from, until] = [jump.during.start, jump.during.end].map(|one| self.true_time(one));
-        let (times, now) = (&self.archive.entry_times, self.true_time(self.now));
+        let (times, now) = (&self.entry_times, self.true_time(cx.now()));
         let is_ahead = |time: &Time| time.since(now) > JUMP_MIN / 2;
         let first = times.iter().position(|time| *time >= Time(from.0 - BEHIND_MAX));
         let before = times[..first.unwrap_or(times.len())].last().map_or(0, |time| time.0);
@@ -104,24 +113,25 @@ impl World {
         (objects, history): (&Objects, &History),
         time: Time,
         now: Time,
+        cx: &Context,
     ) -> Result<Result<(), String>, String> {
-        match history.locate(time, now, &|log: &Object| segment(objects, log)) {
-            Ok(found) => self.judge_time(time, found.last).map(Ok),
+        match history.locate(time, now, &|log: &Object| piece(objects, log)) {
+            Ok(found) => self.judge_time(time, found.last, cx).map(Ok),
             Err(why) => Ok(Err(why)),
         }
     }
 
     /// Checks B1 for the last seconds before each copy of the archive.
-    pub(super) fn check_copies(&self, rng: &mut Rng) -> Result<(), String> {
-        for (made, objects) in &self.archive.copies {
+    pub(super) fn check_copies(&self, rng: &mut Rng, cx: &Context) -> Result<(), String> {
+        for (made, objects) in &self.copies {
             let catalog = catalog(objects);
             // An earlier timeline is that of another run.
-            let Some(history) = catalog.history(self.archive.timeline) else { continue };
+            let Some(history) = catalog.history(self.timeline) else { continue };
             let now = self.true_time(*made);
             let end = history.stretches().last().map_or(now, |last| last.last.time.min(now));
             let times = (1..TIMES).map(|_| Time(now.0 - rng.below(6_000)));
             for time in times.chain([end]) {
-                let judged = self.look_up((objects, history), time, now);
+                let judged = self.look_up((objects, history), time, now, cx);
                 drop(judged.map_err(|why| format!("{time} in the archive of {now}: {why}"))?);
             }
         }
@@ -129,20 +139,20 @@ impl World {
     }
 
     /// The true times that the archive must have, unless it has a gap.
-    fn owed_times(&self) -> Option<RangeInclusive<u64>> {
-        let now = self.true_time(self.now).0;
-        let begun = *self.archive.store.borrow().begun.get(&self.archive.timeline)?;
+    fn owed_times(&self, cx: &Context) -> Option<RangeInclusive<u64>> {
+        let now = self.true_time(cx.now()).0;
+        let begun = *self.store.borrow().begun.get(&self.timeline)?;
         Some(begun.0.max(now - KEPT_MS) + BEHIND_MAX..=now - ARCHIVED_MS)
             .filter(|times| !times.is_empty())
     }
 
     /// The revisions that clients were told, for the requests that the archive must have.
-    fn owed_revisions(&self) -> Vec<Revision> {
-        let Some(times) = self.owed_times() else { return Vec::new() };
-        let owed = self.logged_requests().filter_map(|LoggedRequest { step, sent, answer }| {
+    fn owed_revisions(&self, cx: &Context) -> Vec<Revision> {
+        let Some(times) = self.owed_times(cx) else { return Vec::new() };
+        let owed = self.logged_requests(cx).filter_map(|LoggedRequest { step, sent, answer }| {
             let (answered, revision) = answer?;
             // The answer to a call of several steps may name a later revision.
-            let is_own = revision == self.model.steps()[step].revision;
+            let is_own = revision == cx.model().steps()[step].revision;
             (is_own && times.contains(&sent.0) && times.contains(&answered.0)).then_some(revision)
         });
         owed.collect()
@@ -153,13 +163,17 @@ impl World {
         &self,
         (objects, history): (&Objects, &History),
         rng: &mut Rng,
+        cluster: &Cluster,
+        cx: &Context,
     ) -> Result<(), (&'static str, String)> {
-        let Some(times) = self.owed_times() else { return Ok(()) };
+        let Some(times) = self.owed_times(cx) else { return Ok(()) };
         let stretches = history.stretches();
         // The last stretch is always owed. So a gap excuses only what lies before it.
-        let excused =
-            stretches.last().filter(|_| self.may_have_gap(&stretches)).map(|last| last.first);
-        for revision in self.owed_revisions() {
+        let excused = stretches
+            .last()
+            .filter(|_| self.may_have_gap(&stretches, cluster, cx))
+            .map(|last| last.first);
+        for revision in self.owed_revisions(cx) {
             let has = stretches
                 .iter()
                 .any(|one| (one.first.revision..=one.last.revision).contains(&revision));
@@ -168,12 +182,13 @@ impl World {
                 return Err(("B5", format!("the acknowledged revision {revision} is missing")));
             }
         }
-        let now = self.true_time(self.now);
+        let now = self.true_time(cx.now());
         let drawn = (1..TIMES).map(|_| rng.between(*times.start(), *times.end()));
         for time in drawn.chain([*times.end()]).map(Time) {
-            let judged = self.look_up((objects, history), time, now);
+            let judged = self.look_up((objects, history), time, now, cx);
             let found = judged.map_err(|why| ("B1", format!("{time}: {why}")))?;
-            let is_owed = !self.is_in_jump(time) && excused.is_none_or(|first| first.time <= time);
+            let is_owed =
+                !self.is_in_jump(time, cx) && excused.is_none_or(|first| first.time <= time);
             if let (Err(why), true) = (found, is_owed) {
                 return Err(("B5", format!("{time} is refused: {why}")));
             }
@@ -182,8 +197,13 @@ impl World {
     }
 
     /// An acknowledged revision that the archive must have and offers.
-    pub(super) fn acknowledged(&self, history: &History, rng: &mut Rng) -> Option<Target> {
-        let owed = self.owed_revisions();
+    pub(super) fn acknowledged(
+        &self,
+        history: &History,
+        rng: &mut Rng,
+        cx: &Context,
+    ) -> Option<Target> {
+        let owed = self.owed_revisions(cx);
         let revision = *owed.get(rng.below(owed.len().max(1) as u64) as usize)?;
         let stretches = history.stretches();
         let mut offered = stretches.iter().map(|one| one.first.revision..=one.last.revision);

@@ -20,9 +20,13 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::{Index, Term};
 use holdfast_core::support::rng::Rng;
 
-use super::{PACE, Phase, Process, World};
+use super::{PACE, SimArchive};
+use crate::cluster::Cluster;
+use crate::cluster::member::Process;
+use crate::config::member_id;
+use crate::context::Context;
+use crate::context::event::Phase;
 use crate::hardware::clock::Moment;
-use crate::world::member_id;
 
 /// The limit for the log that is kept for the archive, in some seeds. Outages exceed it.
 const SMALL_WAITING_BYTES: u64 = 64 << 10;
@@ -74,11 +78,17 @@ impl Losses {
     }
 }
 
-impl World {
+impl SimArchive {
     /// Notes after a turn whether the member may have lost entries.
-    pub(super) fn observe_losses(&mut self, member: usize, process: &Process) {
-        let (driver, losses) = (&process.driver, &mut self.archive.losses);
-        let is_small = self.members[member].disk.capacity() < self.swarm.storage.capacity
+    pub(super) fn observe_losses(
+        &mut self,
+        member: usize,
+        process: &Process,
+        cluster: &Cluster,
+        cx: &Context,
+    ) {
+        let (driver, losses) = (&process.driver, &mut self.losses);
+        let is_small = cluster[member].disk.capacity() < cx.config.storage.capacity
             || losses.waiting_bytes < PACE.waiting_bytes;
         let is_losing = is_small || driver.wal().is_full() || driver.node().is_installing();
         if losses.losing.remove(&member) || is_losing {
@@ -90,12 +100,16 @@ impl World {
     }
 
     /// Whether there are gaps between these stretches, and the faults of the run excuse all.
-    pub(super) fn may_have_gap(&self, stretches: &[Stretch]) -> bool {
-        let members = self.members.iter().filter(|slot| slot.process.is_some() && !slot.over);
+    pub(super) fn may_have_gap(
+        &self,
+        stretches: &[Stretch],
+        cluster: &Cluster,
+        cx: &Context,
+    ) -> bool {
+        let members = cluster.iter().filter(|slot| slot.process.is_some() && !slot.over);
         let members =
-            members.filter(|slot| self.model.members().contains_key(&member_id(slot.number)));
-        let kept_after =
-            members.map(|slot| self.archive.losses.kept_after.get(&slot.number).copied());
+            members.filter(|slot| cx.model().members().contains_key(&member_id(slot.number)));
+        let kept_after = members.map(|slot| self.losses.kept_after.get(&slot.number).copied());
         let kept_after = kept_after.map(Option::unwrap_or_default).min();
         let is_excused =
             |pair: &[Stretch]| kept_after.is_none_or(|kept| kept >= pair[0].first.at.index);
@@ -103,51 +117,49 @@ impl World {
     }
 
     /// Empties the archive in a turn of the leader if that is planned, and checks B6 later.
-    pub(super) fn empty_archive(&mut self, member: usize, process: &Process) {
+    pub(super) fn empty_archive(&mut self, member: usize, process: &Process, cx: &mut Context) {
         let (status, Some(archive)) = (process.driver.output.status, &process.archive) else {
             return;
         };
-        let before = self.archive.losses.gaps.insert(member, archive.counts().gaps);
-        if let Emptying::Done { is_counted, .. } = &mut self.archive.losses.emptying {
+        let before = self.losses.gaps.insert(member, archive.counts().gaps);
+        if let Emptying::Done { is_counted, .. } = &mut self.losses.emptying {
             *is_counted |= archive.counts().gaps > before.unwrap_or(0);
         }
-        if let (Emptying::Planned(latest), Phase::Settle) =
-            (&mut self.archive.losses.emptying, self.phase)
+        if let (Emptying::Planned(latest), Phase::Settle) = (&mut self.losses.emptying, cx.phase())
         {
-            *latest = self.now.after(Duration::from_secs(2)).min(*latest);
+            *latest = cx.now().after(Duration::from_secs(2)).min(*latest);
         }
         // The copies of a restored cluster's archive must keep the numbers of their timelines.
-        if self.phase != Phase::Settle || status.role != Role::Leader || self.archive.is_restored()
-        {
+        if cx.phase() != Phase::Settle || status.role != Role::Leader || self.is_restored() {
             return;
         }
-        let has_snapshot = |world: &World| {
-            let store = world.archive.store.borrow();
+        let has_snapshot = |archive: &SimArchive| {
+            let store = archive.store.borrow();
             store.objects.values().any(|(one, _)| matches!(one.name.content, Content::Base(_)))
         };
-        match self.archive.losses.emptying {
+        match self.losses.emptying {
             Emptying::Planned(_) if !archive.is_complete() || !has_snapshot(self) => return,
             // A later fault would leave too little time for the final checks.
-            Emptying::Planned(latest) if self.now > latest => {}
+            Emptying::Planned(latest) if cx.now() > latest => {}
             Emptying::Planned(_) => {
-                self.say(|| "the archive is emptied".to_owned());
-                let mut store = self.archive.store.borrow_mut();
+                cx.say(|| "the archive is emptied".to_owned());
+                let mut store = self.store.borrow_mut();
                 (store.objects, store.owners, store.begun) = Default::default();
-                let (when, term) = (self.now, status.term);
-                self.archive.losses.emptying = Emptying::Done { when, term, is_counted: false };
+                let (when, term) = (cx.now(), status.term);
+                self.losses.emptying = Emptying::Done { when, term, is_counted: false };
                 return;
             }
-            Emptying::Done { when, .. } if self.now < when.after(NOTICED) => return,
+            Emptying::Done { when, .. } if cx.now() < when.after(NOTICED) => return,
             Emptying::Done { .. } if !has_snapshot(self) => {
-                self.broke("B6", format!("the archive has been empty for {NOTICED:?}"));
+                cx.broke("B6", format!("the archive has been empty for {NOTICED:?}"));
             }
             Emptying::Done { term, is_counted, .. } => {
                 if term == status.term && !is_counted {
-                    self.broke("B6", "the archive was emptied, and no member has counted a gap");
+                    cx.broke("B6", "the archive was emptied, and no member has counted a gap");
                 }
             }
             Emptying::None => {}
         }
-        self.archive.losses.emptying = Emptying::None;
+        self.losses.emptying = Emptying::None;
     }
 }

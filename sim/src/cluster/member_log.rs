@@ -1,0 +1,42 @@
+//! Reads a member's log for the checkers, from memory or from the disk.
+
+use holdfast_core::entry::Entry;
+use holdfast_core::id::{Index, Position, Term};
+use holdfast_member::driver::Driver;
+
+use crate::hardware::disk::SimDisk;
+use crate::laws::Terms;
+
+/// Gives the checkers access to a member's log.
+pub(crate) struct LogOf<'a> {
+    pub driver: &'a Driver,
+    pub disk: &'a SimDisk,
+}
+
+impl LogOf<'_> {
+    /// An entry, from memory or from the disk.
+    pub(crate) fn entry(&self, index: Index) -> Option<Entry> {
+        if let Some(entry) = self.driver.node().log_entry(index) {
+            return Some(entry);
+        }
+        let read = self.driver.wal().entries(self.disk, index, index.next(), 1);
+        read.ok()?.into_iter().next()
+    }
+}
+
+impl Terms for LogOf<'_> {
+    fn term_at(&self, index: Index) -> Option<Term> {
+        self.driver.node().log_term(index)
+    }
+
+    fn checkpoint(&self) -> Index {
+        self.driver.engine().checkpoint().0.at.index
+    }
+
+    fn entries(&self) -> Vec<(Position, u32)> {
+        let last = self.driver.node().durable_last().index;
+        let indexes = (self.checkpoint().0 + 1..=last.0).map(Index);
+        let entries = indexes.filter_map(|index| self.entry(index));
+        entries.map(|entry| (entry.at, crc32fast::hash(&entry.data))).collect()
+    }
+}

@@ -1,0 +1,147 @@
+//! Keeps the data from which the checkers judge a run: the requests of the clients, the committed
+//! log, and the model that has applied this log.
+
+use std::cell::{Cell, OnceCell};
+
+use holdfast_core::api::auth::AuthOp;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::Member;
+use holdfast_core::entry::command::Command;
+use holdfast_core::id::{Index, Position, Revision};
+
+use super::{Checkers, Committed, Requests, Scene, Seen, Violation};
+use crate::clients::history::{History, OpId, Outcome, Record};
+use crate::config::SeedConfig;
+use crate::hardware::clock::Moment;
+use crate::model::Model;
+
+/// The checkers of a run with their data, and the violation that ends the run.
+pub(crate) struct Verifier {
+    history: History,
+    model: Model,
+    log: Vec<Committed>,
+    requests: Requests,
+    /// The lowest rate that any clock will have in this run.
+    slowest: u64,
+    checkers: Checkers,
+    violation: Option<Violation>,
+}
+
+impl Verifier {
+    pub(crate) fn new(checkers: Checkers, genesis: &[Member], slowest: u64) -> Verifier {
+        Verifier {
+            history: History::default(),
+            model: Model::with_members(genesis),
+            log: Vec::new(),
+            requests: Requests::default(),
+            slowest,
+            checkers,
+            violation: None,
+        }
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(crate) fn model(&self) -> &Model {
+        &self.model
+    }
+
+    pub(crate) fn log(&self) -> &[Committed] {
+        &self.log
+    }
+
+    pub(crate) fn requests(&self) -> &Requests {
+        &self.requests
+    }
+
+    /// For the edges, which note the client request behind each of their requests.
+    pub(crate) fn requests_mut(&mut self) -> &mut Requests {
+        &mut self.requests
+    }
+
+    pub(crate) fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    /// As [`History::invoke`].
+    pub(crate) fn invoke(&mut self, record: Record) -> OpId {
+        self.history.invoke(record)
+    }
+
+    /// As [`History::complete`].
+    pub(crate) fn complete(&mut self, op: OpId, now: Moment, run: u64, outcome: Outcome) {
+        self.history.complete(op, now, run, outcome);
+    }
+
+    /// As [`History::raise_floor`].
+    pub(crate) fn raise_floor(&mut self, revision: Revision) {
+        self.history.raise_floor(revision);
+    }
+
+    /// Adds an entry to the committed log. [`Verifier::apply`] must follow for each of its commands.
+    pub(crate) fn commit(&mut self, at: Position, digest: u32, commands: usize, when: Moment) {
+        let steps_before = self.model.steps().len();
+        let steps_after = steps_before + commands;
+        self.log.push(Committed { at, digest, steps_before, steps_after, when });
+    }
+
+    /// Applies a command of the entry `index` to the model. Returns its index among the model's steps.
+    pub(crate) fn apply(&mut self, index: Index, command: &Command) -> usize {
+        let step = self.model.steps().len();
+        self.model.apply_at(index, &command.identity, &command.op);
+        if let Some(op) = self.requests.ops.get(&command.id) {
+            // A login can have several commands. The last one gives the answer.
+            if matches!(command.op, Op::Auth(AuthOp::Authenticate { .. })) {
+                self.requests.steps.insert(*op, step);
+            } else {
+                self.requests.steps.entry(*op).or_insert(step);
+            }
+        }
+        step
+    }
+
+    /// Replaces the model, for a cluster that begins with a restored state.
+    pub(crate) fn set_model(&mut self, model: Model) {
+        self.model = model;
+    }
+
+    /// Shows an event to the checkers. `is_past` marks an event from before this run.
+    pub(crate) fn see(&mut self, seen: &Seen<'_>, is_past: bool, now: Moment, config: &SeedConfig) {
+        let scene = Scene {
+            now,
+            swarm: config,
+            model: &self.model,
+            log: &self.log,
+            history: &self.history,
+            requests: &self.requests,
+            slowest: self.slowest,
+            comparisons: Cell::new(0),
+            digest: OnceCell::new(),
+        };
+        if let Err(violation) = self.checkers.see(&scene, seen, is_past) {
+            self.violation.get_or_insert(violation);
+        }
+    }
+
+    /// Takes a violation that was detected outside the checkers.
+    pub(crate) fn broke(&mut self, violation: Violation) {
+        if self.checkers.listens_to(violation.checker) {
+            match self.checkers.go_on {
+                true => drop(self.checkers.broken.entry(violation.checker).or_insert(violation)),
+                false => drop(self.violation.get_or_insert(violation)),
+            }
+        }
+    }
+
+    /// The checkers with their counts and violations, and the violation that has ended the run.
+    pub(crate) fn finish(self) -> (Checkers, Option<Violation>) {
+        (self.checkers, self.violation)
+    }
+}
+
+/// The position of an entry in the committed log.
+pub(crate) fn log_place(index: Index) -> Option<usize> {
+    index.0.checked_sub(1).map(|place| place as usize)
+}

@@ -1,0 +1,65 @@
+//! Starts a member's process with the server's own recovery.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use holdfast_core::history::Admission;
+use holdfast_core::machine;
+use holdfast_member::driver::Driver;
+use holdfast_member::driver::recovery::boot;
+
+use super::World;
+use crate::cluster::member::{Process, panic_message};
+use crate::cluster::open_requests::OpenRequests;
+use crate::cluster::start::new_edges;
+
+impl World {
+    /// The process starts and recovers.
+    pub(super) fn boot(&mut self, member: usize, process: u64) {
+        let slot = &mut self.cluster[member];
+        if slot.process.is_some() || slot.process_number != process || slot.over {
+            return;
+        }
+        slot.has_power = true;
+        if !self.faults().may_return(member) {
+            return self.cluster.schedule_boot(member, Duration::from_millis(100), &mut self.cx);
+        }
+        let slot = &mut self.cluster[member];
+        slot.started = true;
+        let config = slot.config(&self.cx.config, &self.cx.genesis);
+        if slot.power_failures_left > 0 {
+            slot.power_failures_left -= 1;
+            slot.disk.cut_after(slot.rng.between(1, 40));
+        }
+        let now = slot.clock.read(self.cx.now());
+        let disk = slot.disk.clone();
+        let booted = catch_unwind(AssertUnwindSafe(|| boot(disk, &config, now)));
+        self.cluster.inspect_disk(member, &mut self.cx);
+        let slot = &mut self.cluster[member];
+        match booted {
+            Ok(Ok(booted)) => {
+                let state = booted.engine.snapshot();
+                slot.admission = Admission::new(config.member, booted.engine.birth());
+                slot.admission.set_membership(machine::membership(&state));
+                slot.admission.set_log_facts(booted.node.log_facts());
+                let (edges, inbox) = new_edges(member, now, (&config, &state), &self.cx);
+                let driver = Driver::new(booted, now);
+                let archive = self.archive.archive_of(member, &state, &self.cx);
+                let open_requests = OpenRequests::default();
+                self.cluster.register_process(
+                    member,
+                    Box::new(Process { driver, edges, inbox, open_requests, archive }),
+                    &mut self.cx,
+                );
+            }
+            Ok(Err(fault)) => self.cluster.start_failed(member, &fault, &mut self.cx),
+            Err(panic) => {
+                self.cx.broke(
+                    "P0",
+                    format!("member {member} panics in recovery: {}", panic_message(&*panic)),
+                );
+                self.faults().fail(member);
+            }
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Runs a cluster without clients and without a schedule of faults. A script sends the requests,
+//! causes the faults, and waits for their effects.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use holdfast_core::api::request::{Op, Put};
+use holdfast_core::id::LeaseId;
+use holdfast_core::store::View;
+use holdfast_core::time::Instant;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::edge::{Edge, HashChecks};
+
+use super::report::Report;
+use super::{RunOptions, World};
+use crate::cluster::member::OWN_CALL;
+use crate::config::{SeedConfig, WorkMix, member_id};
+use crate::hardware::clock::RATE_TRUE;
+use crate::hardware::disk::Latency;
+use crate::hardware::network::Quality;
+
+/// `Err` says how a law was broken.
+pub(super) type Verdict = Result<(), String>;
+
+/// The longest wait for something that a healthy cluster does.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) const STEP: Duration = Duration::from_millis(50);
+
+/// The pause after which the operator repeats a request.
+pub(super) const REPEAT: Duration = Duration::from_millis(500);
+
+/// The settings of a seed, without clients and with good links and clocks.
+pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
+    let (drawn, places) = (SeedConfig::draw(seed), members + spares);
+    SeedConfig {
+        members,
+        spares,
+        chaos: Duration::from_secs(3600),
+        peers: Quality::calm(),
+        clients: Quality::calm(),
+        latency: Latency { stalls: 0, ..drawn.latency },
+        rates: vec![RATE_TRUE; places],
+        quotas: vec![None; places],
+        edges: vec![1; places],
+        work: WorkMix { clients: 0, watchers: 0, places, ..drawn.work },
+        transport: None,
+        hash_checks: HashChecks::default(),
+        ..drawn
+    }
+}
+
+/// A run that a script controls.
+pub(super) struct Scenario {
+    pub world: World,
+}
+
+impl Scenario {
+    /// Schedules the starts of the members.
+    pub(super) fn start(options: RunOptions, config: SeedConfig) -> Scenario {
+        let mut world = World::of(options, config, Vec::new());
+        world.prepare();
+        Scenario { world }
+    }
+
+    pub(super) fn run_for(&mut self, time: Duration) {
+        let end = self.world.cx.now().after(time);
+        while let Some(event) = self.world.cx.next_event(end) {
+            self.world.handle(event);
+        }
+    }
+
+    /// Adds the trace and the violations to the report of the seed's main run.
+    pub(super) fn finish(self, report: &mut Report) {
+        let own = self.world.finish();
+        report.trace = report.trace.rotate_left(1) ^ own.trace;
+        report.violation = own.violation;
+        report.broken.extend(own.broken);
+    }
+
+    /// Calls `ask` with the first edge of a member.
+    pub(super) fn ask(
+        &mut self,
+        member: Option<usize>,
+        ask: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>),
+    ) {
+        let Some(member) = member else { return };
+        let slot = &mut self.world.cluster[member];
+        let now = slot.clock.read(self.world.cx.now());
+        if let Some(process) = &mut slot.process {
+            let inbox = &mut process.inbox;
+            process.edges.first.with_edge(|edge| ask(edge, now, inbox));
+            self.world.cluster.wake_soon(member, &mut self.world.cx);
+        }
+    }
+
+    pub(super) fn write(&mut self, member: usize, key: &str) -> Verdict {
+        let put = Put {
+            key: key.to_owned().into(),
+            value: "v".into(),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        self.repeat_until(member, &Op::Put(put), |scenario| scenario.has(member, key))
+    }
+
+    pub(super) fn has(&self, member: usize, key: &str) -> bool {
+        let process = self.world.cluster[member].process.as_ref();
+        process
+            .is_some_and(|process| process.driver.engine().snapshot().row(key.as_bytes()).is_some())
+    }
+
+    pub(super) fn know_births(&mut self, members: Range<usize>) -> Verdict {
+        let knows = |scenario: &Scenario, member: usize| {
+            let slot = &scenario.world.cluster[member];
+            let births = &slot.admission.membership().births;
+            slot.process.is_some() && members.clone().all(|of| births.contains_key(&member_id(of)))
+        };
+        self.wait(PATIENCE, "the births", |scenario| {
+            members.clone().all(|one| knows(scenario, one))
+        })
+    }
+
+    /// Requires that these members have never stopped by themselves, and get a key.
+    pub(super) fn must_continue(&mut self, members: Range<usize>, key: &str) -> Verdict {
+        let have = |scenario: &Scenario| members.clone().all(|member| scenario.has(member, key));
+        let waited = self.wait(PATIENCE, &format!("{key:?} on the members {members:?}"), have);
+        let mut slots = members.map(|member| &self.world.cluster[member]);
+        match slots.find(|slot| slot.halt.is_some() || slot.failures > 0) {
+            Some(slot) => Err(format!("m{} must go on, and ends: {:?}", slot.number, slot.halt)),
+            None => waited,
+        }
+    }
+
+    /// Repeats a request until it has had its effect.
+    pub(super) fn repeat_until(
+        &mut self,
+        member: usize,
+        op: &Op,
+        is_done: impl Fn(&Scenario) -> bool,
+    ) -> Verdict {
+        let end = self.world.cx.now().after(PATIENCE);
+        while !is_done(self) {
+            if self.world.cx.now() >= end {
+                let halt = &self.world.cluster[member].halt;
+                return Err(format!("m{member} does not carry out {op:?}; its end: {halt:?}"));
+            }
+            self.ask(Some(member), |edge, now, inbox| {
+                edge.propose(now, OWN_CALL, op.clone(), inbox)
+            });
+            drop(self.wait(REPEAT, "", &is_done));
+        }
+        Ok(())
+    }
+
+    pub(super) fn wait(
+        &mut self,
+        most: Duration,
+        what: &str,
+        is_done: impl Fn(&Scenario) -> bool,
+    ) -> Verdict {
+        let end = self.world.cx.now().after(most);
+        while !is_done(self) {
+            if self.world.cx.now() >= end {
+                return Err(format!("the operator has waited {most:?} for {what}"));
+            }
+            self.run_for(STEP);
+        }
+        Ok(())
+    }
+}
