@@ -1,0 +1,8 @@
+//! Tests of single parts of the simulator, and of the server on these parts. They are one program,
+//! so that they are linked once.
+
+mod disk;
+mod full_disk;
+mod illegal;
+mod killed_log;
+mod rot;
