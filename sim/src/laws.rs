@@ -1,84 +1,88 @@
 //! The laws: rules that every run of the simulator must keep. This file lists them all.
 //!
-//! Most laws have a checker in a file of its own, such as `laws/raft/r1_one_leader.rs`. The simulator
+//! Most laws have a checker in a file of its own, in the folder of its subject. The simulator
 //! shows each event to all checkers, as [`Seen`]. They also get the [`Scene`]: the committed log,
 //! and a model of etcd that has applied the same log ([`crate::model`], called the oracle in
 //! messages). A checker reports a broken law at once, so a run stops at the first wrong event.
 //!
-//! | id | law |
-//! |---|---|
-//! | R1 | Each term has at most one leader. |
-//! | R2 | A committed log entry never changes. |
-//! | R3 | A member never returns to an earlier term, and votes for one candidate in a term. |
-//! | R5 | Members that have applied the same entries have the same state, in every table. |
-//! | R6 | A member recovers from every crash, with the state that the log describes. |
-//! | R7 | The log of each new leader contains all acknowledged writes. |
-//! | R8 | Members apply only commands that a client or the cluster itself has requested. |
-//! | R9 | Each request is applied at most once, and a member applies every entry in order. |
-//! | R10 | Learners and removed members never vote, and the id of a removed member never returns. |
-//! | R11 | A majority of the current voters commits each entry. Voters change one at a time. |
-//! | R12 | A member that has lost its data is ignored by the others, never leads, and stops. |
-//! | R13 | A member removes all other members only if the operator has ordered that. |
-//! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. |
-//! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. |
-//! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. |
-//! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. |
-//! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. |
-//! | K2 | A member's answers never go back to an older revision or term while it runs. |
-//! | K3 | Each option of a range request has the same effect as in etcd. |
-//! | K4 | A serializable read returns the exact state of the revision in its header. |
-//! | K5 | A read at an old revision returns exactly that revision, or is rightly refused. |
-//! | K6 | Exactly the transactions that could write a key twice are refused for that reason. |
-//! | K7 | HashKV returns the hash of the history that it names, on every member. |
-//! | K9 | An answer from a member's own state shows exactly the revision in its header. |
-//! | K10 | A physical compaction is always answered, but not before the member has done it. |
-//! | W1 | A watcher receives revisions in ascending order. |
-//! | W2 | A watcher receives each event at most once. |
-//! | W3 | A watcher misses no event. |
-//! | W4 | All events of a revision arrive in one response, or in fragments marked as such. |
-//! | W5 | A watcher can resume on any member, after the last revision that it received. |
-//! | W6 | A progress notification at a revision follows all events up to that revision. |
-//! | W7 | An event contains the right key-value pair and the right previous pair. |
-//! | W9 | A watch that starts at a future revision receives nothing before that revision. |
-//! | W0 | The responses on a watch stream follow etcd's protocol. |
-//! | A1 | A command takes effect only if its user has the permission at that point of the log. |
-//! | A2 | A member reports that the data of the members differ exactly if they do. |
-//! | A3 | A member answers NOSPACE exactly if a write needs space that the member does not have. |
-//! | A4 | A watch is refused exactly if its user may not read the keys when the watch is created. |
-//! | A5 | Reads, lease renewals and maintenance calls need the permission in the member's state. |
-//! | A6 | A login succeeds exactly if the password is right. |
-//! | A7 | Every edge accepts a token exactly as long as the token is valid. |
-//! | L1 | A lease never expires early. |
-//! | L2 | A lease that nobody renews expires in time. |
-//! | L3 | When a lease ends, all its keys are deleted at one revision. |
-//! | L4 | A new leader gives each lease at least its TTL, or the remaining time noted in the log. |
-//! | L5 | A lease renewal succeeds only if the lease exists. |
-//! | L6 | At most one client with a live lease holds a lock, and writes of former holders fail. |
-//! | L9 | Clients are told the right remaining time of a lease, also after an election. |
-//! | L10 | A lease that reuses the id of an earlier lease has its own time and its own keys. |
-//! | B1 | Each moment that an archive offers can be restored, and is what clients saw then. |
-//! | B2 | If archive objects are lost, damaged or duplicated, a restore fails or is right. |
-//! | B3 | The archive is complete once faults have ended. |
-//! | B4 | The archive keeps all objects that a restore within the retention time needs. |
-//! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. |
-//! | B6 | An archive that is emptied begins again, and a gap is counted. |
-//! | D1 | A superblock, or the final name of a file, refers only to durable data. |
-//! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. |
-//! | E1 | No edge serves an older state or term than another edge of its member has served. |
-//! | E2 | An idle edge keeps no file that its member has given up. |
-//! | U1 | The records that a member has applied and not saved stay within their limit. |
-//! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. |
-//! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. |
-//! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. |
-//! | V1 | After the faults have ended, all members soon know the same leader. |
-//! | V2 | After the faults have ended, a write soon succeeds. |
-//! | V3 | At the end of a run, all members have applied the whole log. |
-//! | V4 | At the end of a run, no member has owed an answer for longer than a second. |
-//! | V5 | At the end of a run, each watcher has received all its events. |
-//! | V6 | Clients can decode all watch responses that they receive over HTTP/2. |
-//! | P0 | No member panics. |
-//! | P1 | No member stops because of an error. |
-//! | P2 | Members send only messages that can be decoded, and only to members that exist. |
+//! The simulator checks the other laws where it has their data. The last column names the file, in
+//! `sim/src`, that checks a law. A few laws are also reported elsewhere, such as P0 for a panic
+//! during a start.
+//!
+//! | id | law | checked in |
+//! |---|---|---|
+//! | R1 | Each term has at most one leader. | `laws/raft/r1_one_leader.rs` |
+//! | R2 | A committed log entry never changes. | `laws/raft/r2_committed_stays.rs` |
+//! | R3 | A member never returns to an earlier term, and votes for one candidate in a term. | `laws/raft/r3_term_and_vote.rs` |
+//! | R5 | Members that have applied the same entries have the same state, in every table. | `laws/raft/r5_equal_states.rs` |
+//! | R6 | A member recovers from every crash, with the state that the log describes. | `laws/raft/r6_recovery.rs` |
+//! | R7 | The log of each new leader contains all acknowledged writes. | `laws/raft/r7_acknowledged_survives.rs` |
+//! | R8 | Members apply only commands that a client or the cluster itself has requested. | `laws/raft/r8_nothing_unasked.rs` |
+//! | R9 | Each request is applied at most once, and a member applies every entry in order. | `laws/raft/r9_applied_once.rs` |
+//! | R10 | Learners and removed members never vote, and the id of a removed member never returns. | `laws/raft/r10_who_votes.rs` |
+//! | R11 | A majority of the current voters commits each entry. Voters change one at a time. | `laws/raft/r11_majorities_meet.rs` |
+//! | R12 | A member that has lost its data is ignored by the others, never leads, and stops. | `laws/raft/r12_lost_data.rs` |
+//! | R13 | A member removes all other members only if the operator has ordered that. | `cluster.rs` |
+//! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. | `world/two_histories.rs` |
+//! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
+//! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
+//! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. | `laws/kv/k1_strict_serializability.rs` |
+//! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. | `laws/kv/k1b_register_search.rs` |
+//! | K2 | A member's answers never go back to an older revision or term while it runs. | `laws/kv/k2_monotonic_revisions.rs` |
+//! | K3 | Each option of a range request has the same effect as in etcd. | `laws/kv/k3_range_options.rs` |
+//! | K4 | A serializable read returns the exact state of the revision in its header. | `laws/kv/k4_past_states.rs` |
+//! | K5 | A read at an old revision returns exactly that revision, or is rightly refused. | `laws/kv/k5_old_revisions.rs` |
+//! | K6 | Exactly the transactions that could write a key twice are refused for that reason. | `laws/kv/k6_duplicate_keys.rs` |
+//! | K7 | HashKV returns the hash of the history that it names, on every member. | `laws/kv/k7_hash_kv.rs` |
+//! | K9 | An answer from a member's own state shows exactly the revision in its header. | `laws/kv/k9_named_state.rs` |
+//! | K10 | A physical compaction is always answered, but not before the member has done it. | `laws/kv/k10_carried_out.rs` |
+//! | W1 | A watcher receives revisions in ascending order. | `laws/watch/w1_order.rs` |
+//! | W2 | A watcher receives each event at most once. | `laws/watch/w2_once.rs` |
+//! | W3 | A watcher misses no event. | `laws/watch/w3_none_missing.rs` |
+//! | W4 | All events of a revision arrive in one response, or in fragments marked as such. | `laws/watch/w4_whole_revisions.rs` |
+//! | W5 | A watcher can resume on any member, after the last revision that it received. | `laws/watch/w5_resume.rs` |
+//! | W6 | A progress notification at a revision follows all events up to that revision. | `laws/watch/w6_progress.rs` |
+//! | W7 | An event contains the right key-value pair and the right previous pair. | `laws/watch/w7_exact_pairs.rs` |
+//! | W9 | A watch that starts at a future revision receives nothing before that revision. | `laws/watch/w9_future_start.rs` |
+//! | W0 | The responses on a watch stream follow etcd's protocol. | `traffic/watches.rs` |
+//! | A1 | A command takes effect only if its user has the permission at that point of the log. | `laws/auth/a1_rights.rs` |
+//! | A2 | A member reports that the data of the members differ exactly if they do. | `laws/storage/a2_divergence.rs` |
+//! | A3 | A member answers NOSPACE exactly if a write needs space that the member does not have. | `laws/storage/a3_space.rs` |
+//! | A4 | A watch is refused exactly if its user may not read the keys when the watch is created. | `laws/auth/a4_watch_rights.rs` |
+//! | A5 | Reads, lease renewals and maintenance calls need the permission in the member's state. | `laws/auth/a5_local_rights.rs` |
+//! | A6 | A login succeeds exactly if the password is right. | `laws/auth/a6_logins.rs` |
+//! | A7 | Every edge accepts a token exactly as long as the token is valid. | `laws/auth/a7_tokens_end.rs` |
+//! | L1 | A lease never expires early. | `laws/lease/l1_not_early.rs` |
+//! | L2 | A lease that nobody renews expires in time. | `laws/lease/l2_does_expire.rs` |
+//! | L3 | When a lease ends, all its keys are deleted at one revision. | `laws/lease/l3_keys_together.rs` |
+//! | L4 | A new leader gives each lease at least its TTL, or the remaining time noted in the log. | `laws/lease/l4_new_leader_ttl.rs` |
+//! | L5 | A lease renewal succeeds only if the lease exists. | `laws/lease/l5_keepalive_alive.rs` |
+//! | L6 | At most one client with a live lease holds a lock, and writes of former holders fail. | `laws/lease/l6_locks_guard.rs` |
+//! | L9 | Clients are told the right remaining time of a lease, also after an election. | `laws/lease/l9_time_left.rs` |
+//! | L10 | A lease that reuses the id of an earlier lease has its own time and its own keys. | `laws/lease/l10_granted_anew.rs` |
+//! | B1 | Each moment that an archive offers can be restored, and is what clients saw then. | `world/archive/restore.rs` |
+//! | B2 | If archive objects are lost, damaged or duplicated, a restore fails or is right. | `world/archive/restore.rs` |
+//! | B3 | The archive is complete once faults have ended. | `world/archive.rs` |
+//! | B4 | The archive keeps all objects that a restore within the retention time needs. | `world/archive.rs` |
+//! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. | `world/archive/client_view.rs` |
+//! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
+//! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
+//! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. | `faults/lost_log.rs` |
+//! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
+//! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
+//! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
+//! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
+//! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. | `laws/http2/h2_protocol.rs` |
+//! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. | `laws/http2/h3_nothing_stuck.rs` |
+//! | V1 | After the faults have ended, all members soon know the same leader. | `world/liveness.rs` |
+//! | V2 | After the faults have ended, a write soon succeeds. | `world/liveness.rs` |
+//! | V3 | At the end of a run, all members have applied the whole log. | `world/liveness.rs` |
+//! | V4 | At the end of a run, no member has owed an answer for longer than a second. | `world/liveness.rs` |
+//! | V5 | At the end of a run, each watcher has received all its events. | `world/liveness.rs` |
+//! | V6 | Clients can decode all watch responses that they receive over HTTP/2. | `traffic/http2.rs` |
+//! | P0 | No member panics. | `world/turn.rs` |
+//! | P1 | No member stops because of an error. | `faults/process_end.rs` |
+//! | P2 | Members send only messages that can be decoded, and only to members that exist. | `cluster/peers.rs` |
 //!
 //! K2 also reports an answer with a revision that no member has reached. A3 also checks the count
 //! of the stored bytes. R6 and R7 check that a member that has removed all others (R13) still has
@@ -502,7 +506,7 @@ pub trait Checker {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
 }
 
-/// The id itself, if such a law exists.
+/// The id itself, if the table of this module has such a law.
 pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
 }

@@ -5,4 +5,5 @@ mod disk;
 mod full_disk;
 mod illegal;
 mod killed_log;
+mod law_table;
 mod rot;

@@ -1,0 +1,25 @@
+//! Tests that the table in `src/laws.rs` agrees with the code.
+
+use std::path::Path;
+
+use holdfast_sim::laws::{Checkers, law_named};
+
+#[test]
+fn each_law_is_checked_in_the_file_that_its_row_names() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let read = |file: &str| {
+        std::fs::read_to_string(source.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+    };
+    let table = read("laws.rs");
+    let mut listed = Vec::new();
+    for row in table.lines().filter_map(|line| line.strip_prefix("//! | ")).skip(1) {
+        let (id, _) = row.split_once(' ').expect("a row begins with an id");
+        let file = row.rsplit('`').nth(1).expect("a row ends with a file");
+        assert!(law_named(id).is_some(), "{id} is no law");
+        assert!(read(file).contains(&format!("\"{id}\"")), "{file} does not check {id}");
+        listed.push(id);
+    }
+    for id in Checkers::new(None).ids() {
+        assert!(listed.contains(&id), "the table lacks {id}");
+    }
+}
