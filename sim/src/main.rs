@@ -3,16 +3,22 @@
 //! `--mutant` switches on one of the bugs in `MUTANTS.md`. Only a build with planted bugs has them,
 //! and that page says how to make one.
 //!
-//! In a release build, a panic of a member ends the program at once, after a message that names the
-//! seed. `shrink` runs its replays in child processes, so it also works for panics.
+//! In the profiles `release` and `dist`, a panic of a member ends the program at once, after a
+//! message that names the seed. `shrink` runs its replays in child processes, so it also works for
+//! panics.
 
 use std::io::Write as _;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use holdfast_sim::faults::schedule::Mask;
+use clap::{Args, Parser};
+use holdfast_sim::config::SeedConfig;
+use holdfast_sim::faults::schedule::{Mask, schedule};
+use holdfast_sim::faults::shrink::shrink_mask;
 use holdfast_sim::laws::law_named;
 use holdfast_sim::world::report::Totals;
 use holdfast_sim::world::watchdog::watched;
@@ -23,88 +29,115 @@ use holdfast_sim::world::{RunOptions, run, run_with};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs whole clusters of Holdfast with simulated faults, and checks every event.
+#[derive(Parser)]
+#[command(name = "holdfast-sim", disable_help_subcommand = true, args_override_self = true)]
+enum Action {
+    /// Runs many seeds, and prints each failure and the totals.
+    Run {
+        /// The seeds from A up to B, without B.
+        #[arg(long, value_name = "A..B", default_value = "0..1000", value_parser = seed_range)]
+        seeds: Range<u64>,
+        /// The number of seeds that run at the same time.
+        #[arg(long, value_name = "N", default_value_t = 2)]
+        threads: u64,
+        /// Writes the totals to this file as a table row.
+        #[arg(long, value_name = "FILE")]
+        ledger: Option<PathBuf>,
+        /// The commit that this row names.
+        #[arg(long, value_name = "ID", default_value = "unknown")]
+        commit: String,
+    },
+    /// Runs one seed, and prints its settings, its counts and the law that it breaks.
+    Replay {
+        #[command(flatten)]
+        seed: Seed,
+        /// Prints every event.
+        #[arg(long)]
+        verbose: bool,
+    },
+    /// Finds the faults that a failing seed needs, and prints the command that replays them.
+    Shrink(Seed),
+    /// Searches from seed 0 on for the first seed that catches each planted bug (sim/MUTANTS.md).
+    Mutants {
+        /// Searches only for the bug with this number.
+        #[arg(long, value_name = "N", value_parser = bug_number)]
+        mutant: Option<u16>,
+        /// The most seeds for one bug [default: 5000]
+        #[arg(long, value_name = "MOST")]
+        seeds: Option<u64>,
+    },
+}
+
+/// A seed, and the options that change its run.
+#[derive(Args)]
+struct Seed {
+    /// The seed.
+    seed: u64,
+    /// Leaves out the faults with these numbers.
+    #[arg(long, value_name = "0-3,7", value_parser = Mask::parse)]
+    mask: Option<Mask>,
+    /// Checks only this law, such as R3 (sim/src/laws.rs).
+    #[arg(long, value_name = "LAW", value_parser = law_id)]
+    only: Option<&'static str>,
+    /// Switches on the planted bug with this number (sim/MUTANTS.md).
+    #[arg(long, value_name = "N", value_parser = bug_number)]
+    mutant: Option<u16>,
+}
+
+impl Seed {
+    /// The arguments that replay this seed with another mask.
+    fn replay_arguments(&self, mask: &Mask) -> Vec<String> {
+        let mut words = vec!["replay".to_owned(), self.seed.to_string()];
+        let mask = Some(mask.to_string()).filter(|text| !text.is_empty());
+        let (only, mutant) = (self.only.map(str::to_owned), self.mutant.map(|n| n.to_string()));
+        for (flag, value) in [("--mask", mask), ("--only", only), ("--mutant", mutant)] {
+            words.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
+        }
+        words
+    }
+}
+
+fn seed_range(text: &str) -> Result<Range<u64>, &'static str> {
+    let range = |(from, to): (&str, &str)| Some(from.parse().ok()?..to.parse().ok()?);
+    text.split_once("..").and_then(range).ok_or("expected two numbers, as in 0..1000")
+}
+
+fn law_id(text: &str) -> Result<&'static str, &'static str> {
+    law_named(text).ok_or("no law has this id: see sim/src/laws.rs")
+}
+
+fn bug_number(text: &str) -> Result<u16, &'static str> {
+    if !cfg!(feature = "mutants") {
+        return Err("--mutant needs the planted bugs: see sim/MUTANTS.md");
+    }
+    text.parse().map_err(|_| "expected a number")
+}
+
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.iter().any(|word| word == "--help" || word == "-h") {
-        println!("{USAGE}");
-        return ExitCode::SUCCESS;
-    }
-    match expected(&words).and_then(|()| command(&words)) {
-        Ok(code) => code,
-        Err(what) => {
-            eprintln!("{what}\n{USAGE}");
-            ExitCode::from(2)
-        }
-    }
+    perform(Action::parse()).unwrap_or_else(|what| {
+        eprintln!("{what}");
+        ExitCode::from(2)
+    })
 }
 
-const USAGE: &str = "\
-usage: holdfast-sim run [--seeds A..B] [--threads N] [--ledger FILE --commit ID]
-       holdfast-sim replay SEED [--mask 0-3,7] [--only LAW] [--mutant N] [--verbose]
-       holdfast-sim shrink SEED [--mask 0-3,7] [--only LAW] [--mutant N]
-       holdfast-sim mutants [--mutant N] [--seeds MOST]";
-
-/// Refuses unknown arguments, so that a typing error is found before the seeds have run.
-fn expected(words: &[String]) -> Result<(), String> {
-    let (numbers, flags): (usize, &[&str]) = match words.first().map(String::as_str) {
-        Some("run") => (0, &["--seeds", "--threads", "--ledger", "--commit"]),
-        Some("replay" | "shrink") => (1, &["--mask", "--only", "--mutant"]),
-        Some("mutants") => (0, &["--mutant", "--seeds"]),
-        _ => return Err("the first word is run, replay, shrink or mutants".into()),
-    };
-    let mut rest = words.iter().skip(1 + numbers);
-    while let Some(word) = rest.next() {
-        let valued = flags.contains(&word.as_str());
-        if valued && rest.next().is_none() {
-            return Err(format!("{word} wants a value"));
-        }
-        let switch = word == "--verbose" && words[0] == "replay";
-        if !valued && !switch {
-            return Err(format!("{word} is not known to {}", words[0]));
-        }
-    }
-    Ok(())
-}
-
-fn command(words: &[String]) -> Result<ExitCode, String> {
-    let value = |flag: &str| {
-        let place = words.iter().position(|word| word == flag)?;
-        words.get(place + 1).cloned()
-    };
-    let seed = || words.get(1).and_then(|word| word.parse().ok()).ok_or("a seed is a number");
-    let mask = Mask::parse(&value("--mask").unwrap_or_default())?;
-    match words.first().map(String::as_str) {
-        Some("run") => {
-            let range = value("--seeds").unwrap_or_else(|| "0..1000".to_string());
-            let (from, to) = range.split_once("..").ok_or("--seeds is A..B")?;
-            let number = |text: &str| text.parse::<u64>().map_err(|_| "--seeds is A..B");
-            let threads = value("--threads").and_then(|text| text.parse().ok()).unwrap_or(2);
-            let totals = run_all(number(from)?, number(to)?, threads);
-            if let Some(path) = value("--ledger") {
-                let commit = value("--commit").unwrap_or_else(|| "unknown".to_string());
-                note(&path, &commit, &range, &totals).map_err(|e| format!("{path}: {e}"))?;
+fn perform(action: Action) -> Result<ExitCode, String> {
+    match action {
+        Action::Run { seeds, threads, ledger, commit } => {
+            let totals = run_all(seeds.start, seeds.end, threads);
+            if let Some(path) = ledger {
+                let row = totals.ledger_row(&commit, &format!("{seeds:?}"));
+                write_ledger(&path, &row)
+                    .map_err(|error| format!("{}: {error}", path.display()))?;
             }
             Ok(verdict(totals.failures.is_empty() && totals.bytes_lost_median() > 0))
         }
-        Some("replay") => {
-            let verbose = words.iter().any(|word| word == "--verbose");
-            let only = match value("--only") {
-                Some(id) => Some(law_named(&id).ok_or("--only names no law")?),
-                None => None,
-            };
-            let mutant = mutant_named(value("--mutant"))?;
-            Ok(replay(RunOptions { seed: seed()?, mask, verbose, only, all: false }, mutant))
+        Action::Replay { seed: Seed { seed, mask, only, mutant }, verbose } => {
+            let mask = mask.unwrap_or_default();
+            Ok(replay(RunOptions { seed, mask, only, verbose, all: false }, mutant.unwrap_or(0)))
         }
-        Some("shrink") => {
-            let passed = ["--only", "--mutant"].into_iter();
-            let passed = passed.filter_map(|flag| Some([flag.to_string(), value(flag)?]));
-            shrink(seed()?, mask, &passed.flatten().collect::<Vec<_>>())
-        }
-        Some("mutants") => {
-            let most = value("--seeds").and_then(|text| text.parse().ok());
-            matrix(mutant_named(value("--mutant"))?, most)
-        }
-        _ => Err("what shall be done?".into()),
+        Action::Shrink(seed) => shrink(&seed),
+        Action::Mutants { mutant, seeds } => matrix(mutant.unwrap_or(0), seeds),
     }
 }
 
@@ -152,14 +185,6 @@ fn run_all(from: u64, to: u64, threads: u64) -> Totals {
     totals
 }
 
-fn mutant_named(text: Option<String>) -> Result<u16, String> {
-    let Some(text) = text else { return Ok(0) };
-    if !cfg!(feature = "mutants") {
-        return Err("--mutant needs the planted bugs: see sim/MUTANTS.md".into());
-    }
-    text.parse().map_err(|_| format!("--mutant {text} is not a number"))
-}
-
 #[cfg(feature = "mutants")]
 fn plant(mutant: u16) {
     holdfast_core::support::mutant::activate(mutant);
@@ -168,8 +193,8 @@ fn plant(mutant: u16) {
 #[cfg(not(feature = "mutants"))]
 fn plant(_mutant: u16) {}
 
-/// Prints for each bug the number of seeds until its checker catches it, and the other laws that it
-/// breaks at that seed.
+/// Prints for each bug the number of seeds until its checker catches it, the other laws that it
+/// breaks at the last of these seeds, and that seed.
 #[cfg(feature = "mutants")]
 fn matrix(wanted: u16, most: Option<u64>) -> Result<ExitCode, String> {
     use holdfast_sim::mutants::{MUTANTS, SEEDS_MAX, SEEDS_MOST};
@@ -177,22 +202,23 @@ fn matrix(wanted: u16, most: Option<u64>) -> Result<ExitCode, String> {
     let most = most.unwrap_or(SEEDS_MAX);
     let (mut late, mut survivors) = (0, 0);
     println!(
-        "| mutant | what is wrong | checker | seeds | noticed as well by |\n|---|---|---|---|---|"
+        "| mutant | what is wrong | checker | seeds | noticed as well by | caught at seed |\n|---|---|---|---|---|---|"
     );
     let all = MUTANTS.iter().filter(|mutant| wanted == 0 || mutant.number == wanted);
     for mutant in all.clone() {
         let (number, checker, what) = (mutant.number, mutant.checker, mutant.what);
-        let (seeds, others) = match mutant.hunt(0, most) {
+        let (seeds, others, seed) = match mutant.hunt(0, most) {
             Some(report) => {
                 late += usize::from(report.seed >= SEEDS_MOST);
-                ((report.seed + 1).to_string(), mutant.noticed_by(report.seed).join(" "))
+                let others = mutant.noticed_by(report.seed).join(" ");
+                ((report.seed + 1).to_string(), others, report.seed.to_string())
             }
             None => {
                 survivors += 1;
-                (format!("more than {most}"), String::new())
+                (format!("more than {most}"), String::new(), String::new())
             }
         };
-        println!("| M{number} | {what} | {checker} | {seeds} | {others} |");
+        println!("| M{number} | {what} | {checker} | {seeds} | {others} | {seed} |");
     }
     let all = all.count();
     println!("\n{all} mutants, {survivors} survived, {late} took more than {SEEDS_MOST} seeds");
@@ -220,11 +246,10 @@ fn replay(options: RunOptions, mutant: u16) -> ExitCode {
 const VIOLATION: &str = "violation of ";
 
 /// The law that a replay in a child process breaks. A panic counts as a law.
-fn broken(seed: u64, mask: &Mask, passed: &[String]) -> Option<String> {
+fn broken(seed: &Seed, mask: &Mask) -> Option<String> {
     let program = std::env::current_exe().expect("the running program has a path");
-    let mut child = Command::new(program);
-    child.args(["replay", &seed.to_string(), "--mask", &mask.to_string()]).args(passed);
-    let output = child.output().expect("the program can be started again");
+    let output = Command::new(program).args(seed.replay_arguments(mask)).output();
+    let output = output.expect("the program can be started again");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let named = text.lines().find_map(|line| line.strip_prefix(VIOLATION));
     match named {
@@ -234,28 +259,26 @@ fn broken(seed: u64, mask: &Mask, passed: &[String]) -> Option<String> {
     }
 }
 
-fn shrink(seed: u64, mask: Mask, passed: &[String]) -> Result<ExitCode, String> {
-    use holdfast_sim::config::SeedConfig;
-    use holdfast_sim::faults::schedule;
-    let law = broken(seed, &mask, passed).ok_or("this seed breaks no law")?;
-    let schedule = schedule::schedule(&SeedConfig::draw(seed));
-    let still = |mask: &Mask| broken(seed, mask, passed).is_some_and(|found| found == law);
-    let shrunk = holdfast_sim::faults::shrink::shrink_mask(schedule.len() as u32, mask, still);
-    println!("seed {seed} still breaks {law} with these faults:");
-    for fault in schedule.iter().filter(|fault| !shrunk.0.contains(&fault.ordinal)) {
+fn shrink(seed: &Seed) -> Result<ExitCode, String> {
+    let mask = seed.mask.clone().unwrap_or_default();
+    let law = broken(seed, &mask).ok_or("this seed breaks no law")?;
+    let faults = schedule(&SeedConfig::draw(seed.seed));
+    let still = |mask: &Mask| broken(seed, mask).is_some_and(|found| found == law);
+    let shrunk = shrink_mask(faults.len() as u32, mask, still);
+    println!("seed {} still breaks {law} with these faults:", seed.seed);
+    for fault in faults.iter().filter(|fault| !shrunk.0.contains(&fault.ordinal)) {
         println!("  {fault}");
     }
-    let program = match passed.iter().any(|word| word == "--mutant") {
-        true => "-p holdfast-planted -- sim",
-        false => "-p holdfast-sim --release --",
+    let program = match seed.mutant {
+        Some(_) => "cargo run -p holdfast-planted -- sim",
+        None => "cargo sim",
     };
-    let passed: String = passed.iter().map(|word| format!(" {word}")).collect();
-    println!("cargo run {program} replay {seed} --mask {shrunk}{passed}");
+    println!("{program} {}", seed.replay_arguments(&shrunk).join(" "));
     Ok(ExitCode::SUCCESS)
 }
 
-/// Appends the totals as a row to the table at the end of the ledger.
-fn note(path: &str, commit: &str, range: &str, totals: &Totals) -> std::io::Result<()> {
+/// Appends a row to a file.
+fn write_ledger(path: &Path, row: &str) -> std::io::Result<()> {
     let mut file = std::fs::OpenOptions::new().append(true).create(true).open(path)?;
-    writeln!(file, "{}", totals.ledger_row(commit, range))
+    writeln!(file, "{row}")
 }

@@ -88,7 +88,7 @@ impl Report {
             false => format!(" --mask {}", self.mask),
         };
         Some(format!(
-            "seed {}: {what}\n  {}\n  cargo run -p holdfast-sim --release -- replay {}{mask}",
+            "seed {}: {what}\n  {}\n  cargo sim replay {}{mask}",
             self.seed, self.swarm, self.seed
         ))
     }

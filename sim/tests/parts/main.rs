@@ -6,4 +6,5 @@ mod full_disk;
 mod illegal;
 mod killed_log;
 mod law_table;
+mod program;
 mod rot;
