@@ -1,4 +1,7 @@
-//! The table of planted bugs.
+//! The table of planted bugs. The comment above each row says why the simulator catches the bug.
+//!
+//! `sim/planted/tests/bugs.rs` generates the list in `sim/MUTANTS.md` from this text, so each row
+//! stays on one line.
 
 use holdfast_core::support::mutant::Bug;
 
@@ -7,136 +10,307 @@ use super::Mutant;
 /// All planted bugs.
 #[rustfmt::skip]
 pub const MUTANTS: [Mutant; 131] = [
-    row(Bug::MessagesBeforeFlush, "R7", 739, "messages leave before the log is flushed"),
-    row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not persisted"),
-    row(Bug::VoteAnsweredBeforeFlush, "R3", 15, "a vote is answered before its flush"),
-    row(Bug::LeaderCountsUnflushedEntry, "R7", 142, "the leader counts its own entry before its flush"),
+    // A follower acknowledges an entry and loses its power. Then a leader without the entry is
+    // elected.
+    row(Bug::MessagesBeforeFlush, "R7", 739, "messages are sent before the log is flushed"),
+    // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
+    // seeds there are also two leaders in one term (R1).
+    row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
+    // Like M2, but only while the vote is being written. Voters lose their power during an
+    // election.
+    row(Bug::VoteAnsweredBeforeFlush, "R3", 15, "a vote is sent before it is flushed"),
+    // The entry commits with one follower's answer, although only that follower has it on disk.
+    // Then the leader loses its power.
+    row(Bug::LeaderCountsUnflushedEntry, "R7", 142, "a leader counts its own entry before it is flushed"),
+    // A later leader replaces an entry that was applied.
     row(Bug::AppliedBeforeCommit, "R2", 2, "entries are applied before they are committed"),
-    row(Bug::LeaderReadsAlone, "K1", 32, "a leader reads without asking the others"),
-    row(Bug::ReadIndexWithoutHeartbeats, "K1", 51, "a read index without a round of heartbeats"),
-    row(Bug::ReadBeforeApplied, "K1", 0, "a read before the read index is applied"),
-    row(Bug::SnapshotFateNotReported, "V3", 296, "the fate of a sent snapshot is not reported"),
-    row(Bug::TicksWhileInstalling, "P0", 116, "ticks and messages while a snapshot is being installed"),
-    row(Bug::CampaignOrderLost, "V1", 1, "an order to campaign at once is lost"),
-    row(Bug::MembersChangeAtAppend, "R11", 6, "a membership change takes effect when appended"),
-    row(Bug::LearnerInQuorum, "R10", 29, "a learner counts towards a quorum"),
-    row(Bug::RemovedMemberVotes, "R10", 0, "a removed member goes on voting"),
-    row(Bug::AnswersEarlierRun, "K1", 129, "what an earlier incarnation asked is taken for this one's"),
-    row(Bug::OtherClusterAccepted, "R8", 40, "messages of another cluster are taken"),
+    // A leader that was cut off does not know the writes of its successor.
+    row(Bug::LeaderReadsAlone, "K1", 32, "a leader answers reads without asking the other members"),
+    // Like M6, one layer below.
+    row(Bug::ReadIndexWithoutHeartbeats, "K1", 51, "a leader takes its commit index as read index without a round of heartbeats"),
+    // A follower answers from a state that is older than acknowledged writes.
+    row(Bug::ReadBeforeApplied, "K1", 0, "a read is answered before its read index is applied"),
+    // After a lost transfer, the follower stays behind for ever.
+    row(Bug::SnapshotFateNotReported, "V3", 296, "Raft is not told how a snapshot transfer ended"),
+    // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
+    // off again while they install a snapshot.
+    row(Bug::TicksWhileInstalling, "P0", 116, "a member handles ticks and messages while it installs a snapshot"),
+    // Clients move the leadership. The chosen member must have started its election by the end of
+    // its turn.
+    row(Bug::CampaignOrderLost, "V1", 1, "an order to start an election at once is lost"),
+    // Two of four voters commit the removal of a voter. The checker computes the majority of each
+    // commit from the applied members.
+    row(Bug::MembersChangeAtAppend, "R11", 6, "a membership change takes effect when it is appended"),
+    // A candidate asks it for its vote.
+    row(Bug::LearnerInQuorum, "R10", 29, "a learner is added as a voter"),
+    // A candidate asks it for its vote.
+    row(Bug::RemovedMemberVotes, "R10", 0, "a removed member keeps its vote"),
+    // Each run numbers its requests from the start. So an entry of an earlier run answers another
+    // request. Messages of an earlier run cannot reach consensus: a connection ends with the
+    // process, and followers acknowledge nothing that a crash can lose.
+    row(Bug::AnswersEarlierRun, "K1", 129, "requests of an earlier run count as requests of this run"),
+    // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
+    // proposal that nobody in this cluster has made.
+    row(Bug::OtherClusterAccepted, "R8", 40, "a member accepts messages of another cluster"),
+    // A request id is applied twice.
     row(Bug::ProposedAgain, "R9", 0, "a proposal is made again when its answer is late"),
+    // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
-    row(Bug::LogChecksumsIgnored, "R2", 208, "the log's checksums are not looked at"),
+    // A batch of several sectors that was only partly written counts as whole.
+    row(Bug::LogChecksumsIgnored, "R2", 208, "the checksums of the log are not checked"),
+    // After a restart, entries come back that a new leader had replaced.
     row(Bug::ConflictNotCut, "R2", 50, "a conflicting append does not cut the log"),
+    // After a crash in between, entries are missing between the checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
-    row(Bug::PublishedPageReused, "R5", 24, "a page that a published root still has is used again"),
-    row(Bug::CheckpointMarkTooNew, "R5", 0, "a checkpoint takes the mark of a later state"),
-    row(Bug::LoneVoterAnswersEarly, "R7", 38, "with one voter, answers leave before the flush"),
-    row(Bug::DeleteWithoutRevision, "K1", 0, "a delete does not count as a revision"),
-    row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction counts as a revision"),
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 616, "a crash during a compaction takes the revision back"),
-    row(Bug::LastTombstoneDropped, "W3", 27, "compaction drops the last tombstone's event"),
-    row(Bug::CompactedRevisionMissed, "W3", 8, "a watch that starts at the compacted revision misses what was there"),
-    row(Bug::EventsTwice, "W2", 1, "events of a transaction come twice"),
-    row(Bug::SlowStreamLosesEvents, "W3", 13, "a slow stream loses events"),
-    row(Bug::ProgressTooEarly, "W6", 3, "progress runs ahead of events not sent"),
-    row(Bug::ResumedWatchGoesBack, "W1", 59, "a watch that is resumed goes back"),
+    // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
+    // no reference counts that could be wrong. It imitates
+    // <https://github.com/etcd-io/etcd/issues/20271>.
+    row(Bug::PublishedPageReused, "R5", 24, "a tree page that a published root still uses is overwritten"),
+    // After a restart, the entries in between are never applied. Data and applied index are saved
+    // together, so they can differ only between memory and disk. It imitates
+    // <https://github.com/etcd-io/etcd/issues/13766>.
+    row(Bug::CheckpointMarkTooNew, "R5", 0, "a checkpoint names a later log entry than its data contain"),
+    // The only copy is lost. It imitates <https://github.com/etcd-io/etcd/issues/14370>.
+    row(Bug::LoneVoterAnswersEarly, "R7", 38, "the only voter answers before the flush"),
+    // The model counts revisions.
+    row(Bug::DeleteWithoutRevision, "K1", 0, "a delete does not get a revision of its own"),
+    // Like M38.
+    row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
+    // Compactions run in slices of one record, and members crash between them. It imitates
+    // <https://github.com/etcd-io/etcd/issues/17780>.
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 616, "a crash during a compaction takes the newest revision back"),
+    // Watchers start exactly at the compacted revision, where the deletion is. It imitates
+    // <https://github.com/etcd-io/etcd/issues/18089>.
+    row(Bug::LastTombstoneDropped, "W3", 27, "a watch misses the deletion of a key whose row was compacted"),
+    // Like M41. It imitates <https://github.com/etcd-io/etcd/issues/19179>.
+    row(Bug::CompactedRevisionMissed, "W3", 8, "a watch that starts at the compacted revision misses that revision"),
+    // Transactions write several keys. It imitates <https://github.com/etcd-io/etcd/issues/17247>.
+    row(Bug::EventsTwice, "W2", 1, "some events of a transaction are sent twice"),
+    // Some clients read slowly, and miss events. It imitates
+    // <https://github.com/etcd-io/etcd/issues/17529>.
+    row(Bug::SlowStreamLosesEvents, "W3", 13, "a slow watch stream loses events"),
+    // Clients ask for progress while they are behind. It imitates
+    // <https://github.com/etcd-io/etcd/issues/15220>.
+    row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
+    // Members install snapshots while watch streams are open. It imitates
+    // <https://github.com/etcd-io/etcd/issues/15271>.
+    row(Bug::ResumedWatchGoesBack, "W1", 59, "after a jump of the store, a watch goes back to earlier revisions"),
+    // Watchers resume on members that are behind. It imitates
+    // <https://github.com/etcd-io/etcd/issues/20221>.
     row(Bug::FutureWatchTooEarly, "W9", 4, "a watch from a future revision gets earlier events"),
-    row(Bug::CompactedReadInTxn, "K5", 1, "a compacted revision is read inside a transaction"),
-    row(Bug::FragmentNotMarked, "W4", 0, "a revision is split over responses without the mark of a fragment"),
-    row(Bug::WrongPreviousPair, "W7", 0, "the previous pair is of another revision"),
-    row(Bug::LimitWithoutMore, "K3", 0, "a limit says nothing of more"),
-    row(Bug::TiesOutOfOrder, "K3", 0, "ties are not in key order"),
-    row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte is an ordinary end"),
-    row(Bug::DigestHasMember, "A2", 52, "the digest of what was applied holds something of the member"),
-    row(Bug::RevocationOrderDiffers, "R5", 622, "a revocation takes keys in an order of the member's own"),
-    row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader begins with less than the lease's time"),
+    // The model refuses the transaction. It imitates
+    // <https://github.com/etcd-io/etcd/issues/18667>.
+    row(Bug::CompactedReadInTxn, "K5", 1, "a transaction reads a compacted revision"),
+    // Half of the watchers accept fragments, and fragments are small.
+    row(Bug::FragmentNotMarked, "W4", 0, "a revision is split over several responses that are not marked as fragments"),
+    // The checker compares it with the model's.
+    row(Bug::WrongPreviousPair, "W7", 0, "an event has the previous pair of another revision"),
+    // The model says so.
+    row(Bug::LimitWithoutMore, "K3", 0, "a range with a limit does not say that there are more keys"),
+    // Transactions write several keys at one revision.
+    row(Bug::TiesOutOfOrder, "K3", 0, "keys with equal sort values are not in key order"),
+    // Clients that use HTTP/2 send it.
+    row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte counts as an ordinary end"),
+    // Members compact at different times, and report different data although the data are equal.
+    row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
+    // The tombstones have another order. No hash map in the core could bring such an order into the
+    // applied state.
+    row(Bug::RevocationOrderDiffers, "R5", 622, "a revocation deletes the keys in an order that differs between members"),
+    // Leases expire too early after an election.
+    row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
+    // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
     row(Bug::DeposedLeaderExpires, "L1", 101, "a deposed leader goes on expiring leases"),
-    row(Bug::FollowerRenewsLease, "L5", 54, "a keepalive is answered from a follower's memory"),
-    row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation and its keys are not one change"),
-    row(Bug::SnapshotWithoutLeases, "R5", 3, "a snapshot leaves the leases out"),
-    row(Bug::AuthRevisionIgnored, "A1", 3, "a request is not checked against the auth revision"),
-    row(Bug::AuthAppliedByOne, "R5", 2, "a change of users is applied by one member alone"),
-    row(Bug::SnapshotOfOtherPages, "R5", 577, "the second of two snapshots at once is built of the first's pages"),
-    row(Bug::SuperblockTooEarly, "D1", 0, "a superblock leads to files that are not durable"),
-    row(Bug::ReadJoinsEarlierRound, "K1", 52, "a read is served by a round that began before it"),
-    row(Bug::MemberIdReused, "R10", 22, "a member's id is used again"),
+    // The lease was revoked before the question.
+    row(Bug::FollowerRenewsLease, "L5", 54, "a follower answers a keepalive from its memory"),
+    // The keys of one lease show different revisions.
+    row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
+    // Like M70, for another table.
+    row(Bug::SnapshotWithoutLeases, "R5", 3, "a snapshot lacks the leases"),
+    // The model refuses requests that were admitted before the last change of users.
+    row(Bug::AuthRevisionIgnored, "A1", 3, "a request with an old auth revision is not refused"),
+    // The members' tables differ.
+    row(Bug::AuthAppliedByOne, "R5", 2, "only one member applies a change of users"),
+    // Two followers are behind at the same time.
+    row(Bug::SnapshotOfOtherPages, "R5", 577, "of two snapshots that are sent at once, the second has the files of the first"),
+    // The simulated disk checks all files behind a superblock when it is written, even without a
+    // power failure. Files are never rewritten in place, so this is the only way in which
+    // reclaiming space could lose a page. It imitates
+    // <https://github.com/etcd-io/etcd/issues/14685>.
+    row(Bug::SuperblockTooEarly, "D1", 0, "a superblock names files that are not durable"),
+    // The reads of a paused or slow member are answered by a confirmation that is older than they
+    // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
+    row(Bug::ReadJoinsEarlierRound, "K1", 52, "a read is served by a round of heartbeats that began before it"),
+    // An operator adds a removed member with its old URLs.
+    row(Bug::MemberIdReused, "R10", 22, "the id of a removed member is used again"),
+    // The member that raised it refuses commands in the log, long after it has room again.
     row(Bug::AlarmNotReplicated, "A3", 19, "an alarm is not replicated"),
-    row(Bug::QuotaInApply, "R5", 19, "the quota is looked at in apply, by each member's own"),
-    row(Bug::SnapshotWithoutTable, "R5", 3, "a snapshot leaves a table out"),
-    row(Bug::FutureWatchProgress, "W9", 0, "progress is told on a watch whose start lies in the future"),
-    row(Bug::WindowOverdrawn, "H2", 1, "a stream's window is overdrawn"),
-    row(Bug::ResetForgetsTurns, "H3", 30, "a reset of one stream forgets the others' turns"),
-    row(Bug::RoomNotNoticed, "H3", 4, "a connection that has room again does not look"),
-    row(Bug::AnswerOnOtherStream, "H1", 1, "an answer leaves on the newest stream"),
-    row(Bug::FullStreamNotResumed, "V5", 11, "a full stream is not told that it can go on"),
-    row(Bug::CallsLeftBehind, "H3", 4, "a connection that ends leaves its calls"),
-    row(Bug::EdgeAnswersTooEarly, "K1", 1, "a further edge is given answers before the state they are read from"),
-    row(Bug::PublishedWithinCommand, "R5", 1, "the state is published between the slices of a command"),
-    row(Bug::RenewedDespiteNote, "L1", 13, "a renewal is confirmed while what was left before it stands noted"),
-    row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without asking for the right"),
-    row(Bug::BirthIgnored, "R12", 35, "a member is not known by its birth"),
-    row(Bug::RestartGivesOthersUp, "R13", 0, "a member that restarts gives the others up"),
-    row(Bug::ForcedClusterLosesEntries, "R2", 59, "a forced cluster leaves out what was not known to be committed"),
-    row(Bug::PastReadsCounted, "A2", 3, "what only reads of the past find is given back"),
-    row(Bug::RenewalWithoutPermission, "A5", 1, "a lease is renewed without asking for the right"),
-    row(Bug::AnyPassword, "A6", 1, "any password is right"),
-    row(Bug::LocalReadWithoutPermission, "A5", 1, "a serializable read asks for no right"),
-    row(Bug::PermissionsNotReloaded, "R5", 9, "rights are not loaded anew with a snapshot"),
-    row(Bug::SnapshotFilesLost, "R6", 99, "a snapshot's files go with the next one that is offered"),
-    row(Bug::FirstTokensVoid, "A7", 7, "tokens that the first entries after a start assign are void"),
-    row(Bug::ListPieceMistaken, "K1", 3, "a piece of a list is known by its first change alone"),
-    row(Bug::WholePieceNotSynced, "D1", 3, "a file that ends with a whole piece is not synced"),
-    row(Bug::RefusedWriteCounted, "R6", 11, "a write that a full disk has refused is taken for done"),
-    row(Bug::LogNotCompared, "R2", 314, "a leader believes a log that it has not compared"),
-    row(Bug::ReadIndexTwice, "K1", 125, "a read index is taken as often as it comes"),
-    row(Bug::VoteDespiteLostEntry, "R7", 327, "a member votes for who lacks what it had acknowledged"),
-    row(Bug::LeaseListAtNewestRevision, "K9", 52, "lists of leases are said to be of the newest revision"),
-    row(Bug::HashInverted, "K7", 0, "the hash of keys is inverted, on every member"),
+    // Members have different quotas, and one leaves out what the others write.
+    row(Bug::QuotaInApply, "R5", 19, "each member checks its own quota when it applies an entry"),
+    // A follower that was behind differs from the others.
+    row(Bug::SnapshotWithoutTable, "R5", 3, "a snapshot lacks the table of keys with a lease"),
+    // Like M47. It imitates <https://github.com/etcd-io/etcd/issues/20221>.
+    row(Bug::FutureWatchProgress, "W9", 0, "progress is reported on a watch that starts in the future"),
+    // Clients with windows of a few bytes count what they get.
+    row(Bug::WindowOverdrawn, "H2", 1, "the server sends more than the window of a stream allows"),
+    // Answers wait for the connection's window while another call is cancelled.
+    row(Bug::ResetForgetsTurns, "H3", 30, "the reset of one stream takes away the other streams' turns to send"),
+    // Requests that are refused at once fill a small output buffer. Nothing else wakes the
+    // connection's task.
+    row(Bug::RoomNotNoticed, "H3", 4, "a connection that has room again neither reads nor handles what has arrived"),
+    // A connection has several open calls.
+    row(Bug::AnswerOnOtherStream, "H1", 1, "an answer is sent on the newest stream"),
+    // A watcher that was slow gets nothing more.
+    row(Bug::FullStreamNotResumed, "V5", 11, "a stream that was full is not told that it can go on"),
+    // Connections break with open calls. At the end, the server must have none.
+    row(Bug::CallsLeftBehind, "H3", 4, "a connection that ends leaves its calls open"),
+    // Members have several edges, whose turns come later than the driver's.
+    row(Bug::EdgeAnswersTooEarly, "K1", 1, "an edge on another thread gets answers before the state that they depend on"),
+    // Half of a deletion and the whole deletion have the same log entry.
+    row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
+    // The next leader gives the lease only the time in the note.
+    row(Bug::RenewedDespiteNote, "L1", 13, "a renewal is confirmed while the log still has an older note of the time left"),
+    // Watching clients have tokens of users whose permissions change.
+    row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
+    // Members lose their disks and come back under their old ids.
+    row(Bug::BirthIgnored, "R12", 35, "a member that comes back with another birth is accepted"),
+    // Only an operator may ask for that.
+    row(Bug::RestartGivesOthersUp, "R13", 0, "a member that restarts removes all others"),
+    // The last member has entries that others have applied, and need not know that they are
+    // committed.
+    row(Bug::ForcedClusterLosesEntries, "R2", 59, "a forced new cluster drops entries that were not known to be committed"),
+    // A client reads an old value of a key after a checkpoint that has reclaimed space.
+    row(Bug::PastReadsCounted, "A2", 3, "a checkpoint deletes values that only reads of old revisions need"),
+    // Clients renew leases to which others, with more permissions, have attached keys.
+    row(Bug::RenewalWithoutPermission, "A5", 1, "a lease is renewed without checking permissions"),
+    // A login succeeds with a password that the user does not have at that time. The checker knows
+    // the passwords.
+    row(Bug::AnyPassword, "A6", 1, "every password is accepted"),
+    // Users read keys that they may not read any more, and no state of the member allows it.
+    row(Bug::LocalReadWithoutPermission, "A5", 1, "a serializable read does not check permissions"),
+    // The member goes on with its old users, and refuses commands that the others carry out. It
+    // imitates <https://github.com/etcd-io/etcd/issues/14571>.
+    row(Bug::PermissionsNotReloaded, "R5", 9, "permissions are not loaded again when a snapshot is installed"),
+    // The next offer deletes them, and the member cannot start any more. It imitates
+    // <https://github.com/etcd-io/etcd/issues/18055>.
+    row(Bug::SnapshotFilesLost, "R6", 99, "the receiver of a snapshot keeps its files on its own list after the installation"),
+    // A user who logs in after a restart is refused at once.
+    row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
+    // The next list has an old value of another key in that piece.
+    row(Bug::ListPieceMistaken, "K1", 3, "a cached piece of a list is identified by its first change alone"),
+    // Like M65. In most seeds a piece has one or two pages, so many files end that way.
+    row(Bug::WholePieceNotSynced, "D1", 3, "a file that ends with a full piece is not synced"),
+    // The next batch says that it was durable, and a start finds that it is missing.
+    row(Bug::RefusedWriteCounted, "R6", 11, "a log write that a full disk has refused counts as done"),
+    // A member comes back with an older copy of its disk, which has entries that were never
+    // committed. Heartbeats commit them.
+    row(Bug::LogNotCompared, "R2", 314, "a leader trusts a follower's log that it has not compared"),
+    // A deposed leader gets an old request again, and late answers to its first round. They confirm
+    // reads that came in between.
+    row(Bug::ReadIndexTwice, "K1", 125, "a request for a read index counts each time that it arrives"),
+    // The leader dies as soon as it has told the member, and the third member lacks the same
+    // entries.
+    row(Bug::VoteDespiteLostEntry, "R7", 327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    // Long lists are read in pieces while the state changes.
+    row(Bug::LeaseListAtNewestRevision, "K9", 52, "a list of leases, or of a lease's keys, names the newest revision"),
+    // All members agree, but the model computes the hash of the same history.
+    row(Bug::HashInverted, "K7", 0, "all bits of HashKV are inverted"),
+    // The member that answers still has the rows of deleted keys.
     row(Bug::PhysicalCompactionAnsweredEarly, "K10", 3, "a physical compaction is answered when it is decided"),
-    row(Bug::EdgesMissCompaction, "K10", 12, "further edges are not told that a compaction is over"),
-    row(Bug::OldTokensStayValid, "A7", 1, "a new password leaves the tokens of the old one"),
-    row(Bug::TokensNeverExpire, "A7", 10, "the time of a token is never over"),
-    row(Bug::TokensNotProlonged, "A7", 10, "the use of a token does not prolong its time"),
-    row(Bug::GrantedTimeAsRemaining, "L9", 0, "what was granted is told as what is left"),
-    row(Bug::RemainingTimeTooShort, "L9", 0, "a lease is told to have three seconds less than it has"),
-    row(Bug::ExpiryHitsNewLease, "L10", 414, "an expiry ends whatever lease has the id"),
-    row(Bug::QuotaIgnored, "A3", 19, "a quota refuses nothing"),
-    row(Bug::ProgressQuestionIgnored, "V5", 0, "who asks how far a watch stream is gets no answer"),
+    // Clients that have asked them wait for ever.
+    row(Bug::EdgesMissCompaction, "K10", 12, "edges on other threads are not told that a compaction is finished"),
+    // Passwords change while their users go on sending requests. Each change is in the log, so the
+    // checker knows when it happened.
+    row(Bug::OldTokensStayValid, "A7", 1, "a user's tokens stay valid after a change of the password"),
+    // Clients come back to members that they have not used for a while.
+    row(Bug::TokensNeverExpire, "A7", 10, "tokens never expire"),
+    // A token is refused ten seconds after its login, although it was accepted a moment before.
+    row(Bug::TokensNotProlonged, "A7", 10, "the use of a token does not extend its life"),
+    // Nobody has renewed the lease for a while.
+    row(Bug::GrantedTimeAsRemaining, "L9", 0, "the granted TTL is reported as the time left"),
+    // The client knows when it has renewed the lease.
+    row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
+    // All clients use one id. When its lease is about to expire, one client revokes it and others
+    // grant it again.
+    row(Bug::ExpiryHitsNewLease, "L10", 414, "an expiry also ends a newer lease with the same id"),
+    // Members carry out requests that cross their quota.
+    row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
+    // Clients send one every second once the faults have stopped.
+    row(Bug::ProgressQuestionIgnored, "V5", 0, "a progress request on a watch stream gets no answer"),
+    // Nobody renews them once the clients are quiet.
     row(Bug::LeasesExpireLate, "L2", 0, "leases expire five seconds late"),
-    row(Bug::AlarmNotCleared, "A3", 92, "an alarm is not cleared when there is room again"),
-    row(Bug::ReadsInOldTerm, "K2", 0, "reads are answered in the term of the member's start"),
+    // Compactions have made room, and the alarm is still raised at the end.
+    row(Bug::AlarmNotCleared, "A3", 92, "an alarm stays when there is room again"),
+    // The same member has answered a write in a later term.
+    row(Bug::ReadsInOldTerm, "K2", 0, "reads are answered with the term of the member's start"),
+    // A small socket buffer is full in the middle of an answer, and the client decrypts some bytes
+    // twice.
     row(Bug::EncryptedTwice, "H1", 47, "bytes are encrypted twice when the socket is full"),
-    row(Bug::SortTargetIgnored, "K3", 1, "a streamed range ignores its sort target"),
-    row(Bug::RestoreGoesTooFar, "B1", 12, "a restore goes on to the end of the entry with the wanted revision"),
-    row(Bug::ArchiveChecksumsIgnored, "B2", 57, "pieces of an archive's log are not compared with their checksums"),
-    row(Bug::ArchiveGivesUp, "B3", 3, "after a failure the archive is not written any more"),
-    row(Bug::ArchiveKeepsTooLittle, "B4", 3, "an archive keeps a quarter of the time that it promises"),
-    row(Bug::ProposalTermIgnored, "R9", 73, "a leader takes a proposal of an earlier term"),
-    row(Bug::ProposedAgainAfterSnapshot, "R9", 5, "a command in a snapshot is proposed again"),
-    row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint of changes forgets the removed rows"),
-    row(Bug::FileRemovedUnderReader, "B3", 178, "a reclaimed file is removed while it has readers"),
-    row(Bug::BlockOfOtherFile, "A2", 0, "a cached block of another file is taken for the wanted one"),
+    // The pairs are in key order, and those of Range are not.
+    row(Bug::SortTargetIgnored, "K3", 1, "RangeStream ignores a sort target that comes without a sort order"),
+    // An entry has several changes, and the revision of the first one is restored.
+    row(Bug::RestoreGoesTooFar, "B1", 12, "a restore applies the whole log entry that contains the wanted revision"),
+    // A byte of a value changes in an object, and the restored value is wrong.
+    row(Bug::ArchiveChecksumsIgnored, "B2", 57, "the checksums of archived pieces of the log are not checked"),
+    // One request fails, and at the end of the run the archive lacks the last entries.
+    row(Bug::ArchiveGivesUp, "B3", 3, "after a failure, nothing more is archived"),
+    // It deletes a snapshot that is needed for a moment of the last 40 seconds.
+    row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
+    // The follower has already proposed the command again.
+    row(Bug::ProposalTermIgnored, "R9", 73, "a leader takes a forwarded proposal of an earlier term"),
+    // It was committed while the member was cut off, and the snapshot contains it.
+    row(Bug::ProposedAgainAfterSnapshot, "R9", 5, "a command is proposed again after a snapshot that may contain it"),
+    // A member restarts with a lease or a member that the log has removed.
+    row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint that saves the changes of the index forgets the removals"),
+    // A snapshot for the archive is still being read, and needs a block of that file.
+    row(Bug::FileRemovedUnderReader, "B3", 178, "a file whose space is reclaimed is removed while it still has readers"),
+    // A read does not find its record in the block, and answers that the data is corrupt.
+    row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
+    // The member crashes soon afterwards, loses that file, and starts without the entries.
     row(Bug::SegmentNotWitnessed, "D2", 11, "batches in a new segment are acknowledged before the witness names it"),
+    // The end of the newest file is zeroed, and the member starts without entries that are seconds
+    // old.
     row(Bug::EndNotWitnessed, "D2", 178, "the witness is written only for a new segment"),
+    // All files of the log are removed before the first checkpoint.
     row(Bug::LostLogBegunAnew, "D2", 4, "a member without a log and a checkpoint begins a new log"),
+    // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
+    // It starts again while no peer can reach it.
     row(Bug::OldCopyNotMarked, "R20", 0, "an old copy stops and does not mark its disk"),
+    // A restored member meets a stale one before the restored cluster has a leader.
     row(Bug::OnePeerBelieved, "R21", 20, "one peer of another history stops a member"),
+    // A member from before a restore never tells its operator.
     row(Bug::StaleMemberGoesOn, "R21", 2, "a member goes on although its voters have another history"),
+    // The old cluster adds a member that the forced one has never removed.
     row(Bug::OldClusterHeard, "R22", 4, "a forced member accepts later members of its old cluster"),
+    // The old cluster removes the same members, and then looks like a later state of the forced
+    // one.
     row(Bug::ForceLeavesNoMarker, "R22", 16, "a forced start leaves no marker"),
-    row(Bug::StateServedBeforeRelease, "E1", 1, "an edge takes a state that other edges lack"),
+    // Two edges look into their mailboxes between two steps of the router.
+    row(Bug::StateServedBeforeRelease, "E1", 1, "an edge takes a new state before the other mailboxes have it"),
+    // The checkpoint has merged or reclaimed a file that the edge's state still has.
     row(Bug::IdleEdgeKeepsFiles, "E2", 1, "a checkpoint does not wake an idle edge"),
+    // Like M210, in the turn in which the term changes.
     row(Bug::TermNotStaged, "E1", 9, "the edges learn a new term one after the other"),
-    row(Bug::AppliedBeyondUnsavedLimit, "U1", 0, "entries do not wait for a checkpoint"),
-    row(Bug::LaterRecordsCountAsSaved, "U1", 0, "records that came during a checkpoint count as saved"),
+    // A member that catches up applies entries faster than its checkpoints save them.
+    row(Bug::AppliedBeyondUnsavedLimit, "U1", 0, "entries are applied although the unsaved records have reached their limit"),
+    // The member counts too few bytes, and applies entries beyond the limit.
+    row(Bug::LaterRecordsCountAsSaved, "U1", 0, "records that were applied during a checkpoint count as saved by it"),
+    // A member applies an entry late, and a restore to a time lacks a write that was answered
+    // before.
     row(Bug::EntriesUndated, "B1", 7, "an entry is dated when a member applies it"),
+    // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
+    // The clock has returned, and a later time is refused.
     row(Bug::ClockJumpStays, "B5", 4, "the times after a clock that was ahead stay ahead"),
+    // All clocks jump, and a snapshot of the last 40 seconds is deleted.
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
+    // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
+    // All members restart while the store is away.
     row(Bug::ArchiveSkipsOldLog, "B5", 3, "after a restart, the log before the checkpoint is not archived"),
+    // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
+    // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
 ];
 
