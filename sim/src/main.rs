@@ -7,7 +7,8 @@
 //! message that names the seed. `shrink` runs its replays in child processes, so it also works for
 //! panics.
 
-use std::io::Write as _;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -41,7 +42,8 @@ enum Action {
         /// The number of seeds that run at the same time.
         #[arg(long, value_name = "N", default_value_t = 2)]
         threads: u64,
-        /// Writes the totals to this file as a table row.
+        /// Writes the totals to this file as a table row. In sim/LEDGER.md the row replaces the
+        /// total. In other files it is appended.
         #[arg(long, value_name = "FILE")]
         ledger: Option<PathBuf>,
         /// The commit that this row names.
@@ -277,8 +279,19 @@ fn shrink(seed: &Seed) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Appends a row to a file.
-fn write_ledger(path: &Path, row: &str) -> std::io::Result<()> {
-    let mut file = std::fs::OpenOptions::new().append(true).create(true).open(path)?;
+/// Writes a row of totals to a file. The ledger has only one total, so there the row replaces the
+/// rows of the last table. Any other file gets the row at its end.
+fn write_ledger(path: &Path, row: &str) -> io::Result<()> {
+    let mut file = File::options().append(true).create(true).open(path)?;
+    let text = if path.is_file() { fs::read_to_string(path)? } else { String::new() };
+    if let Some(last_rule) = text.rfind(TABLE_RULE).filter(|_| text.contains(TOTAL_HEADING)) {
+        file.set_len((last_rule + TABLE_RULE.len()) as u64)?;
+    }
     writeln!(file, "{row}")
 }
+
+/// The heading by which the ledger is known.
+const TOTAL_HEADING: &str = "\n## Total\n";
+
+/// The end of the line between the head of a table and its rows.
+const TABLE_RULE: &str = "---|\n";
