@@ -5,6 +5,8 @@
 //! for each peer. Further threads, if configured, only serve clients ([`crate::further_edge`]).
 //! Threads exchange disk operations, and in batches the requests of those further edges and their
 //! answers.
+//!
+//! The simulator has a loop of its own, but ends each turn with the same function, [`end_turn`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,7 +24,8 @@ use holdfast_storage::disk::{DiskOp, Owner, Token};
 use tokio::sync::Notify;
 
 use crate::archive::Archive;
-use crate::driver::{Driver, DriverInput, DriverOrder};
+use crate::driver::{Driver, DriverInput, DriverOrder, Publication, Reply, TurnOutput};
+use crate::edge::Edge;
 use crate::further_edge::EdgeMailboxes;
 use crate::peers::Peers;
 use crate::router::{MailboxAccess, Router};
@@ -58,6 +61,53 @@ impl LogEnd {
             other => other,
         }
     }
+}
+
+/// The receivers of a turn's results. They are real in the server, and simulated in the simulator.
+/// [`end_turn`] calls these methods in the order in which they stand here.
+#[doc(hidden)]
+pub trait Surroundings {
+    /// Carries out the orders for the disk and the peers. Returns the time afterwards.
+    fn carry_out(&mut self, driver: &mut Driver) -> Instant;
+
+    /// Observes a new state, and passes it to `route` with the edge on the driver's thread.
+    fn publish(&mut self, state: Publication, route: impl FnOnce(Publication, &mut Edge));
+
+    /// Observes the answers, before the edges take them.
+    fn observe_replies(&mut self, _replies: &[Reply]) {}
+
+    /// Lends the edge on the driver's thread.
+    fn with_first_edge<T>(&mut self, route: impl FnOnce(&mut Edge) -> T) -> T;
+
+    /// Observes the rest of the output, and the warnings of the first edge.
+    fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]);
+
+    /// Sends the answers and the watch events of the first edge to its clients.
+    fn send_answers(&mut self);
+
+    /// Lends the archive, if the member has one.
+    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive));
+}
+
+/// Hands out the results of a turn that has succeeded. Disk and peers come first, because their
+/// work takes longest. Clients get nothing before the router has given every edge the new state.
+#[doc(hidden)]
+pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surroundings) {
+    let now = around.carry_out(driver);
+    let output = &mut driver.output;
+    router.begin_turn(output.status);
+    for state in output.publications.drain(..) {
+        around.publish(state, |state, edge| router.published(now, state, edge));
+    }
+    around.observe_replies(&output.replies);
+    let edge_warnings = around.with_first_edge(|edge| {
+        output.replies.drain(..).for_each(|reply| router.replied(reply, edge));
+        router.turned(output.status, &output.facts, edge);
+        edge.take_warnings()
+    });
+    around.after_routing(output, &edge_warnings);
+    around.send_answers();
+    around.with_archive(|archive| archive.tend(now, driver));
 }
 
 /// The parts of a member around its driver.
@@ -108,17 +158,15 @@ impl<R: Runtime> Worker<R> {
             let began = self.runtime.now();
             driver.set_wall_clock(crate::archive::wall_clock());
             let turned = driver.turn(began, &mut inbox);
-            self.carry_out(&mut driver.output.orders, &mut writes);
             if let Err(fault) = turned {
+                self.carry_out(&mut driver.output.orders, &mut writes);
                 return fault;
             }
-            let hello = driver.hello();
-            let (ended, durable) = (self.runtime.now(), hello.last.index);
-            self.peers.set_hello(hello);
-            self.peers.set_log_facts(driver.node().log_facts());
+            let durable = driver.node().durable_last().index;
             let published = !driver.output.publications.is_empty();
-            let times = TurnTimes { began, ended, asked, durable, published };
-            self.deliver(&mut driver, &mut router, &times);
+            let times = TurnTimes { began, ended: began, asked, durable, published };
+            let mut around = WorkerTurn { worker: self, writes: &mut writes, times };
+            end_turn(&mut driver, &mut router, &mut around);
             log_end.set(log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;
@@ -151,30 +199,6 @@ impl<R: Runtime> Worker<R> {
             }
         }
         self.disk.kick();
-    }
-
-    /// Gives a turn's results to the edges, the observer and the archive.
-    fn deliver(&self, driver: &mut Driver, router: &mut Router, times: &TurnTimes) {
-        let output = &mut driver.output;
-        let (now, status) = (times.ended, output.status);
-        let mut sessions = self.sessions.borrow_mut();
-        router.begin_turn(status);
-        for publication in output.publications.drain(..) {
-            let revision = publication.snapshot.mark().revision;
-            self.observer.published(now, revision, &publication.events);
-            router.published(now, publication, sessions.edge());
-        }
-        output.replies.drain(..).for_each(|reply| router.replied(reply, sessions.edge()));
-        output.warnings.iter().for_each(|warning| self.observer.warn(warning));
-        router.turned(status, &output.facts, sessions.edge());
-        let warnings = sessions.edge().take_warnings();
-        warnings.iter().for_each(|warning| self.observer.warn(warning));
-        self.observer.turned(&status, &output.facts);
-        self.observer.measured(&status, times);
-        sessions.deliver();
-        if let Some(archive) = &self.archive {
-            archive.borrow_mut().tend(now, driver);
-        }
     }
 
     /// The latest time for the next turn, even if no event arrives.
@@ -211,6 +235,52 @@ impl<R: Runtime> Worker<R> {
             biased;
             () = self.wake.notified() => {}
             () = timer.until(deadline, || Box::pin(self.runtime.sleep(deadline.since(now)))) => {}
+        }
+    }
+}
+
+/// A worker at the end of one turn.
+struct WorkerTurn<'a, R: Runtime> {
+    worker: &'a Worker<R>,
+    writes: &'a mut LogWrites,
+    /// `ended` is set when the orders have been carried out.
+    times: TurnTimes,
+}
+
+impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
+    fn carry_out(&mut self, driver: &mut Driver) -> Instant {
+        let Worker { peers, runtime, .. } = self.worker;
+        self.worker.carry_out(&mut driver.output.orders, self.writes);
+        self.times.ended = runtime.now();
+        peers.set_hello(driver.hello());
+        peers.set_log_facts(driver.node().log_facts());
+        self.times.ended
+    }
+
+    fn publish(&mut self, state: Publication, route: impl FnOnce(Publication, &mut Edge)) {
+        let revision = state.snapshot.mark().revision;
+        self.worker.observer.published(self.times.ended, revision, &state.events);
+        self.with_first_edge(|edge| route(state, edge));
+    }
+
+    fn with_first_edge<T>(&mut self, route: impl FnOnce(&mut Edge) -> T) -> T {
+        route(self.worker.sessions.borrow_mut().edge())
+    }
+
+    fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]) {
+        let observer = &self.worker.observer;
+        output.warnings.iter().chain(edge_warnings).for_each(|warning| observer.warn(warning));
+        observer.turned(&output.status, &output.facts);
+        observer.measured(&output.status, &self.times);
+    }
+
+    fn send_answers(&mut self) {
+        self.worker.sessions.borrow_mut().deliver();
+    }
+
+    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive)) {
+        if let Some(archive) = &self.worker.archive {
+            tend(&mut archive.borrow_mut());
         }
     }
 }

@@ -167,7 +167,6 @@ impl Further {
 pub(crate) struct Edges {
     pub first: Endpoint,
     further: Vec<Further>,
-    pub router: Router,
     /// Has the other edges while the router works in an interleaved turn.
     interleaving: Rc<RefCell<Option<Interleaving>>>,
     rng: Rng,
@@ -181,11 +180,6 @@ impl Edges {
         further: Vec<(Endpoint, Rc<SimMailbox>)>,
         rng: Rng,
     ) -> Edges {
-        let interleaving = Rc::new(RefCell::new(None));
-        let accesses = further.iter().map(|(_, mailbox)| -> Rc<dyn MailboxAccess> {
-            Rc::new(Access { mailbox: mailbox.clone(), interleaving: interleaving.clone() })
-        });
-        let router = Router::new(accesses.collect());
         let further = further.into_iter().map(|(endpoint, mailbox)| {
             let (offered, due) = (Vec::new(), Moment::NEVER);
             Further { endpoint, mailbox, offered, due, is_busy: false, resting: None }
@@ -193,11 +187,19 @@ impl Edges {
         Edges {
             first,
             further: further.collect(),
-            router,
-            interleaving,
+            interleaving: Rc::default(),
             rng,
             has_checkpoint: false,
         }
+    }
+
+    /// Creates the router that fills the mailboxes of these edges.
+    pub(crate) fn new_router(&self) -> Router {
+        let accesses = self.further.iter().map(|further| -> Rc<dyn MailboxAccess> {
+            let (mailbox, interleaving) = (further.mailbox.clone(), self.interleaving.clone());
+            Rc::new(Access { mailbox, interleaving })
+        });
+        Router::new(accesses.collect())
     }
 
     /// Decides whether the other edges run between the router's steps, until

@@ -16,6 +16,7 @@ use holdfast_core::time::Instant;
 use holdfast_member::archive::Archive;
 use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::driver::{Driver, DriverInput};
+use holdfast_member::router::Router;
 use holdfast_net::call::StreamId;
 use holdfast_storage::disk::{DiskOp, Owner, Token};
 use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
@@ -38,6 +39,7 @@ use crate::laws::Seen;
 /// A running process.
 pub(crate) struct Process {
     pub driver: Driver,
+    pub router: Router,
     pub edges: Edges,
     pub inbox: Vec<DriverInput>,
     pub open_requests: OpenRequests,

@@ -28,7 +28,6 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::Index;
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
-use holdfast_core::time::Instant;
 use holdfast_member::archive::{Archive, ArchiveConfig};
 use holdfast_storage::snapshot::Snapshot;
 
@@ -167,39 +166,36 @@ impl SimArchive {
         cx.config.archives.then(|| self.clocks.of_member(member, cx.now()))
     }
 
-    /// Lets a member's archiver work after a turn. Returns when it needs the next turn: once by the
-    /// member's clock, once by the time of the run.
-    pub(super) fn tend_archive(
+    /// Tells the store the time, before a member's archiver works. Sometimes copies the archive.
+    pub(super) fn before_turn(&mut self, cx: &Context) {
+        let mut store = self.store.borrow_mut();
+        (store.now, store.due) = (cx.now(), Moment::NEVER);
+        store.is_calm = cx.phase() >= Phase::Heal;
+        store.printed = cx.is_verbose().then(Vec::new);
+        let copied = self.copies.last().map_or(Moment(0), |(made, _)| *made);
+        if cx.now().since(copied) >= client_view::COPY_PAUSE {
+            self.copies.push((cx.now(), store.objects.clone()));
+        }
+    }
+
+    /// Observes a member after its archiver has worked. Returns when the member's next request to
+    /// the store ends.
+    pub(super) fn after_turn(
         &mut self,
         member: usize,
-        process: &mut Process,
-        now: Instant,
+        process: &Process,
         cluster: &Cluster,
         cx: &mut Context,
-    ) -> (Instant, Moment) {
-        let is_stopping = process.is_stopping();
-        let Some(archive) = &mut process.archive else { return (Instant::NEVER, Moment::NEVER) };
-        {
-            let mut store = self.store.borrow_mut();
-            (store.now, store.due) = (cx.now(), Moment::NEVER);
-            store.is_calm = cx.phase() >= Phase::Heal;
-            store.printed = cx.is_verbose().then(Vec::new);
-            let copied = self.copies.last().map_or(Moment(0), |(made, _)| *made);
-            if cx.now().since(copied) >= client_view::COPY_PAUSE {
-                self.copies.push((cx.now(), store.objects.clone()));
-            }
+    ) -> Moment {
+        if process.archive.is_none() {
+            return Moment::NEVER;
         }
-        if is_stopping {
-            archive.stop();
-        }
-        archive.tend(now, &mut process.driver);
-        let deadline = archive.deadline();
         for order in self.store.borrow().printed.iter().flatten() {
             cx.say(|| format!("m{member} orders from the archive: {order}"));
         }
         self.observe_losses(member, process, cluster, cx);
         self.empty_archive(member, process, cx);
-        (deadline, self.store.borrow().due)
+        self.store.borrow().due
     }
 
     /// Checks the laws B1 to B5 ([`crate::laws`]).

@@ -45,12 +45,9 @@ impl World {
                 let (edges, inbox) = new_edges(member, now, (&config, &state), &self.cx);
                 let driver = Driver::new(booted, now);
                 let archive = self.archive.archive_of(member, &state, &self.cx);
-                let open_requests = OpenRequests::default();
-                self.cluster.register_process(
-                    member,
-                    Box::new(Process { driver, edges, inbox, open_requests, archive }),
-                    &mut self.cx,
-                );
+                let (router, open_requests) = (edges.new_router(), OpenRequests::default());
+                let process = Process { driver, router, edges, inbox, open_requests, archive };
+                self.cluster.register_process(member, Box::new(process), &mut self.cx);
             }
             Ok(Err(fault)) => self.cluster.start_failed(member, &fault, &mut self.cx),
             Err(panic) => {

@@ -1,26 +1,33 @@
-//! Runs a turn of a member: the shipped driver, then its orders, its edges and its archive.
+//! Runs a turn of a member, in the order of the server's loop: the shipped driver, the shipped end
+//! of a turn ([`end_turn`]), and idle slices. The turns of the member's other edges follow.
+//!
+//! If the driver halts, the orders of its last turn are dropped. The server submits them, but its
+//! process may end before they take effect.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use holdfast_core::id::RequestId;
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
+use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
-use holdfast_member::driver::{Driver, DriverOrder};
+use holdfast_member::archive::Archive;
+use holdfast_member::driver::{Driver, DriverOrder, Publication, Reply, TurnOutput};
+use holdfast_member::driver_loop::{Surroundings, end_turn};
+use holdfast_member::edge::Edge;
 
 use super::World;
 use super::liveness::check_campaign;
 use crate::cluster::edges::Edges;
 use crate::cluster::member::{Process, panic_message};
 use crate::context::races::Race;
+use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 use crate::traffic::requests::is_write;
 
 impl World {
     /// A member has a turn.
     pub(super) fn turn(&mut self, member: usize, ticket: u64) {
-        let wall_clock = self.archive.wall_clock(member, &self.cx);
         let slot = &mut self.cluster[member];
         if !slot.takes_turn(ticket, self.cx.now()) {
             return;
@@ -29,146 +36,166 @@ impl World {
             let until = slot.paused_until;
             return self.cluster.wake(member, until, &mut self.cx);
         }
-        let now = slot.clock.read(self.cx.now());
         let Some(mut process) = slot.process.take() else { return };
-        if let Some(time) = wall_clock {
-            process.driver.set_wall_clock(time);
-        }
-        let mut inbox = std::mem::take(&mut process.inbox);
-        let requests = self.cx.verifier.requests_mut();
-        // The number of idle slices before the next events.
-        let pieces = slot.rng.below(4);
-        let turned = catch_unwind(AssertUnwindSafe(|| {
-            process.edges.first.collect(now, &mut inbox, requests);
-            process.edges.collect_offered(&mut inbox);
-            process.driver.turn(now, &mut inbox)?;
-            (0..pieces).try_for_each(|_| process.driver.idle(now))
-        }));
-        inbox.clear();
-        process.inbox = inbox;
-        match turned {
-            Ok(Ok(())) => {
-                let acted = catch_unwind(AssertUnwindSafe(|| self.act(member, &mut process, now)));
-                if acted.is_ok() {
-                    let (slot, traffic) = (&mut self.cluster[member], &mut self.traffic);
-                    process.edges.run_further(
-                        slot,
-                        now,
-                        &mut self.cx,
-                        &mut |slot, endpoint, cx| traffic.deliver(slot, endpoint, now, cx),
-                    );
-                    process.edges.show_files(member, &process.driver, &mut self.cx);
-                }
-                let (archive_deadline, archive_due) = self.archive.tend_archive(
-                    member,
-                    &mut process,
-                    now,
-                    &self.cluster,
-                    &mut self.cx,
-                );
-                let mut deadline = process.driver.deadline().min(process.edges.first.deadline());
-                deadline = deadline.min(archive_deadline);
-                if process.edges.first.is_woken() || process.edges.has_offered() {
-                    deadline = now;
-                }
-                let due = process.edges.next_due(self.cx.now());
-                self.cluster[member].process = Some(process);
-                if let Err(panic) = acted {
-                    self.cx
-                        .broke("P0", format!("member {member} panics: {}", panic_message(&*panic)));
-                    return self.faults().fail(member);
-                }
-                let slot = &mut self.cluster[member];
-                let when = slot.clock.when(deadline);
+        let ran = catch_unwind(AssertUnwindSafe(|| self.run_process(member, &mut process)));
+        self.cluster[member].process = Some(process);
+        match ran {
+            Ok(Ok(next)) => {
+                let World { cluster, cx, .. } = self;
                 // Sometimes the next turn comes late, because the thread also serves connections.
-                let busy = if slot.rng.chance(10) { slot.rng.below(3_000_000) } else { 0 };
-                let pause = Duration::from_nanos(20_000 + busy);
-                self.cluster.wake(member, when.max(self.cx.now().after(pause)), &mut self.cx);
-                self.cluster.wake(member, due.min(archive_due), &mut self.cx);
+                let rng = &mut cluster[member].rng;
+                let busy = if rng.chance(10) { rng.below(3_000_000) } else { 0 };
+                let earliest = cx.now().after(Duration::from_nanos(20_000 + busy));
+                cluster.wake(member, next.of_driver.max(earliest), cx);
+                cluster.wake(member, next.of_other_threads, cx);
                 self.traffic().flush_member(member);
             }
-            Ok(Err(fault)) => {
-                self.cluster[member].process = Some(process);
-                self.faults().halted(member, &fault);
-            }
+            Ok(Err(fault)) => self.faults().halted(member, &fault),
             Err(panic) => {
-                self.cluster[member].process = Some(process);
                 self.cx.broke("P0", format!("member {member} panics: {}", panic_message(&*panic)));
                 self.faults().fail(member);
             }
         }
     }
 
-    /// Carries out the orders of a turn, and gives its results to the edges. The log comes first,
-    /// because the checkers compare answers with it.
-    fn act(&mut self, member: usize, process: &mut Process, now: Instant) {
-        let facts = std::mem::take(&mut process.driver.output.facts);
-        self.take_facts(member, &process.driver, &facts);
-        self.observe_leader(member, &process.driver);
-        self.cluster[member].admission.set_log_facts(process.driver.node().log_facts());
-        if process.driver.node().is_installing()
+    fn run_process(&mut self, member: usize, process: &mut Process) -> Result<NextWork, Fault> {
+        let is_stopping = process.is_stopping();
+        let Process { driver, router, edges, inbox, open_requests, archive } = process;
+        let slot = &mut self.cluster[member];
+        let (now, idle_slices) = (slot.clock.read(self.cx.now()), slot.rng.below(4));
+        if let Some(time) = self.archive.wall_clock(member, &self.cx) {
+            driver.set_wall_clock(time);
+        }
+        edges.first.collect(now, inbox, self.cx.verifier.requests_mut());
+        edges.collect_offered(inbox);
+        driver.turn(now, inbox)?;
+        open_requests.turned(self.cx.now(), driver.output.status.pending);
+        self.observe_driver(member, driver, now);
+        if let Some(archive) = archive {
+            self.archive.before_turn(&self.cx);
+            if is_stopping {
+                archive.stop();
+            }
+        }
+        end_turn(driver, router, &mut SimTurn { world: self, member, now, edges, archive });
+        (0..idle_slices).try_for_each(|_| driver.idle(now))?;
+
+        let World { cluster, traffic, cx, .. } = self;
+        edges.run_further(&mut cluster[member], now, cx, &mut |slot, endpoint, cx| {
+            traffic.deliver(slot, endpoint, now, cx);
+        });
+        edges.show_files(member, driver, cx);
+        let has_work = edges.first.is_woken() || edges.has_offered();
+        let archive_deadline = archive.as_ref().map_or(Instant::NEVER, Archive::deadline);
+        let deadline = driver.deadline().min(edges.first.deadline()).min(archive_deadline);
+        let of_driver = cluster[member].clock.when(if has_work { now } else { deadline });
+        let edges_due = edges.next_due(cx.now());
+        let store_due = self.archive.after_turn(member, process, cluster, cx);
+        Ok(NextWork { of_driver, of_other_threads: edges_due.min(store_due) })
+    }
+
+    /// Shows the checkers what the driver has done. This comes before the answers, because the
+    /// checkers compare answers with the log.
+    fn observe_driver(&mut self, member: usize, driver: &Driver, now: Instant) {
+        let facts = &driver.output.facts;
+        self.take_facts(member, driver, facts);
+        self.observe_leader(member, driver);
+        if driver.node().is_installing()
             && let Some(fault) = self.cluster[member].stalls.take()
         {
             self.faults().stall(member, fault);
         }
-        if let Some(term) = self.cluster[member].ordered.take() {
-            check_campaign(member, (&process.driver, term), &facts, &mut self.cx);
+        let slot = &mut self.cluster[member];
+        if let Some(term) = slot.ordered.take() {
+            check_campaign(member, (driver, term), facts, &mut self.cx);
         }
-        self.cluster[member].shown.turned(self.cx.now(), now, !process.driver.wal().is_full());
-        let Process { driver: Driver { output, .. }, edges, open_requests, .. } = process;
-        for order in output.orders.drain(..) {
+        slot.shown.turned(self.cx.now(), now, !driver.wal().is_full());
+    }
+}
+
+/// The times at which a member has work, even if nothing arrives.
+struct NextWork {
+    of_driver: Moment,
+    /// The next step of another edge, or the end of a request to the archive's store.
+    of_other_threads: Moment,
+}
+
+/// The simulated surroundings of a driver at the end of one turn.
+struct SimTurn<'a> {
+    world: &'a mut World,
+    member: usize,
+    /// The time on the member's clock.
+    now: Instant,
+    edges: &'a mut Edges,
+    archive: &'a mut Option<Archive>,
+}
+
+impl Surroundings for SimTurn<'_> {
+    fn carry_out(&mut self, driver: &mut Driver) -> Instant {
+        let (World { cluster, faults, cx, .. }, member) = (&mut *self.world, self.member);
+        for order in driver.output.orders.drain(..) {
             match order {
-                DriverOrder::Disk(token, op) => {
-                    self.cluster.submit(member, token, op, &mut self.cx)
-                }
+                DriverOrder::Disk(token, op) => cluster.submit(member, token, op, cx),
                 DriverOrder::Send { to, message } => {
-                    let is_sent = self.cluster.send(member, to, &message, &mut self.cx);
-                    if is_sent
-                        && matches!(&message, Message::Raft(raft) if raft.kind == RaftKind::TimeoutNow)
-                    {
-                        self.faults.count_race(Race::Transfer, &self.cluster, &mut self.cx);
+                    if cluster.send(member, to, &message, cx) && hands_over_leadership(&message) {
+                        faults.count_race(Race::Transfer, cluster, cx);
                     }
                 }
                 DriverOrder::Membership(membership) => {
-                    self.cluster[member].admission.set_membership(membership);
-                    self.cluster.disconnect_removed(member, &mut self.cx);
+                    cluster[member].admission.set_membership(membership);
+                    cluster.disconnect_removed(member, cx);
                 }
             }
         }
-        edges.begin_routing(now);
-        let Edges { first, router, has_checkpoint, .. } = edges;
-        *has_checkpoint = facts.iter().any(|fact| matches!(fact, Fact::CheckpointSaved { .. }));
-        router.begin_turn(output.status);
-        for publication in output.publications.drain(..) {
-            let (view, restored) = (publication.snapshot.clone(), publication.restored);
-            *has_checkpoint |= restored;
-            first.with_edge(|edge| router.published(now, publication, edge));
-            self.cluster[member].shown.published(&view);
-            self.cx.see(&Seen::Published { member, view: &view, restored });
-        }
-        for reply in output.replies.drain(..) {
-            let (id, acknowledged) = (reply.id, reply.result.is_ok());
-            first.with_edge(|edge| router.replied(reply, edge));
-            self.replied(id, acknowledged);
-        }
-        open_requests.turned(self.cx.now(), output.status.pending);
-        let mut warnings = Vec::new();
-        first.with_edge(|edge| {
-            router.turned(output.status, &facts, edge);
-            warnings = edge.take_warnings();
-        });
-        edges.end_routing(member, &mut self.cx);
-        for text in warnings {
-            self.cx.see(&Seen::Warned { member, text: &text });
-        }
-        self.traffic.deliver(&self.cluster[member], &mut edges.first, now, &mut self.cx);
+        cluster[member].admission.set_log_facts(driver.node().log_facts());
+        let is_checkpoint = |fact: &Fact| matches!(fact, Fact::CheckpointSaved { .. });
+        self.edges.has_checkpoint = driver.output.facts.iter().any(is_checkpoint);
+        self.edges.begin_routing(self.now);
+        self.now
     }
 
-    fn replied(&mut self, id: RequestId, acknowledged: bool) {
-        let Some(op) = self.cx.verifier.requests().ops.get(&id).copied() else { return };
-        let writes = is_write(&self.cx.history().record(op).query);
-        if acknowledged && writes {
-            self.cx.see(&Seen::Replied { op });
+    fn publish(&mut self, state: Publication, route: impl FnOnce(Publication, &mut Edge)) {
+        let (view, restored, member) = (state.snapshot.clone(), state.restored, self.member);
+        self.edges.has_checkpoint |= restored;
+        // The edge comes first, because the checkers read values, and so change the member's cache.
+        self.with_first_edge(|edge| route(state, edge));
+        self.world.cluster[member].shown.published(&view);
+        self.world.cx.see(&Seen::Published { member, view: &view, restored });
+    }
+
+    fn observe_replies(&mut self, replies: &[Reply]) {
+        let cx = &mut self.world.cx;
+        for reply in replies.iter().filter(|reply| reply.result.is_ok()) {
+            if let Some(op) = cx.verifier.requests().ops.get(&reply.id).copied()
+                && is_write(&cx.history().record(op).query)
+            {
+                cx.see(&Seen::Replied { op });
+            }
         }
     }
+
+    fn with_first_edge<T>(&mut self, route: impl FnOnce(&mut Edge) -> T) -> T {
+        self.edges.first.with_edge(route)
+    }
+
+    fn after_routing(&mut self, _: &TurnOutput, edge_warnings: &[String]) {
+        let (cx, member) = (&mut self.world.cx, self.member);
+        self.edges.end_routing(member, cx);
+        edge_warnings.iter().for_each(|text| cx.see(&Seen::Warned { member, text }));
+    }
+
+    fn send_answers(&mut self) {
+        let World { cluster, traffic, cx, .. } = &mut *self.world;
+        traffic.deliver(&cluster[self.member], &mut self.edges.first, self.now, cx);
+    }
+
+    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive)) {
+        if let Some(archive) = self.archive {
+            tend(archive);
+        }
+    }
+}
+
+fn hands_over_leadership(message: &Message) -> bool {
+    matches!(message, Message::Raft(raft) if raft.kind == RaftKind::TimeoutNow)
 }
