@@ -36,6 +36,7 @@ mod archive;
 mod boot;
 mod committed_log;
 mod liveness;
+mod lost_disk;
 pub mod report;
 pub mod rot;
 mod scenario;
@@ -74,6 +75,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             let is_skipped = options.only.is_some_and(|law| two_histories::LAWS.contains(&law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
+            lost_disk::follow(&options, &mut report);
             report
         });
         thread

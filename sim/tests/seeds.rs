@@ -67,9 +67,7 @@ fn seeds_break_no_law_and_do_enough() {
         assert!(secure >= 10, "{secure} seeds over TLS");
         everything_races(&totals);
         for (law, compared) in &totals.sum.compared {
-            // R12 compares only once for each lost disk.
-            let least = if *law == "R12" { 33 } else { 100 };
-            assert!(*compared >= least, "{law} had something to compare only {compared} times");
+            assert!(*compared >= 100, "{law} had something to compare only {compared} times");
         }
     }
 }
@@ -86,6 +84,7 @@ fn everything_races(totals: &Totals) {
     }
     let sum = &totals.sum;
     assert!(sum.wiped > 0 && sum.wiped_stopped > 0, "no member has lost its data and been told so");
+    assert!(sum.wiped >= 33, "only {} members lose their data among other faults", sum.wiped);
     assert!(sum.forced > 0, "no member has gone on alone");
     assert!(sum.older_copies > 0, "no member has come back with an older copy of its disk");
     assert!(sum.two_histories * 3 >= totals.seeds, "{} with two histories", sum.two_histories);

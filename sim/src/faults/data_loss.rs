@@ -25,11 +25,16 @@ use crate::laws::Seen;
 use crate::traffic::operator::Goal;
 
 impl FaultHandler<'_> {
-    /// A member loses its disk, and restarts with an empty one.
+    /// A member loses its disk, if the cluster can survive that. The operator then replaces it.
     pub(super) fn wipe(&mut self, member: usize, lasts: Duration) {
-        if !self.may_wipe(member) {
-            return;
+        if self.may_wipe(member) {
+            self.lose_disk(member, lasts);
+            self.traffic.operator().add_urgent_goal(Goal::Renew(member));
         }
+    }
+
+    /// A member loses its disk, and restarts with an empty one.
+    pub(crate) fn lose_disk(&mut self, member: usize, lasts: Duration) {
         self.cx.say(|| format!("m{member} loses its disk"));
         let disks = RngPurpose::Disks.rng(self.cx.config.seed).fork(1_000 + member as u64);
         let (latency, capacity) = (self.cx.config.latency.clone(), self.cx.config.storage.capacity);
@@ -41,7 +46,6 @@ impl FaultHandler<'_> {
         self.cluster[member].disk = Arc::new(disk.overwriting(self.cx.config.storage.overwrites));
         self.cx.counts.wiped += 1;
         self.cx.see(&Seen::Wiped { member });
-        self.traffic.operator().add_urgent_goal(Goal::Renew(member));
     }
 
     /// Whether a member may lose its disk: the others must have a majority without it, and must

@@ -43,11 +43,15 @@ impl Report {
     pub fn follow(&mut self, next: Report) {
         self.counts.add(&next.counts);
         self.counts.restored_clusters += 1;
-        self.trace = self.trace.rotate_left(1) ^ next.trace;
         self.faults += next.faults;
+        self.add_verdict("the cluster that was restored from the archive", next);
+    }
+
+    /// Adds the trace and the violations of a later run of the same seed. `name` names that run.
+    pub(super) fn add_verdict(&mut self, name: &str, next: Report) {
+        self.trace = self.trace.rotate_left(1) ^ next.trace;
         let tell = |violation: Violation| {
-            let what =
-                format!("in the cluster that was restored from the archive: {}", violation.what);
+            let what = format!("in {name}: {}", violation.what);
             Violation { what, ..violation }
         };
         self.violation = next.violation.map(tell);

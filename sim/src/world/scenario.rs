@@ -70,12 +70,14 @@ impl Scenario {
         }
     }
 
-    /// Adds the trace and the violations to the report of the seed's main run.
-    pub(super) fn finish(self, report: &mut Report) {
+    /// Adds the trace, the comparisons and the violations to the report of the seed's main run. `name`
+    /// names this run in messages.
+    pub(super) fn finish(self, name: &str, report: &mut Report) {
         let own = self.world.finish();
-        report.trace = report.trace.rotate_left(1) ^ own.trace;
-        report.violation = own.violation;
-        report.broken.extend(own.broken);
+        for (law, times) in &own.counts.compared {
+            *report.counts.compared.entry(law).or_default() += times;
+        }
+        report.add_verdict(name, own);
     }
 
     /// Calls `ask` with the first edge of a member.

@@ -71,10 +71,10 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
         _ => scenario.forced_member_meets_its_past(variant % 3),
     };
     if let Err(what) = kept {
-        scenario.world.cx.broke(law, format!("in the run with two histories: {what}"));
+        scenario.world.cx.broke(law, what);
     }
     report.counts.two_histories += 1;
-    scenario.finish(report);
+    scenario.finish("the run with two histories", report);
 }
 
 impl Scenario {
