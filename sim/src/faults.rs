@@ -37,6 +37,8 @@ pub(crate) struct Faults {
     active: BTreeMap<usize, Active>,
     /// The older copy of a member's disk. Only one member has one at a time.
     older_copy: Option<OlderCopy>,
+    /// The fault [`FaultKind::FinalPowerCut`], if the run has it.
+    final_power_cut: Option<Fault>,
 }
 
 /// Carries out faults. It borrows the parts of a run that faults change.
@@ -64,14 +66,16 @@ struct Active {
 
 impl Faults {
     pub(crate) fn new(schedule: Vec<Fault>) -> Faults {
-        Faults { schedule, active: BTreeMap::new(), older_copy: None }
+        Faults { schedule, active: BTreeMap::new(), older_copy: None, final_power_cut: None }
     }
 
     /// Schedules the beginning of each fault that the mask does not leave out.
-    pub(crate) fn prepare(&self, mask: &Mask, cx: &mut Context) {
+    pub(crate) fn prepare(&mut self, mask: &Mask, cx: &mut Context) {
         for (place, fault) in self.schedule.iter().enumerate() {
-            if !mask.0.contains(&fault.ordinal) {
-                cx.at(fault.at, Event::BeginFault(place));
+            match fault.kind {
+                _ if mask.0.contains(&fault.ordinal) => {}
+                FaultKind::FinalPowerCut => self.final_power_cut = Some(*fault),
+                _ => cx.at(fault.at, Event::BeginFault(place)),
             }
         }
     }

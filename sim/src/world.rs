@@ -258,10 +258,13 @@ impl World {
         self.cx.after(HEAL, Event::Phase(Phase::Settle));
     }
 
-    /// Whether faults have blocked the clients for so long that the run has not tested enough yet.
+    /// Whether the run has not tested enough yet: faults have blocked the clients for long, or the final
+    /// power cut is still to come, or was only a short time ago.
     fn needs_more_requests(&self) -> bool {
         let few = (self.cx.history().completed() as u64) < OPERATIONS_MIN;
-        let is_early = few || self.liveness.owes_a_write(&self.traffic);
+        let is_healing = self.faults.due_power_cut(&self.cx).is_some()
+            || self.liveness.is_healing(self.cx.now());
+        let is_early = few || is_healing || self.liveness.owes_a_write(&self.traffic);
         is_early && self.cx.now() < Moment(0).after(self.cx.config.chaos * 2)
     }
 

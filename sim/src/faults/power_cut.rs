@@ -11,14 +11,34 @@
 
 use std::time::Duration;
 
-use super::schedule::{Fault, FaultKind, When};
-
 use super::lost_log::start_with_lost_log;
-use super::{FaultHandler, resolve};
+use super::schedule::{Fault, FaultKind, When};
+use super::{FaultHandler, Faults, resolve};
 use crate::cluster::member::PlannedCrash;
+use crate::context::Context;
 use crate::context::event::{Event, Phase};
 
+impl Faults {
+    /// The fault [`FaultKind::FinalPowerCut`], if it waits for a write now.
+    pub(crate) fn due_power_cut(&self, cx: &Context) -> Option<Fault> {
+        self.final_power_cut.filter(|_| cx.phase() == Phase::Heal && cx.counts.crashes_dirty == 0)
+    }
+}
+
 impl FaultHandler<'_> {
+    /// Cuts the power of a member if it is writing and the final power cut is due. Returns whether it
+    /// has done so.
+    pub(crate) fn maybe_cut_power_at_last(&mut self, member: usize) -> bool {
+        let due = self.faults.due_power_cut(self.cx);
+        let Some(fault) = due.filter(|_| self.cluster[member].disk.is_writing()) else {
+            return false;
+        };
+        self.cx.say(|| format!("fault {fault}"));
+        self.cx.counts.faults += 1;
+        self.crash(member, true, fault.lasts);
+        true
+    }
+
     /// Begins a crash of one member, or a power cut of all members.
     pub(super) fn begin_crash(&mut self, fault: Fault) {
         let FaultKind::Crash { target, power, when, again } = fault.kind else {

@@ -8,8 +8,8 @@
 //!
 //! Laws:
 //!  1. `schedule(swarm)[n]` depends only on the swarm and on `n`.
-//!  2. The first two faults are power failures during a write, so that every seed loses unsynced
-//!     bytes.
+//!  2. The first two faults are power failures during a write. A later fault can cancel them, so
+//!     the last one is [`FaultKind::FinalPowerCut`]. So every seed loses an unsynced write.
 //!
 //! Worked example: fault 4 cuts off the leader for 3.2 s. A mask of faults 0 to 3 does not change
 //! it.
@@ -87,6 +87,9 @@ pub enum FaultKind {
     },
     /// All members lose their power.
     PowerCut,
+    /// Happens only if no crash has interrupted or lost a write by the end of all other faults. The
+    /// next member that writes loses its power during this write.
+    FinalPowerCut,
     /// A member's process stands still, but its clock continues.
     Pause {
         /// The member.
@@ -281,7 +284,7 @@ impl fmt::Display for Mask {
     }
 }
 
-/// All faults of a seed, in order of time.
+/// All faults of a seed.
 pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     let root = RngPurpose::Faults.rng(swarm.seed).fork(1);
     let quiet = Duration::from_secs(4);
@@ -317,6 +320,8 @@ pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     if swarm.members > 1 {
         add_resets(&mut faults, swarm);
     }
+    let (ordinal, lasts) = (faults.len() as u32, Duration::from_millis(20));
+    faults.push(Fault { ordinal, at: end, lasts, kind: FaultKind::FinalPowerCut });
     faults
 }
 

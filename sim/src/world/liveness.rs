@@ -19,7 +19,7 @@ use holdfast_core::machine;
 use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
 
-use super::{SETTLE, TRANSFER_MAX, TRANSFER_PAUSE};
+use super::{HEAL, SETTLE, TRANSFER_MAX, TRANSFER_PAUSE};
 use crate::cluster::Cluster;
 use crate::cluster::open_requests::PROMPT;
 use crate::config::{member_id, place_of};
@@ -41,6 +41,11 @@ impl Liveness {
     /// The state at the end of the faults.
     pub(super) fn healed_at(now: Moment) -> Liveness {
         Liveness { healed: Some(now), writes_at_leader: None }
+    }
+
+    /// Whether the last fault has ended less than [`HEAL`] ago.
+    pub(super) fn is_healing(&self, now: Moment) -> bool {
+        self.healed.is_some_and(|healed| now.since(healed) < HEAL)
     }
 
     /// Whether the faults have ended, and no write has succeeded since all members know the leader.

@@ -34,10 +34,6 @@ pub struct Report {
 /// A run must answer at least this many requests.
 pub(crate) const OPERATIONS_MIN: u64 = 200;
 
-/// If a run has at least this many crashes, one must have lost unsynced writes. About half of all
-/// crashes do.
-const CRASHES_TELLING: u64 = 20;
-
 impl Report {
     /// Adds the result of a cluster that was restored from this cluster's archive.
     pub fn follow(&mut self, next: Report) {
@@ -70,11 +66,7 @@ impl Report {
             ("simulated seconds", counts.simulated.as_secs(), 60),
             ("operations", counts.operations, OPERATIONS_MIN),
             ("elections", counts.elections, 1),
-            (
-                "crashes with unsynced writes",
-                counts.crashes_dirty,
-                u64::from(counts.crashes >= CRASHES_TELLING),
-            ),
+            ("crashes with unsynced writes", counts.crashes_dirty, 1),
         ];
         let short = enough.iter().find(|(_, done, wanted)| done < wanted)?;
         Some(format!("only {} {}, {} are needed", short.1, short.0, short.2))

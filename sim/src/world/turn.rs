@@ -17,7 +17,7 @@ use holdfast_member::driver_loop::{Surroundings, end_turn};
 use holdfast_member::edge::Edge;
 
 use super::World;
-use super::liveness::check_campaign;
+use super::liveness::{Liveness, check_campaign};
 use crate::cluster::edges::Edges;
 use crate::cluster::member::{Process, panic_message};
 use crate::context::races::Race;
@@ -49,6 +49,10 @@ impl World {
                 cluster.wake(member, next.of_driver.max(earliest), cx);
                 cluster.wake(member, next.of_other_threads, cx);
                 self.traffic().flush_member(member);
+                if self.faults().maybe_cut_power_at_last(member) {
+                    // The cluster gets as much time to recover as after all other faults.
+                    self.liveness = Liveness::healed_at(self.cx.now());
+                }
             }
             Ok(Err(fault)) => self.faults().halted(member, &fault),
             Err(panic) => {

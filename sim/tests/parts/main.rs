@@ -6,5 +6,6 @@ mod full_disk;
 mod illegal;
 mod killed_log;
 mod law_table;
+mod power_cut;
 mod program;
 mod rot;
