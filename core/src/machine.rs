@@ -6,6 +6,9 @@
 //! random numbers, or on what this member has in memory. [`Machine::advance`] does the same in
 //! slices, for commands that touch very many keys.
 //!
+//! Lease ids, deadlines, tokens and password hashes are therefore chosen at the edge, before the
+//! entry is written.
+//!
 //! Leaves out consensus, waiting clients and values. An answer contains the positions of values,
 //! and the edge reads them from the published snapshot ([`crate::mvcc::resolve`]). The machine
 //! itself reads a value only to compare it, or to keep it with ignore_value.

@@ -1,4 +1,5 @@
-//! Wraps the crate `raft`, and keeps the rules for calling it (ARCHITECTURE.md, "Consensus"):
+//! Wraps the crate `raft`, and keeps the rules for calling it. They avoid faults of the crate, or
+//! speed it up:
 //!
 //!  1. After each call that may change the role, the term or the leader, this file chooses the
 //!     election timeout. Followers of one leader get different ones, so that their votes are not
@@ -8,6 +9,22 @@
 //!     if it started an election then, and Raft tolerates lost messages.
 //!  3. A batch is reported as persisted only when every earlier one is.
 //!  4. A leader sends no messages in a term that is not durable ([`Raft::is_term_durable`]).
+//!  5. A leader sends an entry before its own disk has written it. Followers answer after their
+//!     disks have.
+//!  6. PreVote and CheckQuorum are always on.
+//!  7. The crate is told the end of every snapshot transfer, also after a timeout.
+//!  8. Entries that are no longer in memory are read from the log, on a thread of the disk
+//!     (`Effect::Fetch`, `Input::Fetched`).
+//!  9. The crate never decodes bytes from the network. `raft/gate.rs` drops the messages at which
+//!     it would panic.
+//! 10. A snapshot is also used if its sender no longer leads. It contains only committed entries,
+//!     which every later leader has.
+//!
+//! The timeouts of rule 1 follow the order of the members' ids. The longest is less than twice the
+//! shortest, so in large clusters the last ones can be equal.
+//!
+//! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
+//! has lost entries. `node/leadership.rs` says what happens when the leader fails.
 //!
 //! Leaves out the meaning of entries, and the requests that wait for them; see [`crate::node`].
 

@@ -13,6 +13,8 @@
 //!  3. No request of a client can make a read fail. A read fails only with the disk, with a
 //!     [`Fault`].
 //!
+//! By law 1, a restart never applies an entry twice and never leaves one out.
+//!
 //! Worked example: `Put("a")` at r17 over a version at r12 becomes `Change::Write { key: "a", row,
 //! record }` with `row.modified == r17.0` and `record.prev == r12.0`.
 

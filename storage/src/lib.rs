@@ -4,6 +4,10 @@
 //! The log and the engine are state machines that return [`disk::DiskOp`]s. A [`disk::Disk`]
 //! performs these.
 //!
+//! Apart from the log and the superblock, every file is written once, then only read, and finally
+//! deleted. So readers, snapshots and transfers need no copies. `storage/FORMAT.md` defines all
+//! files.
+//!
 //! Law: the modules below are listed in groups. A module imports only from its own group and from
 //! groups further down, and never in a circle.
 

@@ -5,6 +5,9 @@
 //! finds the file, the block and the record. No index has to be updated when a record moves to
 //! another file.
 //!
+//! Merged files keep the order of the revisions, too. Large values are cached one by one, so a list
+//! does not depend on their order once they are cached.
+//!
 //! Worked example: there are the files `r2.0–r40.1` and `r41.0–r90.0`, and the active run
 //! from `r91.0` on. Then `r41.3` is in the second file, in the last block whose first revision is
 //! not above it.

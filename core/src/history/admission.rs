@@ -1,5 +1,9 @@
 //! Decides which peers a member accepts. The server and the simulator both ask this code.
 //!
+//! The log records the birth of every member, and a starting member takes the births from its whole
+//! log before it has applied the log. In each handshake a member names its markers, its members and
+//! their births. Births tell a cluster that was founded anew from the one before.
+//!
 //! Leaves out what a member does when peers refuse it (`node/members/disputes.rs`).
 //!
 //! Laws:
@@ -9,6 +13,10 @@
 //!  3. A peer of another history is refused.
 //!  4. After a forced start, a peer that the state does not list must show the same history. The
 //!     old cluster may have added members that the forced member has never heard of.
+//!
+//! Price: a member that has been down since before the record of a birth cannot tell a reset member
+//! from one that starts late. The two can then form a majority that lacks acknowledged writes. A
+//! new member waits up to five seconds for its record before it serves clients.
 //!
 //! Worked example: n1 was forced to go on alone, and has added n5. The old cluster has added n4,
 //! which dials n1. n4 lacks the marker of the forced start, so n1 refuses it.

@@ -18,6 +18,9 @@
 //!  5. To attach a key to a lease, to renew a lease or to revoke it, a user must be allowed to
 //!     write all keys of that lease.
 //!
+//! Price: as in etcd, the member that receives a lease renewal checks its permission. If that
+//! member lags, a user may renew a lease whose newest key the user may not write.
+//!
 //! Worked example: bob may write `[a, c)`. `put b` at the auth revision 5 is allowed. After any
 //! role has changed (revision 6) it is refused as old, and bob's client must log in again.
 

@@ -23,6 +23,10 @@
 //! Price: the allowance of each answer in progress is not counted. The number of calls in progress
 //! is limited elsewhere.
 //!
+//! The allowance is 64 KiB. What watches hold, and parts below 4 KiB of a complete answer, are not
+//! counted either. A client that does not read its answer keeps its share until its connection
+//! ends.
+//!
 //! Worked example with max = 8 MiB: A and B take 2 MiB each, and by law 1 neither may grow. A is
 //! older and grows to 4 MiB by law 2. It is complete, and half of it is sent. Now B may have 2 MiB,
 //! which it has already. It waits until more of A is sent.

@@ -3,6 +3,8 @@
 //! Watchers are served on a thread that must not wait for the disk. A [`Preload`] runs on another
 //! one. Leaves out faults: a watcher that needs the pair reports them.
 //!
+//! Events for watchers that want previous values are delayed until these values are loaded.
+//!
 //! Worked example: the events of r8 and r9 have replaced r2.0 and r5.0, which are on the disk. The
 //! first step asks the disk for both, and the second one reads them.
 

@@ -1,6 +1,8 @@
 //! Turns results of the state machine into answers for clients, by reading the values that they
 //! name.
 //!
+//! The ranges inside a write transaction are evaluated here, too, and not while it is applied.
+//!
 //! Leaves out the header, which the edge and the session fill in, and the answers that need the
 //! request again (keep-alive, time-to-live).
 //!

@@ -14,6 +14,14 @@
 //!     that fails too, the next one reclaims nothing. The same follows if merging small files
 //!     fails. So neither a full disk nor a damaged file keeps the log from being shortened.
 //!
+//! A compaction makes old revisions unreadable at once. It finds deleted keys in the index, and
+//! reads no file. Checkpoints give the space back: when 256 MiB are unreadable, or a third of the
+//! stored data if that is more, and at once on a full disk.
+//!
+//! Price: old log entries are kept for followers by number (`--snapshot-catchup-entries`), not by
+//! age or size. After its restart a leader sends a snapshot to every follower that needs entries
+//! from before the checkpoint.
+//!
 //! Worked example, a checkpoint every 1,000 entries and `catchup_entries` of 100: when the
 //! checkpoint at 2,000 is durable, the log drops all entries up to 1,900. A member that is alone
 //! drops all up to 2,000.

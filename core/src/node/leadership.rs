@@ -4,6 +4,15 @@
 //! election timeout is over. If the leader's process has ended, that wait is needless: this file
 //! begins the election at once.
 //!
+//! If only the leader's process ends, its machine closes the connections and refuses new ones
+//! (`dial` in `server/member/src/peers.rs` notices both). The follower with the lowest id then asks
+//! for votes at once, and the others 30 ms later or more. If the process hangs or the machine is
+//! gone, the followers wait for their election timeouts. Only the beginning of an election changes,
+//! so all guarantees of Raft hold. `proposer/in_flight.rs` says what clients notice.
+//!
+//! A leader whose flush takes longer than half an election timeout offers the leadership to a
+//! member with a faster disk, at most once in ten election timeouts.
+//!
 //! Laws:
 //!  1. The voters ask for votes one after the other, in the order of their ids, so that the votes
 //!     are not split. One that has voted in a new term does not ask.

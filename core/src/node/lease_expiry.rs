@@ -4,6 +4,9 @@
 //! the leader, from the moment when that has applied an entry of its own term. Leaves out who
 //! proposes a revocation, and who waits for it.
 //!
+//! Every five minutes the leader writes the remaining time of longer leases into the log, as a note
+//! for the next leader.
+//!
 //! Laws:
 //!  1. A lease is reported as expired only after its TTL has passed since its grant or its last
 //!     renewal on this member. After a promotion the time that the old leader has noted counts

@@ -3,6 +3,11 @@
 //! The member that a client asks checks the change. The leader proposes one change at a time. A
 //! change takes effect when its entry is applied.
 //!
+//! Each change is a log entry of its own, and adds, promotes or removes at most one voter. Only
+//! `--force-new-cluster` removes several voters at once. A new member asks the others for the
+//! members that the cluster began with. It starts from that state, and receives the log or a
+//! snapshot.
+//!
 //! A follower forwards a change to the leader as a proposal. The leader keeps it until no other
 //! change is pending, because the crate `raft` would replace it by an empty entry. Only the leader
 //! knows how much of the log a learner has. If the leader refuses a change, it tells the member
@@ -22,6 +27,10 @@
 //!     could need the votes of members that have left.
 //!  3. Messages from removed members are dropped. The only voter also drops messages from members
 //!     that it does not know, because nobody else can have decided anything.
+//!
+//! Price: if one of two voters is lost for good just as a third one gets its vote, the other two
+//! may elect no leader. One of them may not know that the change is committed, and then needs a
+//! majority of the former voters. No write is lost, and `--force-new-cluster` ends that state.
 //!
 //! Worked example: a client asks n2 to promote n4. n2 sends `Propose [promote n4]` to the leader
 //! n1. n4 has 95 of n1's 100 entries, so n1 proposes the change. If n4 had only 80, n2 would get

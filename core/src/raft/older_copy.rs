@@ -10,8 +10,9 @@
 //! is no candidate itself. So an entry that was committed with its acknowledgement stays in the log
 //! of every later leader.
 //!
+//! For this comparison, two members that connect tell each other the end of their durable logs.
+//!
 //! Leaves out acknowledgements and votes of earlier terms, which no leader remembers.
-//! ARCHITECTURE.md describes the consequences.
 //!
 //! Laws:
 //!  1. A leader relies only on the part of a member's log that it has compared with its own.
@@ -19,6 +20,16 @@
 //!     same term.
 //!  3. A member that lacks an entry that it has acknowledged votes only for candidates that have
 //!     it, and is no candidate itself.
+//!
+//! No acknowledged write is lost in two cases:
+//!  * The other members have committed an entry since the member stopped, in the same term or a
+//!    later one.
+//!  * The leader of that term still leads, and is the first to talk to the member.
+//!
+//! Nothing is promised if a majority of the members have older copies, if the copy is from before a
+//! membership change, or if the member votes before it has heard from that leader. A member forgets
+//! the missing entries when it restarts, and the leader tells it again. A copy from the time when
+//! the member had the only vote stops at its first contact (`node/members/disputes.rs`).
 //!
 //! Worked example: n3 has acknowledged all entries up to 9@4, and comes back with a log that ends
 //! at 5@2. The leader n1 names 9@4 in each heartbeat to n3. n1 dies. The log of n2 ends at 8@4, so

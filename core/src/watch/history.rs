@@ -4,6 +4,8 @@
 //! compaction can follow before they have done so. These watchers were not slow, so they are
 //! *spared*: they read from a kept state, and are not cancelled.
 //!
+//! An entry is large if it changes more than 4,096 keys. The edges find its watchers in slices.
+//!
 //! Leaves out which watchers are spared (`stream/unsynced.rs`).
 //!
 //! Laws:

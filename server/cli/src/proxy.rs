@@ -1,5 +1,8 @@
 //! Runs `holdfast gateway` and `holdfast grpc-proxy`, processes between clients and a cluster.
 //!
+//! The gateway copies bytes. The proxy serves its clients with the same connection code as a
+//! member, and calls the members as `holdfast ctl` does.
+//!
 //! The members' own JSON gateway is in [`holdfast_host::http::json_gateway`].
 //!
 //! Worked example: `holdfast gateway start --endpoints 10.0.0.1:2379,10.0.0.2:2379` listens on

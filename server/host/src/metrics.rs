@@ -44,6 +44,9 @@
 //!  3. Serving clients never waits for a scrape: each thread counts in its own memory, and the
 //!     scrape reads that. Most of the page is written on another thread than the driver's.
 //!
+//! No request takes a lock or reads the clock for a metric. The times of calls and of log entries
+//! come from the times at which a turn or a read of a socket begins and ends.
+//!
 //! Worked example: a fact that the leader changed to a member adds 1 to
 //! `etcd_server_leader_changes_seen_total`, the first leader included; losing it adds nothing.
 

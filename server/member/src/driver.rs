@@ -7,6 +7,17 @@
 //! (`install`, `tend_log`). The server and the simulator run the same turn. They differ in the code
 //! that collects the inbox and carries out the orders.
 //!
+//! Price: consensus waits while the driver's thread does other work.
+//!  * The thread reads some data from the disk: old events for watchers, and values that a command
+//!    compares or keeps. Within the budget of the first edge, it also reads the data of the hashes
+//!    that members compare, and the first slice of a filtered or sorted range at an old revision.
+//!    It reads the data of `ctl snapshot save` if no other thread does ([`crate::backup`]). A hash
+//!    reads all data, and a saved snapshot reads all data twice.
+//!  * Some work is never divided into slices: decompressing one request, the leader's list of all
+//!    leases (at most once a turn), an entry of puts and single deletes that fits into one slice,
+//!    finding the watchers of up to 4,096 events, encoding one response, and loading all leases
+//!    when a member becomes the leader.
+//!
 //! Worked example, a put on one member: turn 1 steps `Request` and `Drained` and orders the log
 //! write; turn 2 steps `Synced` and `Drained`, and returns the new state and the reply.
 

@@ -6,6 +6,11 @@
 //! published snapshot. Linearizable reads that arrive together share one read index. Serializable
 //! reads are answered at once. The edge also owns the watch streams.
 //!
+//! A member may have further edges on other threads, each with connections of its own. The first
+//! edge accepts all connections, and serves HTTP/1. Each further edge looks into its mailbox
+//! ([`crate::router`]) before it handles a request. So a client never reads older data on one
+//! connection than it has seen on another.
+//!
 //! The edge consists of parts. Each part owns its state, and borrows others only for a call:
 //!
 //! | part | owns |

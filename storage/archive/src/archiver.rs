@@ -6,6 +6,10 @@
 //! archive or no longer has them. A member that stops writes the rest, too. Committed entries are
 //! the same on all members, so it does no harm if two members write the same ones.
 //!
+//! So the writers need no lock, and each object says which entries it has. The archiver keeps only
+//! the terms and revisions of the waiting entries, and has them read from the log one piece at a
+//! time.
+//!
 //! One order is under way at a time. Beside it, one snapshot may be written, and one order may look
 //! for expired objects or remove them.
 //!

@@ -4,6 +4,8 @@
 //! being written, the writer of a checkpoint, or of zeros for the log's next segment, pauses after
 //! each piece for as long as the piece took. Then every other flush finds the device idle.
 //!
+//! Checkpoints are written with O_DIRECT, so each piece reaches the device when it is written.
+//!
 //! There is no pause while the log is idle, which includes the time in which the log waits for the
 //! segment that is being zeroed. There is no pause either while the writer is behind the log:
 //! checkpoints must store everything that the log takes, and must free the space of what it makes

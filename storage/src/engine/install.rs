@@ -1,5 +1,9 @@
 //! Sends the durable checkpoint to other members, and installs snapshots that they send.
 //!
+//! A snapshot is installed in three durable steps: its files, a restart mark in the log, the
+//! superblock. Recovery can undo a mark without its superblock. It could not repair a superblock
+//! that the log does not reach.
+//!
 //! Worked example: after `Staged { meta at 90@5 }` the core orders `Effect::Install`. The driver
 //! first lets the log restart at `90@5`, and then calls `install`. The engine writes one superblock
 //! with mark `90@5` and log restart `90@5`, and reports `Installed`. The files of the old state are

@@ -5,6 +5,8 @@
 //! applies the changes again. So a checkpoint writes all pages when the change files have reached a
 //! share of them (`Sizes::changes_percent`).
 //!
+//! That share is 12 % by default, and bounds the time of a start.
+//!
 //! ```text
 //! file     change … | zeros           the length is a multiple of 4096
 //! change   1 | key length | key | value length | value        sets an entry

@@ -4,6 +4,8 @@
 //! when the pipeline has room. Left out: all that is known only then (its number, place, chain and
 //! watermark).
 //!
+//! A member uses a depth of three.
+//!
 //! Laws:
 //!  1. Records are consecutive. An append that replaces entries begins a new batch.
 //!  2. Joined appends never exceed the size in the settings or a segment. A single append may.

@@ -12,6 +12,10 @@
 //!  4. Each run writes the witness before it relies on it: a killed process may have written the
 //!     file without a sync.
 //!
+//! The file is also written twice a second while there are writes, and at an orderly stop. A member
+//! refuses to start if its log ends before the named batch. So a lost file is always noticed, and a
+//! damaged end for all writes but those of the last second before a crash.
+//!
 //! Worked example: batch 90 is the first of a segment, and is durable. It is acknowledged when the
 //! witness names 90. Batches 91 to 500 are acknowledged at once. [`Wal::witness`] then names 500.
 

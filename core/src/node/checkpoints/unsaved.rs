@@ -15,10 +15,17 @@
 //! entries then pile up. From half of the limit on, a leader proposes no further entries, and a
 //! follower takes none.
 //!
+//! The limit is a quarter of the member's memory budget. With the default flags a checkpoint begins
+//! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads and
+//! lease renewals wait, too. The writers of all members slow down to the checkpoints of the leader
+//! and of a majority. Requests that wait for their answers do not count: they have limits of 256
+//! MiB.
+//!
 //! Laws:
 //!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond
 //!     the limit, and counts its disk as full. The alarm NOSPACE stops the writers of all members,
-//!     and deletes, compactions and lease renewals go on.
+//!     and deletes, compactions and lease renewals go on. The member tries a checkpoint again once
+//!     in each election timeout.
 //!  2. The key index does not count, because no checkpoint frees it.
 //!  3. Below the limit, a write waits at most a quarter of the request timeout. A checkpoint of a
 //!     large index can take longer than a request may. Writers then use up the last quarter slowly.

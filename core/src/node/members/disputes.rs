@@ -10,13 +10,22 @@
 //!  2. A member stops if a majority of its voters has another history. If exactly half of them were
 //!     restored and this member was not, it stops, too.
 //!  3. A member stops as removed if so many voters say so that the rest is no majority. It believes
-//!     fewer peers only if they share its past, and only after some time without a leader.
+//!     fewer peers only if they share its past, and only after three election timeouts without a
+//!     leader.
 //!  4. A member that began without data stops at once if a peer knows it by another birth, unless
 //!     its own log has its present birth. It must not vote before a majority has answered.
 //!  5. The only voter stops at once if a peer has a later configuration of its own history. That
 //!     cannot happen without the only voter, so its disk is an old copy.
 //!
 //! Laws 4 and 5 also hold for a member that leads alone.
+//!
+//! A member also stops when one peer knows it by another birth, if it has founded its cluster, has
+//! the only vote, and has never removed a member.
+//!
+//! After law 5 the member marks its data directory, and does not start from it again
+//! (`server/member/src/driver/recovery/old_copy.rs`). **Until the first peer reaches it, such a
+//! member serves clients as a cluster of its own.** Nothing on its disk shows that there are other
+//! members. `docs/TROUBLESHOOTING.md` describes this window.
 //!
 //! Worked example: n1 and n2 were restored, and n3 returns with its old data. n1 counts one voter
 //! of another history, and goes on. n3 counts two, and stops.

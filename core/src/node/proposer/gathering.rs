@@ -13,6 +13,14 @@
 //!  2. Forwarded commands are lost if the others depose this leader. The members that have forwarded
 //!     them propose them again ([`super::in_flight`]).
 //!
+//! By default the spacing is a millisecond, and three batches may be on their way to the disk. The
+//! log does a second group commit: it joins the appends that wait for a write
+//! (`storage/src/wal/pending.rs`).
+//!
+//! While too many committed entries wait to be applied, the leader proposes nothing
+//! (`node/checkpoints/unsaved.rs`). It then keeps forwarded proposals up to a quarter of the memory
+//! budget, or 16 MiB if that is more. It drops further ones, and their clients get a timeout.
+//!
 //! Worked example: a batch of 40 commands leaves. 15 more commands arrive while it is written. It
 //! is committed, and its clients get their answers. When 13 of them have sent their next commands,
 //! 28 commands wait, and the next batch leaves.

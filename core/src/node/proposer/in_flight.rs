@@ -12,6 +12,14 @@
 //!  3. At most [`Limits::uncommitted_bytes_max`] are kept. A proposal for which there is no
 //!     room is not kept, and neither is one to a leader that does not check terms.
 //!
+//! Reads, lease renewals and membership changes are asked again, too. A membership change is
+//! checked again, and is refused if the remaining members are too few for it. All requests keep
+//! their deadlines.
+//!
+//! A request times out if its command was lost and not kept (law 3). The limit is 256 MiB by
+//! default, and leaders with a peer protocol below 3 do not check terms. A request also times out
+//! if its proposal is lost although the leader stays.
+//!
 //! Worked example: n2 sends `put a` to n1, the leader of term 4, and n1 fails. n3 leads term 5. Its
 //! first entry is 9@5. When n2 applies this entry, its client still waits, so `put a` is not among
 //! the entries up to 8. n2 sends it to n3.

@@ -3,6 +3,11 @@
 //! Each command is encoded once, when it arrives. An entry that takes all commands also takes their
 //! buffer, so nothing is copied. The total size of the queue is limited.
 //!
+//! An entry takes all waiting commands, unless it reaches one of the limits in [`crate::limits`]. A
+//! checkpoint holds whole entries. So an entry gets only as many puts with `ignore_value` as fit
+//! into a sixteenth of the memory budget if each value has the largest size. An entry that another
+//! member has made without this bound stays in memory as a whole until a checkpoint has saved it.
+//!
 //! Law: `encoded[start..]` has the commands that `waiting` lists, one after the other. The bytes
 //! before it have room for the head of an entry.
 //!

@@ -12,6 +12,8 @@
 //! refusal names the file and says what to do; (4) the files count that etcd's own start would
 //! choose.
 //!
+//! By law 4, a database from the leader replaces the installed one if the log has accepted it.
+//!
 //! Worked example: etcd was killed. Its database ends with entry 90, its log with entry 93. `log`
 //! has the last three entries.
 

@@ -6,6 +6,8 @@
 //! parts that make up the store, whatever its layout. The store's index counts the keys. Their
 //! bytes are estimated from the first keys of each part.
 //!
+//! A scrape starts the search, at most once in 30 seconds.
+//!
 //! Laws: (1) each live key belongs to one part: to the longest prefix that is listed; (2) the work
 //! is bounded, whatever the keys are; (3) a folder is not opened if it has no subfolders, or more
 //! than [`FOLDERS_MAX`].

@@ -9,6 +9,10 @@
 //! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
 //! ([`is_doubtful`]).
 //!
+//! etcd writes its database later than its log, so the database is imported first. Each later
+//! request becomes a command of Holdfast (`net/src/wire/etcd_log.rs`), so that there is only one
+//! set of rules.
+//!
 //! Laws:
 //!  1. The only voter of a cluster has committed all entries in its log. This includes the entries
 //!     after the stored commit index, because etcd stores that index later.

@@ -4,6 +4,9 @@
 //! timeline from the beginning of its log, or from the newest snapshot if that is older. Later looks
 //! survey only the end of the timeline.
 //!
+//! No file records how far the archive has got. After a start, the member keeps its whole log until
+//! a survey has shown that. Only the removal of expired objects lists the whole archive.
+//!
 //! Law: a member skips entries that the archive lacks only if the archive also lacks the entry
 //! before them. No restore could reach them.
 //!

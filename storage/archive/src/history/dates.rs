@@ -13,6 +13,9 @@
 //!  4. A time is refused unless a later entry or a completion record proves that the archive has
 //!     everything up to it. A snapshot proves nothing, because its member may have been behind.
 //!
+//! The simulator checks these laws with wall clocks that differ and jump. It compares restored
+//! moments with what clients were told at the true time.
+//!
 //! Worked example: four entries have the times 10:00, next year, 10:05 and 10:09. The second time
 //! is unknown. 10:07 stands for the third entry. 10:02 is refused by law 3, and 10:10 by law 4.
 
