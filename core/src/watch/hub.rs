@@ -6,7 +6,7 @@
 //! the others nothing. Once the list of recent events (`log.rs`, not Raft's log) has dropped events
 //! that a stream still needs, the stream reads them from the store at its own pace.
 //!
-//! Laws (W1 to W9 are those of `sim/src/checker.rs`; for each watcher unless said otherwise):
+//! Laws (W1 to W9 are those of `sim/src/laws.rs`; for each watcher unless said otherwise):
 //!  1. Events come in strictly increasing revisions, each change once, without a gap (W1, W2, W3).
 //!  2. All wanted changes of a revision come in one response, or in pieces marked as such (W4).
 //!  3. A response with header revision p, without events, and without the flags `created` and

@@ -5,7 +5,7 @@
 //! and replaced by snapshots, and events fail to reach the hub. At the end all ready streams are
 //! polled. Then every watcher that was not cancelled must have all its events.
 //!
-//! `sim/src/checker.rs` lists the rules W1 to W9. Two more are only here. W8: a compaction cancels
+//! `sim/src/laws.rs` lists the rules W1 to W9. Two more are only here. W8: a compaction cancels
 //! a watcher only if it removes revisions that the watcher still needs. W12: a stream that is not
 //! ready has got all answers and events.
 
