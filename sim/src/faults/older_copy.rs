@@ -3,8 +3,8 @@
 //! This happens when somebody restores a volume snapshot. The member then lacks entries that it has
 //! acknowledged, and votes that it has given.
 //!
-//! ARCHITECTURE.md says in which cases no acknowledged write may be lost. So a member may restart
-//! with its copy in these cases:
+//! `core/src/raft/older_copy.rs` says in which cases no acknowledged write may be lost. So a member
+//! may restart with its copy in these cases:
 //!  1. The other members have committed an entry since the member stopped, in its term or in a
 //!     later one. Then a majority without this member has everything, and is in a term in which the
 //!     member has promised nothing.

@@ -397,11 +397,8 @@ impl Reads {
             Read::Downgrade(asked) => {
                 self.slice.reads().spend(1, 0);
                 let version = downgrade::answer(&asked, machine::cluster_version(&source.snapshot));
-                let answer = |version| Answer {
-                    header: source.header,
-                    body: AnswerBody::Downgrade(version),
-                };
-                return answers.push(call, version.map(answer));
+                let body = version.map(AnswerBody::Downgrade);
+                return answers.push(call, body.map(|body| Answer { header: source.header, body }));
             }
             Read::Members => {
                 let members = machine::members(&source.snapshot);
