@@ -44,6 +44,7 @@ const CIRCULAR_IMPORTS: [(&str, &str, &str); 4] = [
     ("fuzz", "disk", "seeds"),
 ];
 
+const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_BYTES_MAX: u64 = 256 << 10;
@@ -222,6 +223,26 @@ fn every_package_has_its_row() {
     let members: BTreeSet<&str> = members.split('"').skip(1).step_by(2).collect();
     let rows: BTreeSet<&str> = EDGES.iter().map(|(package, _)| *package).collect();
     assert_eq!(members, rows);
+}
+
+/// A listing is the first diagram. `foo.rs` and `foo/` count as one entry.
+#[test]
+fn folders_are_few_and_small() {
+    let mut entries: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
+    for name in files().into_keys() {
+        for path in Path::new(name.trim_end_matches(".rs")).ancestors() {
+            let Some(folder) = path.parent().filter(|folder| *folder != Path::new("")) else {
+                break;
+            };
+            entries.entry(folder.to_owned()).or_default().insert(path.to_owned());
+        }
+    }
+    let top = entries.keys().filter_map(|folder| folder.to_str());
+    let top: Vec<&str> = top.filter(|name| !name.contains('/') && !name.starts_with('.')).collect();
+    assert_eq!(top.join(" "), "benches core docs fuzz jepsen net server sim storage");
+    let large = entries.iter().filter(|(_, inside)| inside.len() > FOLDER_ENTRIES_MAX);
+    let large: Vec<String> = large.map(|(folder, _)| folder.display().to_string()).collect();
+    assert_none("folders that need subfolders", &large);
 }
 
 #[test]
