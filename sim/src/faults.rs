@@ -188,11 +188,8 @@ impl FaultHandler<'_> {
         match fault.kind {
             FaultKind::Isolate { target, direction } => {
                 let member = resolve(target, self.cluster);
-                Active {
-                    member,
-                    cuts: links_around(member, direction, self.cluster),
-                    ..Active::default()
-                }
+                let cuts = links_around(member, direction, self.cluster);
+                Active { member, cuts, ..Active::default() }
             }
             FaultKind::Split { side } => {
                 let inside = |n: usize| side & (1 << n) != 0;
@@ -226,7 +223,6 @@ impl FaultHandler<'_> {
                 if repeats {
                     self.cluster.repeat_reads(member, fault.lasts, self.cx);
                 }
-                // Half of the clients send their next requests to this member.
                 self.traffic.redirect_every_second_client(member);
                 let cuts = links_around(member, Direction::Both, self.cluster);
                 Active { member, cuts, clock: true, ..Active::default() }
