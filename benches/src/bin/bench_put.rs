@@ -3,8 +3,8 @@
 //! loops.
 //!
 //! ```sh
-//! cargo build --release -p holdfast-server
-//! cargo run --release -p holdfast-benches --bin bench-put
+//! cargo build --profile dist -p holdfast-server
+//! cargo run --profile dist -p holdfast-benches --bin bench-put
 //! ```
 //!
 //! Options: `--server PATH`, `--folder PATH` (on the disk to be measured), `--duration SECONDS`,

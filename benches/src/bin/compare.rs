@@ -1,8 +1,8 @@
 //! Compares the costs of a real etcd and of Holdfast: as a table, or as charts of how costs grow.
 //!
 //! ```sh
-//! cargo build --release -p holdfast-server
-//! cargo run --release -p holdfast-benches --bin compare -- --quick
+//! cargo build --profile dist -p holdfast-server
+//! cargo run --profile dist -p holdfast-benches --bin compare -- --quick
 //! ```
 //!
 //! Exit code 1 when an answer was wrong or a server died, 2 when nothing could be measured.

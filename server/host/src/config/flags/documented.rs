@@ -1,6 +1,6 @@
 //! Tests that `docs/CONFIGURATION.md` has a row for every flag in the program's table.
 //!
-//! `UPDATE=1 cargo test -p holdfast-server --lib documented` writes the rows again. It puts a new
+//! `UPDATE=1 cargo test -p holdfast-host --lib documented` writes the rows again. It puts a new
 //! flag at the end of the page; move its row to the right section.
 
 use std::fs;

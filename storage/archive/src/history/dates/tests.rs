@@ -162,7 +162,7 @@ fn every_listed_time_is_restored_although_a_late_member_wrote_a_snapshot() {
     archive.refuses(20, "gap between revision 1 ");
 }
 
-/// Seed 608154: the piece before a gap was dated later than the whole stretch after the gap.
+/// The piece before a gap is dated later than the whole stretch after the gap.
 #[test]
 fn a_piece_of_a_late_member_does_not_hide_a_later_gap() {
     let archive = Example::default().base(0).piece(&[10]).piece_of([(None, at(60))]);
