@@ -61,6 +61,8 @@ pub enum Error {
 pub enum ConfigError {
     /// The member's name is empty.
     EmptyName,
+    /// The path of the data directory is empty.
+    EmptyDataDir,
     /// The heartbeat interval is below 1 ms, or the election timeout is below five heartbeats or
     /// above 50 s.
     Timing,
@@ -159,6 +161,7 @@ impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConfigError::EmptyName => f.write_str("the name is empty"),
+            ConfigError::EmptyDataDir => f.write_str("the path of the data directory is empty"),
             ConfigError::Timing => f.write_str(
                 "the heartbeat interval must be at least 1 ms, and the election timeout between \
                  five heartbeats and 50 s",

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_core::mvcc::compactor::AutoCompaction;
@@ -151,6 +151,7 @@ impl Config {
     }
 
     /// The directory for the member's data. The member makes it if it is missing, and keeps it.
+    /// A relative path starts at the directory that is current when the member starts.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Config {
         (self.settings.data_dir, self.is_temporary) = (path.into(), false);
         self
@@ -288,6 +289,9 @@ impl Config {
         if let Some(folder) = &folder {
             settings.data_dir = folder.path().join("data");
         }
+        if !owns_process {
+            make_paths_absolute(&mut settings)?;
+        }
         let hosting = Hosting { owns_process, wal: self.wal };
         Ok(Prepared { settings, hosting, _ports: ports, _folder: folder })
     }
@@ -300,6 +304,8 @@ impl Config {
         );
         if name.is_empty() {
             Err(ConfigError::EmptyName)
+        } else if self.settings.data_dir.as_os_str().is_empty() && !self.is_temporary {
+            Err(ConfigError::EmptyDataDir)
         } else if limits.heartbeat.checked_mul(5).is_none() || limits.validate().is_err() {
             Err(ConfigError::Timing)
         } else if *memory_bytes == Some(0) {
@@ -404,6 +410,30 @@ impl From<Settings> for Config {
             initial_members: Vec::new(),
         }
     }
+}
+
+/// The program around a member may change its current directory. The member would then write its
+/// next files to another place.
+fn make_paths_absolute(settings: &mut Settings) -> Result<(), Fault> {
+    let absolute = |path: &Path| {
+        let refused = |error| Fault::new("resolving a path", path.display().to_string(), error);
+        std::path::absolute(path).map_err(refused)
+    };
+    let mut paths = vec![&mut settings.data_dir];
+    paths.extend(&mut settings.wal_dir);
+    for tls in [&mut settings.tls.clients, &mut settings.tls.peers] {
+        let pairs = tls.own.iter_mut().chain(&mut tls.outgoing);
+        paths.extend(pairs.flat_map(|files| [&mut files.certificate, &mut files.key]));
+        paths.extend(tls.trusted_ca.iter_mut().chain(&mut tls.revoked));
+    }
+    // An empty path of a TLS file gets its error when the file is read.
+    for path in paths.into_iter().filter(|path| !path.as_os_str().is_empty()) {
+        *path = absolute(path)?;
+    }
+    if let Some(archive) = settings.archive.as_mut().filter(|flags| !flags.url.contains("://")) {
+        archive.url = absolute(Path::new(&archive.url))?.to_string_lossy().into_owned();
+    }
+    Ok(())
 }
 
 pub(super) fn temporary_folder() -> Result<TempDir, Fault> {

@@ -84,6 +84,7 @@ fn a_bad_configuration_is_refused() {
     let listed = || new().name("a").initial_member("a", one);
     for (config, expected) in [
         (new().name(""), ConfigError::EmptyName),
+        (Config::new(""), ConfigError::EmptyDataDir),
         (new().heartbeat_interval(Duration::ZERO), ConfigError::Timing),
         (new().heartbeat_interval(Duration::MAX), ConfigError::Timing),
         (new().election_timeout(ms(49)), ConfigError::Timing),

@@ -62,6 +62,7 @@ async fn alone() -> Outcome {
         tokio::time::sleep(Duration::from_millis(50)).await;
         assert_eq!(state(), before, "after {end}");
     }
+    changes_directory().await?;
     let mut cluster = Cluster::start().await?;
     cluster.client().put("a", "1").await?;
     cluster.restart(0).await?;
@@ -74,6 +75,25 @@ async fn alone() -> Outcome {
     await_threads(threads);
     print!("{END}");
     assert!(!tracing::dispatcher::has_been_set());
+    Ok(())
+}
+
+/// A member with a relative data directory keeps all its files there when the process moves on.
+async fn changes_directory() -> Outcome {
+    let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    std::env::set_current_dir(&first).expect("it is there");
+    let member = Member::start(Config::new("data")).await?;
+    std::env::set_current_dir(&second).expect("it is there");
+    // These values fill several files of the log.
+    for key in 1..=6 {
+        member.client().put([key], vec![key; 1 << 20]).await?;
+    }
+    member.stop().await?;
+    assert_eq!(fs::read_dir(&second).expect("it is there").count(), 0);
+    let member = Member::start(Config::new(first.path().join("data"))).await?;
+    assert!(member.client().get([6]).await?.is_some());
+    member.stop().await?;
+    std::env::set_current_dir("/").expect("it is there");
     Ok(())
 }
 
