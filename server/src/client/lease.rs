@@ -92,7 +92,7 @@ pub struct Lease {
 }
 
 /// A lease that a task keeps alive, also across the loss of a member. Dropping the session revokes
-/// the lease in the background.
+/// the lease in the background. Call [`Session::close`] before you stop the member.
 #[derive(Debug)]
 #[must_use = "dropping the session revokes its lease"]
 pub struct Session {

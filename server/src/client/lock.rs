@@ -43,7 +43,8 @@ impl Client {
     }
 }
 
-/// A lock that this client holds. Dropping it releases the lock in the background.
+/// A lock that this client holds. Dropping it releases the lock in the background. Call
+/// [`Lock::unlock`] before you stop the member, or the lock stays until its time to live has passed.
 ///
 /// A holder that pauses for longer than its time to live loses the lock before it can notice that.
 /// Guard writes to the cluster with [`Lock::is_held`], and others with [`Lock::fencing_token`].

@@ -45,7 +45,7 @@ impl WatchOptions {
     /// Reports all changes after this revision, including past ones. Pass the revision of a
     /// [`Listing`](crate::Listing) to go on exactly where that read has ended.
     pub fn after(mut self, revision: Revision) -> WatchOptions {
-        self.0.start_revision = revision.0.saturating_add(1);
+        self.0.start_revision = revision.0.max(0).saturating_add(1);
         self
     }
 
