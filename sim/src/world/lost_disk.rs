@@ -49,6 +49,9 @@ impl Scenario {
         self.write(others[0], "after")?;
         let has_stopped = |scenario: &Scenario| scenario.world.cluster[member].over;
         self.wait(PATIENCE, &format!("m{member} to stop"), has_stopped)?;
+        if self.world.cluster[member].failures > 0 {
+            return Err(format!("m{member} has panicked or halted before it was refused"));
+        }
         self.write(others[1], "last")?;
         for other in others {
             for key in ["before", "after", "last"] {
