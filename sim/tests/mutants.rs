@@ -8,6 +8,7 @@
 //! search begins at a seed that has caught the bug before, to save time. `holdfast-sim mutants`
 //! begins at seed 0.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use holdfast_core::support::mutant;
@@ -35,6 +36,8 @@ fn each_mutant_is_caught_by_its_own_checker() {
     let is_wanted = |number| wanted.as_ref().is_none_or(|wanted| wanted.contains(&number));
     let mutants = Mutex::new(MUTANTS.iter().filter(|mutant| is_wanted(mutant.number)));
     let survivors = Mutex::new(Vec::new());
+    // Many bugs are caught at the same seed, which needs only one run without a bug.
+    let run_without = Mutex::new(BTreeSet::new());
     let next = || mutants.lock().expect("nothing panics here").next();
     let hunt = || {
         while let Some(mutant) = next() {
@@ -42,7 +45,9 @@ fn each_mutant_is_caught_by_its_own_checker() {
             match mutant.hunt(mutant.near, SEEDS_MAX) {
                 Some(report) => {
                     let seed = report.seed;
-                    assert_eq!(Mutant::said_without(seed), None, "seed {seed} without any bug");
+                    if run_without.lock().expect("nothing panics here").insert(seed) {
+                        assert_eq!(Mutant::said_without(seed), None, "seed {seed} without any bug");
+                    }
                     let seen = report.violation.map(|violation| violation.what).unwrap_or_default();
                     let short: String = seen.chars().take(100).collect();
                     eprintln!(
