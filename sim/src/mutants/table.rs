@@ -300,7 +300,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::EntriesUndated, "B1", 7, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
-    // The clock has returned, and a later time is refused.
+    // The wall clock is right again, and a restore to a later time is refused.
     row(Bug::ClockJumpStays, "B5", 4, "the times after a clock that was ahead stay ahead"),
     // All clocks jump, and a snapshot of the last 40 seconds is deleted.
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
