@@ -324,6 +324,16 @@ impl Node {
         self.raft.is_installing()
     }
 
+    /// The last entry that this member may have acknowledged, while its log lacks that entry.
+    pub fn virtual_tail(&self) -> Option<crate::id::Position> {
+        self.raft.virtual_tail()
+    }
+
+    /// Whether damage keeps this member from being a candidate.
+    pub fn is_unfit_to_lead(&self) -> bool {
+        self.virtual_tail().is_some()
+    }
+
     /// The node's public state.
     pub fn status(&self) -> Status {
         Status {

@@ -67,7 +67,7 @@
 //! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. | `world/archive/client_view.rs` |
 //! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
-//! | D2 | A member that has lost a file or the end of its log refuses to start, or lacks nothing. | `faults/lost_log.rs` |
+//! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/lost_log.rs` |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
 //! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |

@@ -193,6 +193,11 @@ impl Raft {
         self.older_copies.missing
     }
 
+    /// The same entry, for readers that change nothing.
+    pub(crate) fn virtual_tail(&self) -> Option<Position> {
+        self.older_copies.missing.filter(|missing| *missing > self.last())
+    }
+
     /// The end of the log, including entries that were received in this turn.
     fn last(&self) -> Position {
         let log = &self.raw.raft.raft_log;

@@ -1,5 +1,5 @@
 //! D2: a member that has lost files of its log, or the end of one, refuses to start, or still has
-//! every entry that its clients may have been told about.
+//! every entry that its clients may have been told about, or votes as if it had them.
 //!
 //! After some crashes, a copy of the member's disk is damaged and started. The run goes on with the
 //! real disk, because a member that refuses to start cannot repair itself.
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use holdfast_core::id::Index;
 use holdfast_core::support::rng::Rng;
-use holdfast_member::driver::recovery::boot;
+use holdfast_member::driver::recovery::{Booted, boot};
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp};
 
 use crate::cluster::Cluster;
@@ -42,7 +42,7 @@ pub(super) fn start_with_lost_log(member: usize, cluster: &mut Cluster, cx: &mut
     let (config, now) = (slot.config(&cx.config, &cx.genesis), slot.clock.read(cx.now()));
     cx.counts.logs_damaged += 1;
     match catch_unwind(AssertUnwindSafe(|| boot(Arc::new(copy), &config, now))) {
-        Ok(Ok(booted)) if booted.wal.last().index < needed => {
+        Ok(Ok(booted)) if promised(&booted) < needed => {
             let last = booted.wal.last().index;
             let starts = format!("member {member} starts with the entries up to {last}");
             cx.broke("D2", format!("{what}, and {starts}; it has shown {needed}"));
@@ -55,6 +55,11 @@ pub(super) fn start_with_lost_log(member: usize, cluster: &mut Cluster, cx: &mut
             );
         }
     }
+}
+
+/// The last entry that the member has, or for which it votes as if it had it.
+fn promised(booted: &Booted) -> Index {
+    booted.wal.last().index.max(booted.node.virtual_tail().map_or(Index(0), |tail| tail.index))
 }
 
 /// Damages the log. Returns what has happened, and the entry whose loss must be noticed.

@@ -176,7 +176,7 @@ pub(super) fn check_campaign(
     // A learner or a removed member has no vote.
     let state = driver.engine().snapshot();
     let voteless = status.role == Role::Learner || machine::is_removed(&state, member_id(member));
-    let excused = applies || asked || node.is_installing() || voteless;
+    let excused = applies || asked || node.is_installing() || voteless || node.is_unfit_to_lead();
     if status.term == term && status.role == Role::Follower && !excused {
         cx.broke("V1", format!("member {member} is told to campaign in {term} and does not"));
     }
