@@ -61,6 +61,11 @@ pub struct Limits {
     /// (`--snapshot-catchup-entries`). A single member keeps none, nor does a member with a full
     /// disk.
     pub catchup_entries: u64,
+    /// Time between the beginnings of two passes of the scrubber over all files (`--experimental-scrub-interval`).
+    /// `None` if there are no passes.
+    pub scrub_interval: Option<Duration>,
+    /// Most bytes that the scrubber reads in a second (`--experimental-scrub-bytes-per-second`).
+    pub scrub_bytes_per_second: u64,
     /// Bytes of log entries kept in memory for other members. Older entries are read from the disk.
     pub log_cache_bytes: usize,
     /// Keys that the state machine may process in one turn. A deletion counts as four, of a leased
@@ -132,6 +137,8 @@ impl Default for Limits {
             unsaved_bytes_max: 1 << 30,
             garbage_bytes: 256 << 20,
             catchup_entries: 5_000,
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            scrub_bytes_per_second: 8 << 20,
             log_cache_bytes: 32 << 20,
             apply_slice_keys: 4096,
             apply_slice_bytes: 4 << 20,
@@ -234,6 +241,9 @@ impl Limits {
             }
             None if self.checkpoint_bytes == 0 => {
                 Err("bytes between checkpoints must be at least 1".into())
+            }
+            None if self.scrub_bytes_per_second == 0 => {
+                Err("--experimental-scrub-bytes-per-second must be at least 1".into())
             }
             None if self.unsaved_bytes_max == 0 => Err("unsaved bytes must be at least 1".into()),
             None if self.checkpoint_entries == 0 => {

@@ -206,7 +206,8 @@ impl Machine {
     /// Like [`Machine::apply`], but stops when the budget is spent. Returns whether the command is
     /// done. If not, the next call with the same command and the same `out` continues it. The
     /// caller may take the events out of `out` in between. The result is there at the end. Until
-    /// then the state must not be published.
+    /// then the state must not be published. After [damage](Fault::damage) the command continues in
+    /// the same way.
     ///
     /// The budget counts one key for each key examined, value compared and key put. A deletion
     /// counts as four keys, and as eight if the key is attached to a lease.
@@ -246,7 +247,11 @@ impl Machine {
                 }
                 Ok(Some(body)) => Ok(body),
                 Err(ReadError::Rejection(rejection)) => Err(rejection),
-                Err(ReadError::Fault(fault)) => return Err(fault),
+                Err(ReadError::Fault(fault)) => {
+                    assert!(self.room.batch.changes().is_empty(), "a step reads before it writes");
+                    self.task = Some(task);
+                    return Err(fault);
+                }
             };
             out.result = result;
             self.end_command(command, task.delta, store, out);

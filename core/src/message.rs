@@ -10,6 +10,10 @@ use crate::entry::Entry;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
 
+pub mod repair;
+
+use repair::Repair;
+
 /// Raft's message kinds that travel between members, numbered for the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -186,6 +190,8 @@ pub enum Message {
     HashAsk(HashAsk),
     /// The answer.
     HashAnswer(HashAnswer),
+    /// A member fetches what its disk has lost.
+    Repair(Repair),
 }
 
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.

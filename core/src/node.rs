@@ -25,6 +25,7 @@
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared |
+//! | [`repair`] | what a member with a damaged disk asks of its peers |
 //! | [`Auditor`] | when the CORRUPT alarm is raised |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
 //!
@@ -70,6 +71,7 @@ mod members;
 pub mod output;
 mod proposer;
 mod ready;
+pub mod repair;
 mod requests;
 #[cfg(test)]
 mod scripts;
@@ -88,6 +90,7 @@ pub use members::disputes::{is_old_copy, left_behind, old_copy};
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
+use repair::{Losses, Repairs};
 use requests::Requests;
 use space::Space;
 use turn::{LastTurn, NextPublication};
@@ -156,6 +159,7 @@ pub struct Node {
     leadership: Leadership,
     space: Space,
     auditor: Auditor,
+    repairs: Repairs,
     /// The last entry that this process found in its log at the start, and has not replaced since.
     /// Login tokens of entries up to here are dropped: simple tokens are only in memory, so they
     /// ended with the process that kept them.
@@ -178,6 +182,20 @@ impl Node {
         store: &impl Store,
         now: Instant,
     ) -> Result<Node, Fault> {
+        Node::with_losses(config, boot, Losses::default(), store, now)
+    }
+
+    /// Like [`Node::new`], for a member whose disk may have lost something.
+    ///
+    /// # Errors
+    /// Consensus cannot start from this log.
+    pub fn with_losses(
+        config: NodeConfig,
+        boot: Boot,
+        losses: Losses,
+        store: &impl Store,
+        now: Instant,
+    ) -> Result<Node, Fault> {
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
@@ -185,7 +203,8 @@ impl Node {
         let (boot, forced) =
             boot.forced(config.member, config.incarnation, config.started.is_some());
         let disputes = Disputes::load(&config, &boot, store);
-        let raft = Raft::new(config.member, &config.limits, rng, boot)?;
+        let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
+        raft.start(losses.tail, losses.lacks_state)?;
         let retry_after = config.limits.election_timeout / 2;
         Ok(Node {
             machine: Machine::load(&config.limits, store),
@@ -202,6 +221,7 @@ impl Node {
             leadership: Leadership::new(now),
             space: Space::new(&config),
             auditor: Auditor::default(),
+            repairs: Repairs::new(losses, raft.log().checkpoint().at.index),
             replayed: raft.log().last().index,
             tried_ahead: Index(0),
             next_tick: now + config.limits.heartbeat,
@@ -247,6 +267,7 @@ impl Node {
             Input::CheckpointFailed => self.checkpoint_failed(now),
             Input::CheckpointPostponed => self.checkpoints.postponed(),
             Input::CheckpointUnusable => self.checkpoints.want(),
+            Input::Damage { is_unrepaired } => self.damage_changed(now, is_unrepaired),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
             Input::Unreadable { number, upto } => {
                 self.raft.log_mut().unreadable(number, upto);
@@ -264,7 +285,10 @@ impl Node {
                     self.checkpoints.want();
                 }
             }
-            Input::Shipped { to, complete } => self.raft.shipped(to, complete),
+            Input::Shipped { to, complete } => {
+                self.repairs.set_shipping(to, false);
+                self.raft.shipped(to, complete);
+            }
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
                 if let Err(fault) = self.drain(now, store, out) {
@@ -308,6 +332,11 @@ impl Node {
         self.disputes.log_began_late();
     }
 
+    /// The member's bounds and periods.
+    pub fn limits(&self) -> &Limits {
+        &self.config.limits
+    }
+
     /// The term of a log entry; `None` for an index after the end of the log, or before its start.
     pub fn log_term(&self, index: Index) -> Option<Term> {
         self.raft.log().term_at(index)
@@ -322,16 +351,6 @@ impl Node {
     /// messages meanwhile.
     pub fn is_installing(&self) -> bool {
         self.raft.is_installing()
-    }
-
-    /// The last entry that this member may have acknowledged, while its log lacks that entry.
-    pub fn virtual_tail(&self) -> Option<crate::id::Position> {
-        self.raft.virtual_tail()
-    }
-
-    /// Whether damage keeps this member from being a candidate.
-    pub fn is_unfit_to_lead(&self) -> bool {
-        self.virtual_tail().is_some()
     }
 
     /// The node's public state.
@@ -380,15 +399,20 @@ impl Node {
         store: &mut impl Store,
         out: &mut Output,
     ) {
-        let released = self.raft.installed(&meta);
-        self.send(released, out);
+        if self.raft.is_installing() {
+            let released = self.raft.installed(&meta);
+            self.send(released, out);
+            self.appends.restart(meta.at);
+        } else {
+            self.raft.state_replaced(&meta);
+        }
+        self.state_is_usable();
         self.machine = Machine::load(&self.config.limits, store);
         self.applier.restart(store.mark());
         self.leases.lessor.demote();
         self.checkpoints.restart(meta.at);
         self.unsaved.state_replaced();
         self.space.is_checkpoint_stuck = false;
-        self.appends.restart(meta.at);
         out.facts.push(Fact::SnapshotInstalled { at: meta.at });
         if !self.machine.compaction_pending() {
             let revision = store.mark().compacted;
@@ -411,7 +435,11 @@ impl Node {
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
-        if !self.disputes.heard(now, from, &message) || self.members.is_fenced(from) {
+        // The entries that add a peer may be among those that this member has lost.
+        let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
+        let is_fenced =
+            if is_repair { self.members.is_removed(from) } else { self.members.is_fenced(from) };
+        if !self.disputes.heard(now, from, &message) || is_fenced {
             return;
         }
         match message {
@@ -437,6 +465,7 @@ impl Node {
             // An edge answers these: it has a snapshot to hash, and a budget for such work.
             Message::HashAsk(ask) => out.facts.push(Fact::HashAsked { by: from, ask }),
             Message::HashAnswer(answer) => out.facts.push(Fact::HashTold { by: from, answer }),
+            Message::Repair(message) => self.receive_repair(from, message, out),
             Message::Transfer(_) => {} // the driver passes these to the storage engine
         }
     }

@@ -47,6 +47,7 @@ pub mod message;
 mod older_copy;
 mod read_requests;
 pub mod reads;
+mod repair;
 
 use log::Log;
 use older_copy::OlderCopies;
@@ -107,6 +108,18 @@ impl Raft {
     /// # Errors
     /// The crate refuses the configuration or the log.
     pub fn new(member: MemberId, limits: &Limits, rng: Rng, boot: Boot) -> Result<Raft, Fault> {
+        let mut raft = Raft::open(member, limits, rng, boot)?;
+        raft.start(None, false)?;
+        Ok(raft)
+    }
+
+    /// Loads the checkpoint and the log. [`Raft::start`] must follow.
+    pub(crate) fn open(
+        member: MemberId,
+        limits: &Limits,
+        rng: Rng,
+        boot: Boot,
+    ) -> Result<Raft, Fault> {
         let at = boot.checkpoint.at;
         let last = boot.entries.last().map_or(at, |entry| entry.at);
         let config = Config {
@@ -148,13 +161,20 @@ impl Raft {
             read_requests: ReadRequests::default(),
         };
         raft.draw_timeout();
-        if raft.raw.raft.prs().is_singleton() && raft.raw.raft.promotable() {
+        Ok(raft)
+    }
+
+    /// Begins with a virtual tail, if the log has lost entries, and perhaps without a state.
+    pub(crate) fn start(&mut self, tail: Option<Position>, lacks_state: bool) -> Result<(), Fault> {
+        self.older_copies = OlderCopies::new(tail, lacks_state);
+        self.forget_durable_tail();
+        if self.raw.raft.prs().is_singleton() && self.raw.raft.promotable() && !self.is_unfit() {
             // The only voter wins its election in any case. Waiting for the election timeout would
             // only delay the start.
-            let campaigned = raft.call(|raw| raw.campaign());
+            let campaigned = self.call(|raw| raw.campaign());
             campaigned.map_err(|error| Fault::new("starting an election", "the log", error))?;
         }
-        Ok(raft)
+        Ok(())
     }
 
     /// Advances the crate's clock by one heartbeat period. If no leader was heard for the election
@@ -163,7 +183,7 @@ impl Raft {
     /// durable, so such a member gets no ticks while log batches are in flight.
     pub fn tick(&mut self) {
         let alone = self.raw.raft.prs().is_singleton() && self.role() != Role::Leader;
-        let early = alone && !self.waiting.is_empty();
+        let early = alone && (!self.waiting.is_empty() || self.is_appending());
         if !self.is_installing() && !early && !self.must_not_campaign() {
             self.call(|raw| raw.tick());
         }
@@ -231,6 +251,7 @@ impl Raft {
         self.durable_term = self.term();
         self.call(|raw| raw.on_persist_ready(pending.number));
         self.raw.advance_apply_to(meta.at.index.0);
+        self.forget_durable_tail();
         pending.messages
     }
 
@@ -263,6 +284,7 @@ impl Raft {
         }
         if let Some(number) = number {
             self.call(|raw| raw.on_persist_ready(number));
+            self.forget_durable_tail();
         }
         released
     }
@@ -330,7 +352,7 @@ impl Raft {
     pub fn campaign(&mut self) {
         let log = &self.raw.raft.raft_log;
         let early = self.raw.raft.prs().is_singleton() && log.persisted < log.last_index();
-        let may_lead = self.raw.raft.promotable() && self.missing().is_none();
+        let may_lead = self.raw.raft.promotable() && !self.is_unfit();
         if !self.is_installing() && !early && may_lead {
             self.call(|raw| drop(raw.campaign()));
         }

@@ -285,7 +285,8 @@ pub trait Store: View {
     /// [`stored_bytes`](crate::machine::stored_bytes).
     fn kept_bytes(&self) -> u64;
 
-    /// The first disk fault, or `None`. After a fault the store guarantees nothing.
+    /// The first disk fault other than [damage](Fault::damage), or `None`. After a fault the store
+    /// guarantees nothing.
     fn fault(&self) -> Option<Fault>;
 }
 
@@ -373,7 +374,8 @@ impl Batch {
 /// Number of changes for which a reused batch keeps memory.
 const CHANGES_KEPT: usize = 256;
 
-/// A local fault that halts the node. It tells the operator what has failed, where and why.
+/// A local fault. It tells the operator what has failed, where and why. It halts the node, unless it
+/// is [damage](Fault::damage).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// What could not be done.
@@ -384,6 +386,8 @@ pub struct Fault {
     pub cause: String,
 }
 
+const DAMAGE: &str = "cannot read values that are damaged on the disk";
+
 impl Fault {
     /// `what` at `place` failed for `cause`.
     pub fn new(
@@ -392,6 +396,17 @@ impl Fault {
         cause: impl fmt::Display,
     ) -> Fault {
         Fault { what: what.into(), place: place.into(), cause: cause.to_string() }
+    }
+
+    /// A value at `place` cannot be read now. The store is being repaired, so the same read may
+    /// succeed later. Each `step` of a read or of a command that fails with it may be repeated.
+    pub fn damage(place: impl Into<String>, cause: impl fmt::Display) -> Fault {
+        Fault::new(DAMAGE, place, cause)
+    }
+
+    /// Whether [`Fault::damage`] has made this fault.
+    pub fn is_damage(&self) -> bool {
+        self.what == DAMAGE
     }
 }
 

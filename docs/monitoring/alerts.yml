@@ -42,6 +42,25 @@ groups:
             {{ $labels.instance }} offered its leadership to another member, because its disk took too long to write the
             log.
 
+      - alert: HoldfastDiskDamaged
+        expr: holdfast_damage_found_total > 0 unless holdfast_damage_found_total == holdfast_damage_found_total offset 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Files of {{ $labels.instance }} were damaged.
+          description: >-
+            {{ $labels.instance }} has found damage within the last hour. Its log names the files. Check the disk.
+
+      - alert: HoldfastDamageUnrepaired
+        expr: holdfast_damaged_places > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Files of {{ $labels.instance }} stay damaged.
+          description: >-
+            {{ $labels.instance }} cannot repair {{ $value }} places of its files. Its log says what is missing.
+
       - alert: HoldfastPrefixFillsQuota
         expr: >-
           holdfast_prefix_bytes

@@ -42,8 +42,8 @@ pub use roster::{MemberList, MemberListRequest};
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
 /// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
-/// sender's history.
-pub const PROTOCOLS: (u16, u16) = (1, 5);
+/// sender's history. Protocol 6 adds the messages of repairs.
+pub const PROTOCOLS: (u16, u16) = (1, 6);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -147,7 +147,7 @@ mod possible_states;
 mod raft;
 #[cfg(test)]
 mod script;
-mod state_comparison;
+pub(crate) mod state_comparison;
 mod storage;
 #[cfg(test)]
 mod trial;

@@ -35,6 +35,8 @@ use report::{OPERATIONS_MIN, Report};
 mod archive;
 mod boot;
 mod committed_log;
+#[cfg(test)]
+mod damage;
 mod liveness;
 mod lost_disk;
 pub mod report;

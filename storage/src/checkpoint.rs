@@ -15,9 +15,10 @@
 //! value file, a change file, and a manifest that lists the same value files as before.
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use holdfast_core::id::ClusterId;
+use holdfast_core::id::{ClusterId, RevSub};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
@@ -30,7 +31,7 @@ use crate::state_files::changes::Changes;
 use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::values::Values;
 use crate::values::active::SealedRun;
-use crate::values::sealed::Sealed;
+use crate::values::sealed::{Sealed, Source};
 use crate::values::writer::ValueFileWriter;
 use reclaim::rewrite::Rewriting;
 use reclaim::{Readable, ReclaimSearch, merge};
@@ -53,6 +54,8 @@ pub(crate) struct Written {
     pub(crate) made: Vec<DataFile>,
     /// The end of the records that were only in memory.
     pub(crate) run: SealedRun,
+    /// The revision below which it may have reclaimed history.
+    pub(crate) floor: RevSub,
 }
 
 /// The input of a checkpoint.
@@ -65,6 +68,8 @@ pub(crate) struct CheckpointInput {
     /// The files of an earlier key tree, and the changes since. `None` if all pages are written.
     pub(crate) earlier: Option<(IndexFiles, Changes)>,
     pub(crate) reclaim: Reclaim,
+    /// A damaged value file to rewrite with its patches, instead of a merge.
+    pub(crate) damaged: Option<Arc<Sealed>>,
     /// The most bytes of old records that may be rewritten.
     pub(crate) rewrite_bytes: u64,
     pub(crate) formats: Formats,
@@ -90,6 +95,7 @@ impl CheckpointInput {
             ids,
             earlier,
             reclaim,
+            damaged: None,
             rewrite_bytes,
             formats,
             sizes,
@@ -279,13 +285,22 @@ impl State {
 
     /// Takes the value files that are to be merged out of the list, if there are any.
     fn plan_merge(&mut self) {
-        let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, .. } = &self.input;
-        let Some(group) = merge::choose(&self.value_files, *rewrite_bytes, *formats) else {
-            return;
-        };
+        let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, damaged, .. } =
+            &self.input;
+        let files = &self.value_files;
+        let damaged = damaged
+            .as_ref()
+            .and_then(|damaged| files.iter().position(|file| Arc::ptr_eq(file, damaged)));
+        let is_whole =
+            |group: &Range<usize>| files[group.clone()].iter().all(|file| file.gaps.is_empty());
+        let small = || merge::choose(files, *rewrite_bytes, *formats).filter(is_whole);
+        let Some(group) = damaged.map(|at| at..at + 1).or_else(small) else { return };
+        if damaged.is_some_and(|at| files[at].has_no_record()) {
+            return drop(self.value_files.drain(group));
+        }
         let (position, writer) = (group.start, self.input.writer(ids[1]));
-        let old =
-            Values::sealed(state.values().source.clone(), self.value_files.drain(group).collect());
+        let source = Source { floor: state.floor(), ..state.values().source.clone() };
+        let old = Values::sealed(source, self.value_files.drain(group).collect());
         let rewriting = Rewriting::new(writer, position, old, Readable::all(), *sizes);
         self.rewriting = Some(Box::new(rewriting));
     }
@@ -329,6 +344,7 @@ impl State {
                     value_files: Arc::new(std::mem::take(&mut self.value_files)),
                     made: std::mem::take(&mut self.made),
                     run: self.input.state.values().active.sealed(),
+                    floor: self.input.state.floor(),
                 }));
             }
             Phase::Over => unreachable!("it is not asked again after its end"),

@@ -191,6 +191,9 @@ pub enum Owner {
     Fetch,
     /// The storage engine, when it fills its cache.
     Cache,
+    /// The storage engine, when it verifies what it reads: for the scrubber, for a repair, and for a
+    /// snapshot that it sends.
+    Check,
 }
 
 /// The result of an operation.
@@ -228,6 +231,12 @@ pub trait Disk: Send + Sync {
     /// Fills `into` from `offset` on; a shorter file is an error of kind `UnexpectedEof`.
     fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()>;
 
+    /// Like [`Disk::read`], but finds the file by its name again, and does not use the system's cache.
+    /// So it returns what a read after a reboot would.
+    fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        self.read(file, offset, into)
+    }
+
     /// Tells the disk that these bytes will be read soon. A disk that can read many places at a time
     /// begins at once, and does not wait.
     fn expect_read(&self, _file: &FileName, _offset: u64, _len: usize) {}
@@ -241,6 +250,29 @@ pub trait Disk: Send + Sync {
     /// Whether overwriting a block may need free space ([`NoRoom`]), as far as that is known.
     fn overwrites_need_room(&self) -> bool {
         false
+    }
+}
+
+/// Whether the error of a read shows a bad medium or a bad file. A missing permission does not, nor
+/// does a lack of memory or of file descriptors.
+pub fn shows_damage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    /// Linux's EUCLEAN, with which file systems report damage to their own structures.
+    const STRUCTURE_NEEDS_CLEANING: i32 = 117;
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::ILSEQ))
+        || error.raw_os_error() == Some(STRUCTURE_NEEDS_CLEANING)
+}
+
+/// Fills `bytes` from the beginning of a file. Blocks that cannot be read become zeros.
+pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u8]) {
+    if disk.read(file, 0, bytes).is_ok() {
+        return;
+    }
+    for (nth, block) in bytes.chunks_mut(BLOCK).enumerate() {
+        if disk.read(file, (nth * BLOCK) as u64, block).is_err() {
+            block.fill(0);
+        }
     }
 }
 

@@ -40,6 +40,8 @@ use crate::data_files::{DataFile, Files, Kind};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token};
 pub use crate::event::EngineEvent;
 use crate::operation_queue::{OperationQueue, Purpose};
+use crate::repair::Repairs;
+pub use crate::repair::{Damage, RepairOutput};
 pub use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::state_files::manifest::{IndexFiles, Manifest};
@@ -55,6 +57,8 @@ mod confirm;
 mod import;
 mod install;
 mod open;
+mod repair;
+mod rescue;
 mod state;
 pub(crate) mod warm;
 
@@ -122,6 +126,13 @@ pub struct Engine {
     sender: Sender,
     receiver: Receiver,
     warming: Warming,
+    repairs: Repairs,
+    /// What is left of a state that could not be loaded.
+    remains: Option<rescue::Remains>,
+    /// The snapshot that is being installed continues the log.
+    keeps_log: bool,
+    /// The superblock that is being written replaces its whole file.
+    replaces_superblock: bool,
     outbox: Vec<(MemberId, Transfer)>,
     events: Vec<EngineEvent>,
     fault: OnceLock<Fault>,
@@ -253,7 +264,10 @@ impl Engine {
             Some(Purpose::Install) => self.installed(result),
             Some(Purpose::Receive(serial)) => self.received(serial, result),
             Some(Purpose::Remove) => {}
-            None => self.sender.read(number, result, &mut self.outbox, &mut self.events),
+            None => {
+                self.sender.read(number, &mut self.outbox, &mut self.events);
+                self.repairs.is_due = true;
+            }
         }
     }
 
@@ -276,10 +290,12 @@ impl Engine {
         self.fault.get_or_init(|| fault);
     }
 
-    /// Remembers the first fault of a read.
+    /// Remembers the first fault of a read that no repair can help with.
     fn noted<T>(&self, result: Result<T, Fault>) -> Result<T, Fault> {
         result.inspect_err(|fault| {
-            self.fault.get_or_init(|| fault.clone());
+            if !fault.is_damage() {
+                self.fault.get_or_init(|| fault.clone());
+            }
         })
     }
 }

@@ -17,6 +17,7 @@ pub mod wal;
 
 // The long operations of the engine, and the sizes of their steps.
 mod checkpoint;
+mod repair;
 mod sizes;
 mod transfer;
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::RevSub;
+use holdfast_core::machine::compaction_cursor;
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, VisitTable};
 
 use crate::disk::FileName;
@@ -63,6 +64,11 @@ impl Snapshot {
         self.0.values.sealed.iter().map(|value_file| &value_file.file.name)
     }
 
+    /// The revision below which a checkpoint of this state may reclaim history.
+    pub(crate) fn floor(&self) -> RevSub {
+        floor_of(self)
+    }
+
     pub(crate) fn root(&self) -> &Root {
         &self.0.root
     }
@@ -70,6 +76,11 @@ impl Snapshot {
     pub(crate) fn values(&self) -> &Values {
         &self.0.values
     }
+}
+
+/// The compacted revision of a state, or the progress of its physical compaction if that is lower.
+pub(crate) fn floor_of(state: &dyn View) -> RevSub {
+    compaction_cursor(state).min(RevSub { main: state.mark().compacted, sub: 0 })
 }
 
 impl View for Snapshot {

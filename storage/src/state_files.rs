@@ -4,6 +4,7 @@
 //! bytes.
 
 pub(crate) mod changes;
+pub(crate) mod checked;
 pub(crate) mod load;
 pub(crate) mod manifest;
 pub(crate) mod superblock;

@@ -22,7 +22,7 @@
 //! Laws:
 //!  1. Whatever another member sends, the receiver writes only files that it created for this
 //!     transfer, never beyond the offered length, and in pieces of limited size.
-//!  2. `Staged` is reported only when all files were read back and verified.
+//!  2. The sender verifies each chunk before it leaves. `Staged` is reported only when all files were read back and verified.
 //!  3. If a file is not sent because the receiver has it, the receiver holds the file from then
 //!     on. Otherwise a checkpoint of its own could remove the file before the snapshot is complete.
 
@@ -54,6 +54,8 @@ pub(crate) const FILES_MAX: usize = 1 << 16;
 /// The parts of the engine that the receiver uses.
 pub(crate) struct Context<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
+    /// Files on this disk that cannot be used. An offered file of the same name replaces them.
+    pub(crate) damaged: Vec<Arc<DataFile>>,
     pub(crate) cluster: ClusterId,
     pub(crate) applied: Position,
     /// The number of bytes to read at a time.
@@ -76,7 +78,13 @@ impl Context<'_> {
 
     /// The value file of the durable state with this name and length.
     pub(crate) fn value_file(&self, file: &DataFile) -> Option<Arc<Sealed>> {
-        self.value_files.iter().find(|value_file| *value_file.file == *file).cloned()
+        let known = self.value_files.iter().find(|value_file| *value_file.file == *file);
+        known.filter(|_| self.damaged_file(file).is_none()).cloned()
+    }
+
+    /// The damaged file that has the name of `file`.
+    pub(crate) fn damaged_file(&self, file: &DataFile) -> Option<&Arc<DataFile>> {
+        self.damaged.iter().find(|damaged| damaged.name == file.name)
     }
 
     /// A file of values or of the index that is on this disk, whether or not the durable state uses
@@ -85,6 +93,7 @@ impl Context<'_> {
         let is_manifest = matches!(Kind::parse(file.name.name()), Some((Kind::Manifest, _)));
         let needed =
             self.value_files.iter().map(|value_file| &value_file.file).chain(self.index_files);
-        needed.chain(self.unused_files).find(|known| !is_manifest && ***known == *file).cloned()
+        let known = needed.chain(self.unused_files).find(|known| !is_manifest && ***known == *file);
+        known.filter(|_| self.damaged_file(file).is_none()).cloned()
     }
 }

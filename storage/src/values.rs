@@ -23,7 +23,9 @@ pub(crate) mod active;
 pub(crate) mod block;
 pub(crate) mod cache;
 mod compress;
+pub(crate) mod damaged;
 pub(crate) mod footer;
+pub(crate) mod gaps;
 pub(crate) mod sealed;
 pub(crate) mod writer;
 
@@ -178,13 +180,16 @@ impl Values {
         let id = value_file
             .block_of(at)
             .ok_or_else(|| missing(at, &value_file.file.name.to_string()))?;
-        Ok(Item::Block(near.insert(value_file.load(&self.source, id, at)?).clone()))
+        match value_file.load(&self.source, id, at) {
+            Ok(block) => Ok(Item::Block(near.insert(block).clone())),
+            Err(gap) => gap.record(at).map(Item::Record),
+        }
     }
 
     /// The sealed file that can have a revision.
-    fn value_file(&self, at: RevSub) -> Result<&Sealed, Fault> {
+    fn value_file(&self, at: RevSub) -> Result<&Arc<Sealed>, Fault> {
         let value_file = self.sealed.get(self.value_file_at(at));
-        Ok(value_file.ok_or_else(|| missing(at, "the value segments"))?)
+        value_file.ok_or_else(|| missing(at, "the value segments"))
     }
 
     /// The position of the sealed file that can have a revision, or the number of files if none
@@ -206,17 +211,28 @@ impl Values {
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         for value_file in &self.sealed[self.value_file_at(from)..] {
-            if value_file.scan(&self.source, from, visit)?.is_break() {
+            let numbers =
+                value_file.footer.block_of(from).unwrap_or(0)..value_file.footer.blocks.len();
+            if value_file.scan_blocks(&self.source, numbers, from, visit)?.is_break() {
                 return Ok(());
             }
         }
+        self.scan_active(from, visit);
+        Ok(())
+    }
+
+    /// The same for the records that are in no file.
+    pub(crate) fn scan_active(
+        &self,
+        from: RevSub,
+        visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
+    ) {
         for ordinal in self.active.lower_bound(from)..self.active.end() {
             let record = self.active.get(ordinal).expect("the ordinal is within the run");
             if visit(record).is_break() {
                 break;
             }
         }
-        Ok(())
     }
 
     /// Replaces the sealed files. They contain the readable records of `run`, which leave

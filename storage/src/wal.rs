@@ -48,8 +48,10 @@ mod files;
 mod pending;
 mod pipeline;
 mod read;
+mod rebuild;
 mod recover;
 mod room;
+mod salvage;
 mod segment;
 mod spans;
 mod spares;
@@ -64,6 +66,7 @@ use pending::{Pending, bytes_of};
 pub use read::LogRead;
 pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
 use room::reserve::Reserve;
+pub use salvage::{Salvage, salvage};
 use segment::{Geometry, LANES};
 use spans::{Span, Spans};
 use spares::{Spare, Spares};
@@ -394,6 +397,11 @@ impl Wal {
         after: Position,
     ) -> Result<(Wal, RecoveredLog), Fault> {
         recover::reopen(disk, identity, options, after)
+    }
+
+    /// Whether a fault of [`Wal::reopen`] is about what the files contain, and not about a write.
+    pub fn refuses_content(fault: &Fault) -> bool {
+        ["read the log", "recover the log", "replay the log"].contains(&fault.what.as_str())
     }
 
     /// Whether the folder shows that the log has ever had an entry or a vote. Changes nothing.

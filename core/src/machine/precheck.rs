@@ -197,9 +197,10 @@ impl Comparison {
         }
         // Values are read after the scan, so that `visit` does not read the view that calls it.
         while let (Some(at), CompareTarget::Value(operand)) =
-            (self.pending.pop_front(), &compare.target)
+            (self.pending.front(), &compare.target)
         {
-            let record = view.record(at)?;
+            let record = view.record(*at)?;
+            self.pending.pop_front();
             budget.spend(1, record.kv.len());
             if !relates(compare.result, decode(&record)?.value.cmp(operand)) {
                 return Ok(Some(false));

@@ -82,9 +82,10 @@ impl Kept {
     ) -> Result<bool, Fault> {
         loop {
             while let Some(record) = self.batch.pop_front() {
-                let Some(counts) = self.counts(view, &record, budget)? else {
+                let counted = self.counts(view, &record, budget);
+                let Ok(Some(counts)) = counted else {
                     self.batch.push_front(record);
-                    return Ok(false);
+                    return counted.map(|_| false);
                 };
                 if counts && visit(&record).is_break() {
                     return Ok(false);
@@ -93,7 +94,7 @@ impl Kept {
             if self.read_all || budget.is_spent() {
                 return Ok(self.read_all);
             }
-            self.read(view, budget)?;
+            self.read(view, budget).inspect_err(|_| self.read_all = false)?;
         }
     }
 

@@ -437,16 +437,15 @@ impl RangeScan {
         Version { key, row, at }: Version,
         budget: &mut Budget,
     ) -> Result<(), Fault> {
-        if self.counting {
-            self.count += 1;
-        }
         if self.range.count_only || self.wanted() == 0 {
+            self.count += i64::from(self.counting);
             return Ok(());
         }
         let found = if at == row.modified {
             Found::newest(&row, key.map(|key| index_kv(&key, &row)))
         } else if self.filters() || self.range.target != SortTarget::Key {
-            let record = view.record(at)?;
+            // The row goes back, so that the step can be repeated after a repair.
+            let record = view.record(at).inspect_err(|_| self.rows.push_front((key, row)))?;
             budget.spend(1, record.kv.len());
             let kv = decode(&record)?;
             let (created, version) = (kv.create_revision, kv.version);
@@ -455,6 +454,7 @@ impl RangeScan {
         } else {
             Found::older(at, (Revision(0), 0), None)
         };
+        self.count += i64::from(self.counting);
         if self.passes(&found) {
             self.loose += found.weight();
             self.found.push(found);

@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 use std::vec::IntoIter;
 
 use crate::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
-use crate::api::request::{Txn, TxnOp};
+use crate::api::request::{Compare, Txn, TxnOp};
 use crate::api::response::{Body, DeleteDone, OpDone, TxnDone};
 use crate::id::{RevSub, Revision};
 use crate::machine::precheck::{self, Comparison, Path};
@@ -223,27 +223,39 @@ impl Resolution {
         budget: &mut Budget,
     ) -> Result<Stage, ReadError> {
         Ok(match stage {
-            Stage::Deciding { txn, compare, comparison } => {
-                return decide(view, txn, compare, comparison, budget);
+            Stage::Deciding { txn, compare, mut comparison } => {
+                match holds(view, txn.compares.get(compare), &mut comparison, budget) {
+                    Ok(None) => Stage::Deciding { txn, compare, comparison },
+                    Ok(Some(true)) if compare < txn.compares.len() => {
+                        Stage::Deciding { txn, compare: compare + 1, comparison: None }
+                    }
+                    Ok(Some(succeeded)) => begin_branch(view, txn, succeeded)?,
+                    Err(fault) => self.fail(Stage::Deciding { txn, compare, comparison }, fault)?,
+                }
             }
             Stage::Next(op) => {
                 budget.spend(1, 0);
                 self.start(view, op)
             }
-            Stage::Range(revision, mut scan) => match scan.step(view, budget)? {
-                true => Stage::Done(OpAnswer::Range(revision, self.keep(*scan))),
-                false => Stage::Range(revision, scan),
+            Stage::Range(revision, mut scan) => match scan.step(view, budget) {
+                Ok(true) => Stage::Done(OpAnswer::Range(revision, self.keep(*scan))),
+                Ok(false) => Stage::Range(revision, scan),
+                Err(error) => self.fail(Stage::Range(revision, scan), error)?,
             },
             Stage::Put(revision, prev) if !budget.reaches(view, prev) => Stage::Put(revision, prev),
             Stage::Put(revision, prev) => {
-                let kv = view.record(prev)?.kv;
+                let kv =
+                    view.record(prev).inspect_err(|_| self.stage = Stage::Put(revision, prev))?.kv;
                 let bytes = kv.len();
                 budget.spend(1, bytes);
                 Stage::Counting(OpAnswer::Put(revision, Some(kv)), bytes)
             }
             Stage::Delete { revision, done, mut kvs } => {
-                if self.cover(size_of_val(&done.prev[..]) + kvs.encoded_len()) {
-                    read_previous(view, &done.prev[kvs.len()..], &mut kvs, budget)?;
+                if self.cover(size_of_val(&done.prev[..]) + kvs.encoded_len())
+                    && let Err(fault) =
+                        read_previous(view, &done.prev[kvs.len()..], &mut kvs, budget)
+                {
+                    return self.fail(Stage::Delete { revision, done, kvs }, fault);
                 }
                 if kvs.len() < done.prev.len() {
                     return Ok(Stage::Delete { revision, done, kvs });
@@ -263,6 +275,12 @@ impl Resolution {
             Stage::Done(answer) => self.put_in(answer),
             Stage::Complete(body) => Stage::Complete(body),
         })
+    }
+
+    /// Keeps the stage whose step has failed, so that the step can be repeated after a repair.
+    fn fail(&mut self, stage: Stage, error: impl Into<ReadError>) -> Result<Stage, ReadError> {
+        self.stage = stage;
+        Err(error.into())
     }
 
     /// Whether there is memory for what the present operation uses.
@@ -329,28 +347,20 @@ impl Resolution {
     }
 }
 
-/// Continues with the compares of a transaction of plain ranges. Checks its branch once that is
-/// known.
-fn decide(
+/// Continues a compare. Returns whether it holds, once that is known. After the last compare there is
+/// none, which holds.
+fn holds(
     view: &dyn View,
-    txn: Txn,
-    compare: usize,
-    comparison: Option<Comparison>,
+    compare: Option<&Compare>,
+    comparison: &mut Option<Comparison>,
     budget: &mut Budget,
-) -> Result<Stage, ReadError> {
-    let mut succeeded = true;
-    if let Some(asked) = txn.compares.get(compare) {
-        let mut comparison = comparison.unwrap_or_else(|| Comparison::new(asked));
-        match comparison.step(view, asked, budget)? {
-            None => {
-                return Ok(Stage::Deciding { txn, compare, comparison: Some(comparison) });
-            }
-            Some(true) => {
-                return Ok(Stage::Deciding { txn, compare: compare + 1, comparison: None });
-            }
-            Some(false) => succeeded = false,
-        }
-    }
+) -> Result<Option<bool>, Fault> {
+    let Some(compare) = compare else { return Ok(Some(true)) };
+    comparison.get_or_insert_with(|| Comparison::new(compare)).step(view, compare, budget)
+}
+
+/// Checks the branch that a transaction of plain ranges takes, and begins it.
+fn begin_branch(view: &dyn View, txn: Txn, succeeded: bool) -> Result<Stage, ReadError> {
     let path = Path { succeeded, nested: Vec::new() };
     precheck::check(view, &txn, &path)?;
     let revision = view.mark().revision;

@@ -104,6 +104,8 @@ pub(super) enum Progress {
     Command(BegunCommand),
     /// The budget is spent.
     Paused,
+    /// The command needs a damaged value.
+    Blocked,
     /// All commands are applied.
     Done,
 }
@@ -232,10 +234,13 @@ impl Applier {
         self.set_published(published);
     }
 
-    /// A snapshot has replaced the state. An entry that was applied ahead in part is lost with the
-    /// old state.
+    /// A snapshot has replaced the state. The entries that it includes are not applied any more, and
+    /// an entry that was applied in part is lost with the old state.
     pub fn restart(&mut self, published: Mark) {
-        assert!(!self.has_committed(), "a snapshot waits for what is being applied");
+        let is_included = |entry: &mut Entry| entry.at.index <= published.applied.index;
+        while let Some(entry) = self.committed.pop_front_if(is_included) {
+            self.bytes -= entry.data.len() as u64;
+        }
         self.begun = None;
         self.set_published(published);
     }
@@ -324,13 +329,16 @@ impl DecodedEntry {
                 BegunCommand { command, stored_before: machine.stored_bytes() }
             }
         };
-        let done = machine.advance((self.at, &begun.command), store, &mut self.applied, budget)?;
+        let done = machine.advance((self.at, &begun.command), store, &mut self.applied, budget);
         self.results.take_events(&mut self.applied, self.events_max);
-        if done {
+        if done == Ok(true) {
             return Ok(Progress::Command(begun));
         }
         self.current = Some(begun);
-        Ok(Progress::Paused)
+        match done {
+            Err(fault) if fault.is_damage() => Ok(Progress::Blocked),
+            done => done.map(|_| Progress::Paused),
+        }
     }
 }
 

@@ -159,6 +159,37 @@ pub enum Fact {
         /// The last committed one of these entries.
         upto: Position,
     },
+    /// Something on this member's disk is damaged.
+    Damaged {
+        /// The file, and the offset if it is known.
+        place: String,
+        /// What is wrong.
+        cause: String,
+    },
+    /// Damage is repaired, or does not matter any more.
+    Repaired {
+        /// The file, and the offset if it is known.
+        place: String,
+        /// Where the data have come from.
+        how: String,
+    },
+    /// A repair takes long, or is impossible.
+    Unrepaired {
+        /// What is missing, and what the operator can do.
+        what: String,
+    },
+    /// The amount of damage has changed.
+    DamageLeft {
+        /// The damaged places that are not repaired.
+        places: usize,
+        /// Whether the member cannot serve all its data because of them.
+        lacks_data: bool,
+    },
+    /// The scrubber has read all files.
+    Scrubbed {
+        /// The bytes that it has read.
+        bytes: u64,
+    },
 }
 
 impl fmt::Display for Fact {
@@ -210,6 +241,11 @@ impl fmt::Display for Fact {
                  copy of itself, or loses writes. Until it has them again it is no candidate, and votes \
                  only for members that have them. If that disk cannot be trusted, replace the member"
             ),
+            Fact::Damaged { place, cause } => write!(f, "damage in {place}: {cause}"),
+            Fact::Repaired { place, how } => write!(f, "repaired {place}: {how}"),
+            Fact::Unrepaired { what } => f.write_str(what),
+            Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
+            Fact::Scrubbed { bytes } => write!(f, "the scrubber has read {bytes} bytes"),
         }
     }
 }

@@ -66,8 +66,14 @@ pub enum Input {
     CheckpointFailed,
     /// The engine could not begin the checkpoint of `Effect::Checkpoint`. It can begin one now.
     CheckpointPostponed,
-    /// A peer needs a snapshot, and cannot read the formats of the durable checkpoint.
+    /// Another checkpoint is needed: a peer cannot read the formats of the durable one, or files of
+    /// it are damaged.
     CheckpointUnusable,
+    /// The storage engine has found damaged values, or can read some again.
+    Damage {
+        /// Whether any values cannot be read now.
+        is_unrepaired: bool,
+    },
     /// The entries of `Effect::Fetch` were read from the log.
     Fetched {
         /// The number of that effect.

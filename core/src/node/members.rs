@@ -216,6 +216,15 @@ impl Members {
         self.lost_in.insert(peer, term);
     }
 
+    /// The connected peers that were not removed.
+    pub(super) fn connected(&self) -> impl Iterator<Item = MemberId> {
+        self.connected.keys().copied().filter(|peer| !self.is_removed(*peer))
+    }
+
+    pub(super) fn is_removed(&self, peer: MemberId) -> bool {
+        self.removed.contains(&peer)
+    }
+
     pub(super) fn is_connected(&self, peer: MemberId) -> bool {
         self.connected.contains_key(&peer)
     }

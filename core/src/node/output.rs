@@ -82,6 +82,12 @@ pub enum Effect {
         /// The hard state for the first batch of the log.
         hard_state: HardState,
     },
+    /// Make the staged snapshot this member's durable state, and keep the log, which has the
+    /// snapshot's last entry. Answered by `Input::Installed`.
+    Replace {
+        /// The snapshot's last entry and members.
+        meta: SnapshotMeta,
+    },
     /// Delete the files of a staged snapshot that is not needed.
     Discard {
         /// The snapshot's last entry.

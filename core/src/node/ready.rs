@@ -85,6 +85,7 @@ impl Node {
                     // The term of the message: this member may have stepped down since, in the same
                     // turn.
                     let (to, term) = (message.to, message.term);
+                    self.repairs.set_shipping(to, true);
                     out.effects.push(Effect::Ship { to, meta, term });
                 }
                 _ => {

@@ -158,7 +158,7 @@ impl Node {
     /// compaction could remove these records. It must not come within an entry, because nothing may
     /// be published then.
     fn compact(&mut self, store: &mut impl Store, out: &mut Output) {
-        self.last_turn.has_compacted = self.plan(None).compacts;
+        self.last_turn.has_compacted = self.plan(None).compacts && !self.is_state_frozen();
         if !self.last_turn.has_compacted {
             return;
         }
@@ -192,7 +192,7 @@ impl Node {
                 &mut budget,
                 &mut ApplyContext { now, store: &mut *store, out: &mut *out },
             )?;
-            let went_on = applied || (!self.applier.has_committed() && self.take_staged(out));
+            let went_on = applied || self.take_staged(out);
             if !went_on || applies == Applies::EntryInPart {
                 return Ok(());
             }
@@ -216,6 +216,7 @@ impl Node {
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
         self.disputes.tick();
+        self.tend_repairs(now, out);
         self.expire_requests(now, out);
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
@@ -230,6 +231,9 @@ impl Node {
         }
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leases.send_questions(&node, &mut self.reads, out);
+        if self.lacks_state() {
+            return Ok(());
+        }
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 
@@ -246,7 +250,7 @@ impl Node {
         }
         let (applied, limits) = (self.applier.published().applied, &self.config.limits);
         let state = self.checkpoint_context(now, limits, store);
-        if self.checkpoints.order(&state, &self.raft, out) {
+        if !self.is_state_frozen() && self.checkpoints.order(&state, &self.raft, out) {
             self.unsaved.ordered();
         }
         let cache_bytes = if self.raft.is_alone() { 0 } else { limits.log_cache_bytes };

@@ -27,6 +27,7 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use super::message;
 use crate::id::{Index, Position, Term};
 use crate::message::SnapshotMeta;
+use crate::message::repair::Fragment;
 
 /// A request to read entries from disk.
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +115,15 @@ impl Log {
     pub fn entry_at(&self, index: Index) -> Option<crate::entry::Entry> {
         let place = index.0.checked_sub(self.cached)?;
         self.entries.get(usize::try_from(place).ok()?).map(message::entry_from_raft)
+    }
+
+    /// The entries in memory, from an index on.
+    pub(crate) fn fragments(&self, from: Index) -> impl Iterator<Item = Fragment> {
+        let skipped = usize::try_from(from.0.saturating_sub(self.cached)).unwrap_or(usize::MAX);
+        self.entries.iter().skip(skipped).map(|entry| Fragment {
+            prev_term: Term(self.term_of(entry.index - 1).unwrap_or(entry.term)),
+            entry: message::entry_from_raft(entry),
+        })
     }
 
     /// The first index that the log still has.

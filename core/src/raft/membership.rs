@@ -163,7 +163,7 @@ impl Raft {
         }
     }
 
-    fn reconfigure(&mut self, kind: ConfChangeType, id: MemberId) {
+    pub(super) fn reconfigure(&mut self, kind: ConfChangeType, id: MemberId) {
         let mut change = ConfChange::default();
         change.set_change_type(kind);
         change.node_id = id.0;

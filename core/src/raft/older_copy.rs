@@ -1,8 +1,9 @@
-//! Keeps committed entries safe when a member comes back with an older copy of its disk.
+//! Keeps committed entries safe when a member lacks entries that it has acknowledged.
 //!
-//! That happens when somebody restores a snapshot of its volume, or when the disk loses writes that
-//! it has confirmed. Such a member lacks entries that it has acknowledged. In their places it may
-//! have entries that were never committed.
+//! The last of these entries is the member's *virtual tail*. Recovery finds it if the log is damaged.
+//! But an older copy of a disk shows no damage. It comes about when somebody restores a snapshot of
+//! the volume, or when the disk loses writes that it has confirmed. In the places of the missing
+//! entries, such a copy may have entries that were never committed.
 //!
 //! When a member connects, the leader compares the end of the member's log with the entries that
 //! the member has acknowledged. With its heartbeats it tells the member which committed entry is
@@ -20,16 +21,17 @@
 //!     same term.
 //!  3. A member that lacks an entry that it has acknowledged votes only for candidates that have
 //!     it, and is no candidate itself.
+//!  4. The virtual tail stays until the durable log reaches it.
 //!
-//! No acknowledged write is lost in two cases:
+//! With an older copy, no acknowledged write is lost in two cases:
 //!  * The other members have committed an entry since the member stopped, in the same term or a
 //!    later one.
 //!  * The leader of that term still leads, and is the first to talk to the member.
 //!
 //! Nothing is promised if a majority of the members have older copies, if the copy is from before a
 //! membership change, or if the member votes before it has heard from that leader. A member forgets
-//! the missing entries when it restarts, and the leader tells it again. A copy from the time when
-//! the member had the only vote stops at its first contact (`node/members/disputes.rs`).
+//! at a restart what a leader has told it, and the leader tells it again. A copy from the
+//! time when the member had the only vote stops at its first contact (`node/members/disputes.rs`).
 //!
 //! Worked example: n3 has acknowledged all entries up to 9@4, and comes back with a log that ends
 //! at 5@2. The leader n1 names 9@4 in each heartbeat to n3. n1 dies. The log of n2 ends at 8@4, so
@@ -52,10 +54,20 @@ pub(super) struct OlderCopies {
     /// For each member that came back without entries: the last committed one that it had
     /// acknowledged to this leader, and the leader's term.
     lost: BTreeMap<MemberId, (Term, Position)>,
-    /// The last committed entry that this member has lost, as its leader has told it.
-    missing: Option<Position>,
+    /// The virtual tail (law 4).
+    tail: Option<Position>,
+    /// The last lost entry that a leader has named in this run.
+    named: Position,
     /// The same entry, until it is reported to the operator.
     untold: Option<Position>,
+    /// The member has no state that it could lead with.
+    lacks_state: bool,
+}
+
+impl OlderCopies {
+    pub(super) fn new(tail: Option<Position>, lacks_state: bool) -> OlderCopies {
+        OlderCopies { tail, lacks_state, ..OlderCopies::default() }
+    }
 }
 
 impl Raft {
@@ -138,10 +150,10 @@ impl Raft {
             heartbeat.commit = Index(0);
         }
         if heartbeat.log > self.last() {
-            let missing = &mut self.older_copies.missing;
-            if missing.is_none_or(|missing| missing < heartbeat.log) {
-                *missing = Some(heartbeat.log);
-                self.older_copies.untold = *missing;
+            let copies = &mut self.older_copies;
+            copies.tail = copies.tail.max(Some(heartbeat.log));
+            if copies.named < heartbeat.log {
+                (copies.named, copies.untold) = (heartbeat.log, Some(heartbeat.log));
             }
         }
     }
@@ -150,17 +162,18 @@ impl Raft {
     /// have given that vote and lost its record.
     pub(super) fn keep_vote(&mut self) {
         let raft = &mut self.raw.raft;
-        if self.older_copies.missing.is_some() && raft.vote == INVALID_ID {
+        if self.older_copies.tail.is_some() && raft.vote == INVALID_ID {
             raft.vote = raft.leader_id;
         }
     }
 
     /// Whether law 3 allows this member to act on a message.
-    pub(super) fn may_heed(&mut self, received: &RaftMessage) -> bool {
-        let Some(missing) = self.missing() else { return true };
+    pub(super) fn may_heed(&self, received: &RaftMessage) -> bool {
         match received.kind {
-            RaftKind::RequestVote | RaftKind::RequestPreVote => received.log >= missing,
-            RaftKind::TimeoutNow => false,
+            RaftKind::RequestVote | RaftKind::RequestPreVote => {
+                self.missing().is_none_or(|missing| received.log >= missing)
+            }
+            RaftKind::TimeoutNow => !self.is_unfit(),
             _ => true,
         }
     }
@@ -170,7 +183,7 @@ impl Raft {
     /// clients.
     pub(super) fn must_not_campaign(&mut self) -> bool {
         let due = self.raw.raft.election_elapsed + 1 >= self.timeout;
-        let must_not = due && self.role() != Role::Leader && self.missing().is_some();
+        let must_not = due && self.role() != Role::Leader && self.is_unfit();
         if must_not {
             self.keep_vote();
             self.raw.raft.election_elapsed = self.election_ticks;
@@ -185,21 +198,40 @@ impl Raft {
     }
 
     /// The entry that this member must have again before it may vote for any candidate.
-    pub(super) fn missing(&mut self) -> Option<Position> {
-        let missing = self.older_copies.missing?;
-        if self.last() >= missing {
-            self.older_copies.missing = None;
-        }
-        self.older_copies.missing
+    pub(crate) fn missing(&self) -> Option<Position> {
+        self.older_copies.tail.filter(|tail| *tail > self.last())
     }
 
-    /// The same entry, for readers that change nothing.
+    /// The same entry, until the durable log has it.
     pub(crate) fn virtual_tail(&self) -> Option<Position> {
-        self.older_copies.missing.filter(|missing| *missing > self.last())
+        self.older_copies.tail
+    }
+
+    /// No entry after this position was committed with this member's acknowledgement, or can be.
+    pub(crate) fn lower_tail(&mut self, to: Position) {
+        self.older_copies.tail = self.older_copies.tail.map(|tail| tail.min(to));
+        self.forget_durable_tail();
+    }
+
+    /// Law 4.
+    pub(super) fn forget_durable_tail(&mut self) {
+        let log = &self.raw.raft.raft_log;
+        let durable = || Position::new(log.persisted, log.term(log.persisted).unwrap_or(0));
+        self.older_copies.tail.take_if(|tail| *tail <= durable());
+    }
+
+    /// Whether this member must not be a candidate.
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.older_copies.lacks_state || self.missing().is_some()
+    }
+
+    /// Keeps this member from being a candidate while it has no usable state.
+    pub(crate) fn set_unfit(&mut self, lacks_state: bool) {
+        self.older_copies.lacks_state = lacks_state;
     }
 
     /// The end of the log, including entries that were received in this turn.
-    fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> Position {
         let log = &self.raw.raft.raft_log;
         Position::new(log.last_index(), log.last_term())
     }

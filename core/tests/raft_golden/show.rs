@@ -26,6 +26,9 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::MembersChanged { .. }
         | Fact::ChangeRefused { .. }
         | Fact::MatchedLowered { .. }
+        | Fact::Damaged { .. }
+        | Fact::Repaired { .. }
+        | Fact::Unrepaired { .. }
         | Fact::EntriesLost { .. } => true,
         Fact::LeaderChanged { .. }
         | Fact::Committed { .. }
@@ -36,6 +39,8 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::HashTold { .. }
         | Fact::Compacted { .. }
         | Fact::CompactionFinished { .. }
+        | Fact::DamageLeft { .. }
+        | Fact::Scrubbed { .. }
         | Fact::Reclaimed { .. } => false,
     }
 }
@@ -49,6 +54,7 @@ pub fn effect(id: MemberId, effect: &Effect, trace: bool) -> Option<String> {
         }
         Effect::Ship { to, meta, .. } => Some(format!("{id} ships {} to {to}", meta.at)),
         Effect::Install { meta, .. } => Some(format!("{id} installs {}", meta.at)),
+        Effect::Replace { meta } => Some(format!("{id} replaces its state by {}", meta.at)),
         Effect::Discard { at } => Some(format!("{id} discards {at}")),
         Effect::Append(append) if trace => {
             Some(format!("{id} writes {} [{}]", append.seq, entries(&append.entries)))
@@ -157,7 +163,7 @@ fn message_words(message: &Message) -> Option<String> {
         Message::ChangeRefused(refused) => Some(format!("refuses: {}", refused.why)),
         Message::HashAsk(ask) => Some(format!("asks for the hash at {}", ask.revision)),
         Message::HashAnswer(answer) => Some(format!("tells its hash {:?}", answer.outcome)),
-        Message::Transfer(_) => None,
+        Message::Transfer(_) | Message::Repair(_) => None,
     }
 }
 

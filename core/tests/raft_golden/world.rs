@@ -373,6 +373,7 @@ impl World {
                 slot.disk.held_checkpoint = Some(Saved { meta, store });
                 self.checkpoint(id);
             }
+            Effect::Replace { .. } => unreachable!("no script damages a state"),
             Effect::Purge { upto } => slot.disk.purge(upto),
             Effect::Fetch { number, from, below, .. } => {
                 let entries = slot.disk.fetch(from, below);

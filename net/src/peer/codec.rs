@@ -20,6 +20,7 @@ use holdfast_core::message::{
 use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
 
 mod hash;
+mod repair;
 
 /// Data of at least this size remains a slice of the receive buffer.
 const SHARED_BYTES_MIN: usize = 16 << 10;
@@ -53,6 +54,7 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
         Message::HashAnswer(answer) => {
             write_frame(Kind::HashAnswer, out, |out| hash::put_answer(answer, out));
         }
+        Message::Repair(message) => write_frame(Kind::Repair, out, |out| repair::put(message, out)),
     }
 }
 
@@ -67,6 +69,7 @@ pub fn frame_len(message: &Message) -> usize {
         Message::LeaseAsk(_) | Message::ChangeRefused(_) => 17,
         Message::LeaseAnswer(LeaseAnswer { outcome: LeaseOutcome::Alive { .. }, .. }) => 33,
         Message::LeaseAnswer(_) => 9,
+        Message::Repair(message) => repair::payload_len(message),
         Message::HashAsk(_) => 24,
         Message::HashAnswer(HashAnswer { outcome: HashOutcome::Hash(_), .. }) => 37,
         Message::HashAnswer(_) => 17,
@@ -95,6 +98,7 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
         Kind::ChangeRefused => Message::ChangeRefused(take_refused(&mut fields)?),
         Kind::HashAsk => Message::HashAsk(hash::take_ask(&mut fields)?),
         Kind::HashAnswer => Message::HashAnswer(hash::take_answer(&mut fields)?),
+        Kind::Repair => Message::Repair(repair::take(&mut fields)?),
     };
     fields.end()?;
     Ok(message)
@@ -114,11 +118,7 @@ fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u64_le(raft.request_snapshot.0);
     out.put_i64_le(raft.priority);
     put_len(raft.entries.len(), out);
-    for entry in &raft.entries {
-        put_position(entry.at, out);
-        out.put_u8(entry.kind as u8);
-        put_bytes(&entry.data, out);
-    }
+    raft.entries.iter().for_each(|entry| put_entry(entry, out));
     put_bytes(&raft.context, out);
     if let Some(meta) = &raft.snapshot {
         put_meta(meta, out);
@@ -160,7 +160,8 @@ fn take_entries(fields: &mut Fields, raft: &RaftMessage) -> Result<Vec<Entry>, F
     let mut entries = Vec::with_capacity(count);
     let mut before = raft.log;
     for _ in 0..count {
-        let at = fields.position()?;
+        let entry = take_entry(fields)?;
+        let at = entry.at;
         // Raft relies on the positions that an Append states, so they are checked here (thesis
         // 3.5).
         let follows = Some(at.index.0) == before.index.0.checked_add(1) && at.term >= before.term;
@@ -168,15 +169,26 @@ fn take_entries(fields: &mut Fields, raft: &RaftMessage) -> Result<Vec<Entry>, F
             return Err(fields.bad("sequence of entries"));
         }
         before = at;
-        let kind = match fields.u8()? {
-            0 => EntryKind::Normal,
-            1 => EntryKind::ConfChange,
-            2 => EntryKind::ConfChangeV2,
-            _ => return Err(fields.bad("entry kind")),
-        };
-        entries.push(Entry { at, kind, data: fields.bytes()? });
+        entries.push(entry);
     }
     Ok(entries)
+}
+
+fn put_entry(entry: &Entry, out: &mut BytesMut) {
+    put_position(entry.at, out);
+    out.put_u8(entry.kind as u8);
+    put_bytes(&entry.data, out);
+}
+
+fn take_entry(fields: &mut Fields) -> Result<Entry, FrameError> {
+    let at = fields.position()?;
+    let kind = match fields.u8()? {
+        0 => EntryKind::Normal,
+        1 => EntryKind::ConfChange,
+        2 => EntryKind::ConfChangeV2,
+        _ => return Err(fields.bad("entry kind")),
+    };
+    Ok(Entry { at, kind, data: fields.bytes()? })
 }
 
 fn put_ask(ask: LeaseAsk, out: &mut BytesMut) {

@@ -52,6 +52,8 @@ pub enum Kind {
     HashAsk = 23,
     /// `Message::HashAnswer`, from protocol 2 on
     HashAnswer = 24,
+    /// `Message::Repair`, from protocol 6 on
+    Repair = 25,
 }
 
 impl Kind {
@@ -72,6 +74,7 @@ impl Kind {
             ChangeRefused,
             HashAsk,
             HashAnswer,
+            Repair,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)

@@ -498,6 +498,7 @@ fn protocol_of(message: &Message) -> u16 {
         | Message::Transfer(_)
         | Message::ChangeRefused(_) => 1,
         Message::HashAsk(_) | Message::HashAnswer(_) => 2,
+        Message::Repair(_) => 6,
     }
 }
 

@@ -78,6 +78,11 @@ pub trait Probe {
     /// The alarms of all members.
     fn alarms(&self) -> Vec<AlarmKind>;
 
+    /// Whether damage to its files keeps this member from serving all its data.
+    fn lacks_data(&self) -> bool {
+        false
+    }
+
     /// Whether users and permissions are enforced.
     fn is_auth_enabled(&self) -> bool;
 

@@ -30,6 +30,7 @@
 //! | `holdfast_write_phase_seconds`, `holdfast_slow_writes_total` | [`Metrics::measure`] |
 //! | `holdfast_elections_won_total`, `_leaderships_lost_total` | [`Metrics::observe`] |
 //! | `holdfast_slow_disk_offers_total` | [`Metrics::observe`] |
+//! | `holdfast_damage*`, `holdfast_scrub_*` | [`Metrics::observe`] |
 //! | `holdfast_watch_lag_*` | [`Metrics::set_edges`] |
 //! | `holdfast_prefix_*` | [`Metrics::set_edges`], [`Metrics::set_parts`] |
 //! | `holdfast_tls_*` | certificates and handshakes, when rendered |
@@ -74,6 +75,7 @@ use holdfast_tls::Tallies;
 use crate::config::{Config, FeatureGates, GATES};
 
 mod calls;
+mod damage;
 mod lag;
 mod leadership;
 mod memory;
@@ -88,6 +90,7 @@ use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
 use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
 
+use damage::Damage;
 use lag::Ages;
 use leadership::Leadership;
 pub use memory::MemorySources;
@@ -168,6 +171,7 @@ pub struct Metrics {
     work: Work,
     phases: Phases,
     leadership: Leadership,
+    damage: Damage,
     ages: Ages,
     /// When the last turn ended.
     now: Cell<Instant>,
@@ -218,6 +222,7 @@ impl Metrics {
             work: Work::default(),
             phases: Phases::default(),
             leadership: Leadership::default(),
+            damage: Damage::default(),
             ages: Ages::default(),
             now: Cell::default(),
             edges: Cell::default(),
@@ -311,6 +316,7 @@ impl Metrics {
         for fact in facts {
             self.leadership.learn(self.member, fact, &is_connected);
             self.work.learn(status.role, fact);
+            self.damage.learn(fact);
             match fact {
                 Fact::LeaderChanged { leader, .. } => {
                     let before = self.leader.replace(*leader);
@@ -337,9 +343,19 @@ impl Metrics {
                 | Fact::ChangeRefused { .. }
                 | Fact::Removed
                 | Fact::MatchedLowered { .. }
-                | Fact::EntriesLost { .. } => {}
+                | Fact::EntriesLost { .. }
+                | Fact::Damaged { .. }
+                | Fact::Repaired { .. }
+                | Fact::Unrepaired { .. }
+                | Fact::DamageLeft { .. }
+                | Fact::Scrubbed { .. } => {}
             }
         }
+    }
+
+    /// Whether the member cannot serve all its data because of damage.
+    pub(crate) fn lacks_data(&self) -> bool {
+        self.damage.lacks_data.get()
     }
 
     /// Counts a proposal that has timed out at the edge.
@@ -405,6 +421,7 @@ impl Metrics {
         self.work.render(&mut page);
         self.phases.render(&mut page);
         self.leadership.render(&mut page);
+        self.damage.render(&mut page);
         if let Some(peers) = self.peers() {
             peers::render(&mut page, self.member, &peers);
         }

@@ -28,6 +28,7 @@ use std::time::Duration;
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::machine;
+use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
@@ -45,11 +46,15 @@ mod fetches;
 mod formats;
 mod interface;
 pub mod recovery;
+mod repairs;
+mod shipments;
 
 use archiving::Archiving;
 use fetches::Fetches;
 use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
+use repairs::Repairs;
+use shipments::Shipments;
 
 /// The period in which snapshot transfers repeat lost pieces, a full disk is tried again, and the
 /// end of the log is noted.
@@ -76,6 +81,8 @@ pub struct Driver {
     fetches: Fetches,
     archiving: Archiving,
     formats: PeerFormats,
+    repairs: Repairs,
+    shipments: Shipments,
     /// The snapshot that is being installed, and the number of the log batch that must be durable
     /// first.
     installing: Option<(SnapshotMeta, u64)>,
@@ -91,7 +98,8 @@ pub struct Driver {
 impl Driver {
     /// Makes a driver from the parts that [`boot`](crate::driver::recovery::boot) has opened.
     pub fn new(booted: Booted, now: Instant) -> Driver {
-        let Booted { node, wal, engine, disk, member, incarnation, .. } = booted;
+        let Booted { node, wal, engine, disk, member, incarnation, notes } = booted;
+        let repairs = Repairs::new(&notes, now, node.limits().scrub_interval);
         let mut formats = PeerFormats::new(member);
         formats.set_members(&machine::membership(&engine));
         let mut driver = Driver {
@@ -109,6 +117,8 @@ impl Driver {
             fetches: Fetches::default(),
             archiving: Archiving::default(),
             formats,
+            repairs,
+            shipments: Shipments::default(),
             installing: None,
             postponed: false,
             next_checkpoint_warning: now,
@@ -143,10 +153,15 @@ impl Driver {
                 self.step(now, Input::CheckpointPostponed);
             }
             self.tend_log();
+            self.tend_repairs(now);
+        }
+        self.mend(now);
+        while let Some(to) = self.shipments.take_due(now) {
+            self.step(now, Input::Shipped { to, complete: false });
         }
         self.observe_space(now);
         self.step(now, Input::Drained);
-        self.act()?;
+        self.act(now)?;
         self.output.facts.append(&mut self.core_output.facts);
         self.output.applied.append(&mut self.core_output.applied);
         self.output.status = self.core_output.status;
@@ -185,7 +200,7 @@ impl Driver {
 
     /// The latest time for the next turn, even if no event arrives.
     pub fn deadline(&self) -> Instant {
-        match self.known.is_empty() && self.ops.is_empty() {
+        match self.known.is_empty() && self.ops.is_empty() && !self.engine.must_mend() {
             true => self.node.deadline().min(self.next_retry),
             false => Instant(0),
         }
@@ -229,15 +244,25 @@ impl Driver {
                 let events = self.engine.transfer(from, transfer, ops, transfers);
                 self.learn(now, events)?;
             }
+            DriverInput::Message {
+                from,
+                message:
+                    Message::Repair(message @ (Repair::AskRecords { .. } | Repair::Records { .. })),
+            } => self.engine.repair_message(from, message),
             DriverInput::Message { from, message } => {
                 self.step(now, Input::Message { from, message })
             }
             DriverInput::Connected { peer, hello } => {
                 self.formats.greeted(peer, &hello);
                 self.choose_formats();
+                self.shipments.hurry_for(peer);
+                self.set_connected(peer, true);
                 self.step(now, Input::Connected { peer, hello })
             }
-            DriverInput::Disconnected { peer } => self.step(now, Input::Disconnected { peer }),
+            DriverInput::Disconnected { peer } => {
+                self.set_connected(peer, false);
+                self.step(now, Input::Disconnected { peer });
+            }
             DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
             DriverInput::Tell { to, message } => {
                 self.output.orders.push(DriverOrder::Send { to, message });
@@ -265,7 +290,7 @@ impl Driver {
                 self.install();
             }
             Owner::Fetch => self.fetched(now, token),
-            Owner::Engine | Owner::Cache => {
+            Owner::Engine | Owner::Cache | Owner::Check => {
                 let events = self.engine.completed(token.number, result, &mut self.ops);
                 self.engine.outgoing(&mut self.transfers);
                 self.learn(now, events)?;
@@ -305,7 +330,9 @@ impl Driver {
                     self.step(now, Input::Installed { meta });
                 }
                 EngineEvent::Shipped { to, complete } => {
-                    self.step(now, Input::Shipped { to, complete });
+                    if self.shipments.ended(now, to, complete) {
+                        self.step(now, Input::Shipped { to, complete });
+                    }
                 }
                 EngineEvent::Poisoned(fault) => return Err(fault),
             }
@@ -363,7 +390,14 @@ impl Driver {
     /// Passes the result of a read of the log to the core.
     fn fetched(&mut self, now: Instant, token: Token) {
         let Some((input, fault)) = self.fetches.completed(token, &self.wal) else { return };
+        if let (Input::Unreadable { upto, .. }, Some(fault)) = (&input, &fault) {
+            self.log_damaged(*upto, fault.clone());
+        }
         let input = match input {
+            Input::Fetched { number: repairs::SCRUB, entries } => {
+                return self.log_scrubbed(&entries);
+            }
+            Input::Unreadable { number: repairs::SCRUB, .. } => return self.log_scrubbed(&[]),
             Input::Fetched { number: archiving::READ, entries } => {
                 return self.archiving.read = Some(Ok(entries));
             }
@@ -386,7 +420,8 @@ impl Driver {
     }
 
     /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
-    fn ship(&mut self, to: MemberId, meta: &SnapshotMeta, term: Term) {
+    fn ship(&mut self, now: Instant, to: MemberId, meta: &SnapshotMeta, term: Term) {
+        self.shipments.begun(to);
         if !self.formats.reads(to, self.engine.checkpoint_formats()) {
             if self.formats.begins_to_wait(to) {
                 let cause = "it has an older release; the files are being converted for it";
@@ -394,18 +429,23 @@ impl Driver {
             }
             self.engine.set_formats(Formats::First);
             self.known.push_back(Input::CheckpointUnusable);
-        } else if self.engine.ship(to, meta, term, &mut self.transfers) {
+        } else if self.engine.ship(to, meta, term, &mut self.transfers)
+            || self.engine.damage().places > 0 && !self.shipments.ended(now, to, false)
+        {
             return;
         }
         self.known.push_back(Input::Shipped { to, complete: false });
     }
 
     /// Handles the effects of the core in their order.
-    fn act(&mut self) -> Result<(), Fault> {
+    fn act(&mut self, now: Instant) -> Result<(), Fault> {
         let mut effects = std::mem::take(&mut self.core_output.effects);
         for effect in effects.drain(..) {
             match effect {
                 Effect::Append(append) => self.wal.append(append, &mut self.ops),
+                // A second sender would interrupt the first.
+                Effect::Send { message: Message::Repair(Repair::AskState { .. }), .. }
+                    if self.engine.is_receiving() => {}
                 Effect::Send { to, message } => {
                     self.order_disk();
                     self.output.orders.push(DriverOrder::Send { to, message });
@@ -417,7 +457,7 @@ impl Driver {
                     self.output.publications.push(state);
                 }
                 Effect::Reply { id, result } => self.output.replies.push(Reply { id, result }),
-                effect => self.housekeep(effect)?,
+                effect => self.housekeep(now, effect)?,
             }
         }
         self.core_output.effects = effects;
@@ -428,7 +468,7 @@ impl Driver {
         Ok(())
     }
 
-    fn housekeep(&mut self, effect: Effect) -> Result<(), Fault> {
+    fn housekeep(&mut self, now: Instant, effect: Effect) -> Result<(), Fault> {
         match effect {
             Effect::Checkpoint { meta, reclaim } => {
                 self.postponed = !self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
@@ -438,12 +478,13 @@ impl Driver {
                 let read = self.wal.locate(from, below, bytes_max);
                 self.ops.push(self.fetches.begin(number, from..below, read, self.disk.clone()));
             }
-            Effect::Ship { to, meta, term } => self.ship(to, &meta, term),
+            Effect::Ship { to, meta, term } => self.ship(now, to, &meta, term),
             Effect::Install { meta, hard_state } => {
                 self.finish_purge();
                 let number = self.wal.restart_at(meta.at, hard_state, &mut self.ops);
                 self.installing = Some((meta, number));
             }
+            Effect::Replace { meta } => self.engine.replace_state(&meta, &mut self.ops),
             Effect::Discard { at } => self.engine.discard(at, &mut self.ops),
             Effect::Membership(membership) => {
                 if membership.members.len() == 1

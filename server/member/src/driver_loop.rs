@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use holdfast_core::api::request::{Ask, Request};
 use holdfast_core::message::Message;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
 use holdfast_net::grpc::LoopTimer;
@@ -107,7 +108,10 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     });
     around.after_routing(output, &edge_warnings);
     around.send_answers();
-    around.with_archive(|archive| archive.tend(now, driver));
+    // An empty store in place of a lost state must not reach the archive.
+    if !driver.node().lacks_state() {
+        around.with_archive(|archive| archive.tend(now, driver));
+    }
 }
 
 /// The parts of a member around its driver.
@@ -204,6 +208,7 @@ impl<R: Runtime> Worker<R> {
     /// The latest time for the next turn, even if no event arrives.
     fn deadline(&self, driver: &Driver) -> Instant {
         let archive = self.archive.as_ref().map_or(Instant::NEVER, |one| one.borrow().deadline());
+        let archive = if driver.node().lacks_state() { Instant::NEVER } else { archive };
         driver.deadline().min(self.sessions.borrow().deadline()).min(archive)
     }
 
@@ -250,6 +255,9 @@ struct WorkerTurn<'a, R: Runtime> {
 impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
     fn carry_out(&mut self, driver: &mut Driver) -> Instant {
         let Worker { peers, runtime, .. } = self.worker;
+        if driver.output.facts.iter().any(|fact| matches!(fact, Fact::SnapshotInstalled { .. })) {
+            peers.learn_genesis(&driver.engine().snapshot());
+        }
         self.worker.carry_out(&mut driver.output.orders, self.writes);
         self.times.ended = runtime.now();
         peers.set_hello(driver.hello());

@@ -18,6 +18,7 @@ use holdfast_net::peer::LocalPeer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 use holdfast_storage::disk::Disk;
+use holdfast_storage::wal::RecoveryNote;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::archive::{Archive, ArchiveConfig};
@@ -108,7 +109,7 @@ impl<R: Runtime> Member<R> {
         observer: Rc<dyn Observer>,
     ) -> Result<Member<R>, Fault> {
         let booted = boot(disks.disk.clone(), &config.boot, runtime.now())?;
-        booted.notes.iter().for_each(|note| observer.warn(&note.to_string()));
+        warn_of(&booted.notes, &*observer);
         let state = booted.engine.snapshot();
         check_name(&machine::members(&state), &config)?;
         let wake = disks.wake.clone();
@@ -276,7 +277,8 @@ impl<R: Runtime> Member<R> {
             Ok(Err(cause)) => {
                 let cause = format!(
                     "{cause}; if this member is the one that is wrong, remove it from the cluster, and add \
-                     it again with an empty --data-dir"
+                     it again with an empty --data-dir. Never do that to the only member: \
+                     start it without the gate InitialCorruptCheck"
                 );
                 Err(Fault::new("comparing the data with the peers'", place.clone(), cause))
             }
@@ -381,6 +383,12 @@ impl Drop for DriverEnd {
             self.report(Fault::new("running the member", "the driver", "it panicked"));
         }
     }
+}
+
+/// Logs what recovery has done. The driver reports damage, as a fact.
+fn warn_of(notes: &[RecoveryNote], observer: &dyn Observer) {
+    let others = notes.iter().filter(|note| !matches!(note, RecoveryNote::Damaged { .. }));
+    others.for_each(|note| observer.warn(&note.to_string()));
 }
 
 /// Refuses the data directory of another member. A new name is allowed, as in etcd: `etcdutl

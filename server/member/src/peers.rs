@@ -129,7 +129,7 @@ pub struct Peers {
     queues: RefCell<BTreeMap<MemberId, Rc<Queue>>>,
     admission: RefCell<Admission>,
     /// The members that the cluster began with, for members that join.
-    genesis: Vec<Member>,
+    genesis: RefCell<Vec<Member>>,
     inbox: RefCell<Vec<DriverInput>>,
     /// Number of accepted connections of members, and of those whose other end has not identified
     /// itself.
@@ -158,7 +158,7 @@ impl Peers {
             admission: RefCell::new(Admission::new(local.member, local.hello.birth)),
             local: RefCell::new(local),
             queues: RefCell::default(),
-            genesis,
+            genesis: genesis.into(),
             inbox: RefCell::new(Vec::new()),
             accepted: Cell::new(0),
             strangers: Cell::new(0),
@@ -412,7 +412,7 @@ impl Peers {
         loop {
             for message in queue.messages.borrow_mut().drain(..) {
                 match link.send(&message) {
-                    // `TooOld`: the peer does not know how to compare hashes. It is treated like
+                    // `TooOld`: the peer knows no comparison of hashes, or no repair. It is treated like
                     // one that is not connected.
                     Ok(()) | Err(SendError::TooOld) => {}
                     Err(SendError::TooLarge | SendError::NotOpen) => {
@@ -607,6 +607,7 @@ fn weight(message: &Message) -> usize {
     let payload = match message {
         Message::Raft(raft) => raft.entries.iter().map(|entry| entry.data.len() + 64).sum(),
         Message::Transfer(holdfast_core::message::Transfer::Chunk { data, .. }) => data.len(),
+        Message::Repair(_) => holdfast_net::peer::codec::frame_len(message),
         _ => 0,
     };
     payload + 128

@@ -3,3 +3,4 @@
 mod disk_driver;
 mod faults;
 mod member_folder;
+mod repair;

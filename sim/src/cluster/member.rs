@@ -307,7 +307,7 @@ impl Cluster {
 
     pub(crate) fn submit(&mut self, member: usize, token: Token, op: DiskOp, cx: &mut Context) {
         let slot = &mut self.members[member];
-        let writes = !matches!(op, DiskOp::Read { .. });
+        let writes = token.owner != Owner::Check;
         let file = op.file().cloned();
         let takes = slot.disk.begin(token, op);
         if token.owner == Owner::Wal {

@@ -37,6 +37,10 @@ pub struct Counts {
     pub recoveries_cut: u64,
     /// Starts on a copy of a disk that has lost a part of its log.
     pub logs_damaged: u64,
+    /// Damaged places that members have found.
+    pub damage_found: u64,
+    /// Reports that a repair is impossible or takes long.
+    pub damage_unrepaired: u64,
     /// Disk operations that failed because the disk was full.
     pub refused: u64,
     /// Membership changes whose success the operator knows.
@@ -119,6 +123,8 @@ impl Counts {
             (&mut self.crashes_in_snapshot, other.crashes_in_snapshot),
             (&mut self.recoveries_cut, other.recoveries_cut),
             (&mut self.logs_damaged, other.logs_damaged),
+            (&mut self.damage_found, other.damage_found),
+            (&mut self.damage_unrepaired, other.damage_unrepaired),
             (&mut self.refused, other.refused),
             (&mut self.members_changed, other.members_changed),
             (&mut self.members_stopped, other.members_stopped),

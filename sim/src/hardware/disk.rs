@@ -16,8 +16,8 @@
 //!  - *Operations stall for seconds*, because of other users of a device or its garbage collection.
 //!    Operations end in any order.
 //!
-//! It leaves out faults that a cluster cannot survive without repair: false syncs, corrupt data,
-//! EIO.
+//! Only scripted tests damage durable data (`disk/damage.rs`). The disk leaves out false syncs, and
+//! errors of writes and syncs.
 //!
 //! Laws:
 //!  1. Data that a successful sync covers survive every crash. A sync covers its own writes, and
@@ -33,6 +33,9 @@
 //! Worked example: two sectors are written without a sync. After a crash, each of them is old or
 //! new, at random.
 
+#[cfg(test)]
+pub(crate) mod damage;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -46,6 +49,8 @@ use holdfast_storage::engine::files_behind;
 
 /// The bytes that a drive writes as a unit.
 pub const SECTOR: usize = 512;
+
+const EIO: i32 = 5;
 
 /// The duration of operations.
 #[derive(Clone, Debug)]
@@ -119,6 +124,8 @@ struct State {
     /// The number of operations until the power fails.
     fuse: Option<u64>,
     cut: bool,
+    /// The files that a test has damaged.
+    damaged: Vec<FileName>,
 }
 
 struct Pending {
@@ -133,6 +140,8 @@ struct File {
     undo: Vec<Replaced>,
     /// The durable length.
     len_durable: u64,
+    /// The sectors whose reads fail.
+    unreadable: Vec<usize>,
 }
 
 /// The content of some sectors before a write.
@@ -160,6 +169,7 @@ impl SimDisk {
             pending: BTreeMap::new(),
             fuse: None,
             cut: false,
+            damaged: Vec::new(),
         };
         SimDisk { state: Mutex::new(state) }
     }
@@ -240,7 +250,7 @@ impl SimDisk {
             SimDisk::new(rng, state.latency.clone(), state.capacity).overwriting(state.overwrites);
         let copied = |file: &File| {
             let (bytes, len_durable) = (file.bytes.clone(), file.bytes.len() as u64);
-            File { bytes, len_durable, ..File::default() }
+            File { bytes, len_durable, unreadable: file.unreadable.clone(), undo: Vec::new() }
         };
         let mut files = copy.lock();
         files.names = state.names.clone();
@@ -403,6 +413,10 @@ impl State {
             let what = format!("{name} ends at {} before {start}+{}", file.bytes.len(), into.len());
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, what));
         };
+        let sectors = start / SECTOR..(start + into.len()).div_ceil(SECTOR);
+        if file.unreadable.iter().any(|sector| sectors.contains(sector)) {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
         into.copy_from_slice(bytes);
         Ok(())
     }
@@ -507,7 +521,18 @@ impl State {
             let mut bytes = vec![0; len as usize];
             self.read(file, 0, &mut bytes).map(|()| bytes)
         });
-        files?.iter().try_for_each(|(file, len)| self.is_durable(file, Some(*len)))
+        // A file that was damaged later says nothing about the order of the writes.
+        let damaged = self.damaged.clone();
+        let excused = |what: String| match damaged.iter().any(|file| what.contains(file.name())) {
+            true => Ok(()),
+            false => Err(what),
+        };
+        match files {
+            Ok(files) => files
+                .iter()
+                .try_for_each(|(file, len)| self.is_durable(file, Some(*len)).or_else(excused)),
+            Err(what) => excused(what),
+        }
     }
 
     /// Checks that a file would survive a power failure unchanged, with the wanted length.
@@ -615,6 +640,7 @@ impl File {
                 self.len_durable = self.len_durable.max(end as u64);
             }
         }
+        self.unreadable.retain(|bad| !(sector..end / SECTOR).contains(bad));
         self.put(sector, bytes);
     }
 

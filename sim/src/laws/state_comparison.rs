@@ -33,7 +33,7 @@ fn rows(view: &dyn View) -> Vec<(Bytes, Row)> {
 }
 
 /// A digest of the keys at all readable revisions, and of all tables.
-pub(super) fn digest(view: &dyn View) -> Result<u32, String> {
+pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
     let mark = view.mark();
     // One checksum of all bytes is several times faster than many checksums of short pieces.
     let mut bytes = Vec::new();

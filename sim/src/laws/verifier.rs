@@ -102,6 +102,12 @@ impl Verifier {
         step
     }
 
+    /// Ends the checking of some laws.
+    #[cfg(test)]
+    pub(crate) fn leave_out(&mut self, laws: &[&str]) {
+        self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
+    }
+
     /// Replaces the model, for a cluster that begins with a restored state.
     pub(crate) fn set_model(&mut self, model: Model) {
         self.model = model;

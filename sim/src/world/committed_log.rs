@@ -44,6 +44,8 @@ impl World {
                     self.cluster[member].chunks = 0;
                 }
                 Fact::EntriesLost { .. } => self.faults().reminded(member),
+                Fact::Damaged { .. } => self.cx.counts.damage_found += 1,
+                Fact::Unrepaired { .. } => self.cx.counts.damage_unrepaired += 1,
                 Fact::LeaseExpired { .. } => self.cx.counts.leases_expired += 1,
                 Fact::CheckpointSaved { .. } => self.cx.counts.checkpoints += 1,
                 Fact::Reclaimed { bytes } => self.cx.counts.reclaims += u64::from(*bytes > 0),

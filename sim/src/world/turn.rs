@@ -90,7 +90,10 @@ impl World {
         });
         edges.show_files(member, driver, cx);
         let has_work = edges.first.is_woken() || edges.has_offered();
-        let archive_deadline = archive.as_ref().map_or(Instant::NEVER, Archive::deadline);
+        let archive_deadline = archive
+            .as_ref()
+            .filter(|_| !driver.node().lacks_state())
+            .map_or(Instant::NEVER, Archive::deadline);
         let deadline = driver.deadline().min(edges.first.deadline()).min(archive_deadline);
         let of_driver = cluster[member].clock.when(if has_work { now } else { deadline });
         let edges_due = edges.next_due(cx.now());

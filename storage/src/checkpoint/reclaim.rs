@@ -29,7 +29,6 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 
 use holdfast_core::id::RevSub;
-use holdfast_core::machine::compaction_cursor;
 use holdfast_core::store::{Fault, View};
 
 use crate::row::{self, KEYS, TreeKey};
@@ -151,10 +150,10 @@ impl ReclaimSearch {
             ..Usage::default()
         };
         let usages = state.values().sealed.iter().map(usage).collect();
-        let compacted = RevSub { main: state.mark().compacted, sub: 0 };
-        let bound = compaction_cursor(state).min(compacted);
+        let (bound, mut values) = (state.floor(), state.values().clone());
+        values.source.floor = bound;
         ReclaimSearch {
-            values: state.values().clone(),
+            values,
             root: state.root().clone(),
             bound,
             behind: state.mark().compacted.after(),

@@ -150,7 +150,14 @@ impl FileDisk {
             return Ok(handle.clone());
         }
         let path = self.path(file);
-        let buffered = open_file(&path, OFlags::RDWR)?;
+        let buffered = match open_file(&path, OFlags::RDWR) {
+            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
+                // The descriptors of value files are only a cache.
+                held(&self.open).retain(|name, _| !name.name().ends_with(".values"));
+                open_file(&path, OFlags::RDWR)?
+            }
+            opened => opened?,
+        };
         if file.folder() == "wal" {
             // Reads through the cache must not return pages of an earlier, failed flush.
             let _ = rustix::fs::fadvise(&buffered, 0, None, Advice::DontNeed);
@@ -365,20 +372,7 @@ impl FileDisk {
     }
 
     fn read_at(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        let handle = self.handle(file)?;
-        let mut done = 0;
-        while done < into.len() {
-            let at = offset + done as u64;
-            let rest = &mut into[done..];
-            let count =
-                rustix::io::retry_on_intr(|| rustix::io::pread(&handle.buffered, &mut *rest, at))?;
-            if count == 0 {
-                let cause = format!("{file} ends at {at}, wanted {} bytes more", rest.len());
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, cause));
-            }
-            done += count;
-        }
-        Ok(())
+        read_fully(&self.handle(file)?.buffered, file, offset, into)
     }
 }
 
@@ -403,6 +397,24 @@ impl Disk for FileDisk {
 
     fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
         self.read_at(file, offset, into)
+    }
+
+    fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        let fd = match open_file(&self.path(file), OFlags::RDONLY | OFlags::DIRECT) {
+            // The file system has no direct reads, or no descriptor is left.
+            Err(error) if !super::shows_damage(&error) => return self.read_at(file, offset, into),
+            fd => fd?,
+        };
+        let skipped = offset as usize % BLOCK;
+        let mut blocks =
+            Buffer::from_slice(&vec![0; (skipped + into.len()).next_multiple_of(BLOCK)]);
+        match read_fully(&fd, file, offset - skipped as u64, &mut blocks) {
+            // The device has larger sectors, or the file does not end with a whole block.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.read_at(file, offset, into)
+            }
+            read => read.map(|()| into.copy_from_slice(&blocks[skipped..][..into.len()])),
+        }
     }
 
     fn expect_read(&self, file: &FileName, offset: u64, len: usize) {
@@ -583,6 +595,21 @@ pub(super) fn check_aligned(file: &FileName, parts: &[(u64, Buffer)]) {
         let aligned = offset % BLOCK as u64 == 0 && bytes.len() % BLOCK == 0;
         assert!(aligned, "{file}: a part of {} bytes at {offset} is not aligned", bytes.len());
     }
+}
+
+fn read_fully(fd: &OwnedFd, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+    let mut done = 0;
+    while done < into.len() {
+        let at = offset + done as u64;
+        let rest = &mut into[done..];
+        let count = rustix::io::retry_on_intr(|| rustix::io::pread(fd, &mut *rest, at))?;
+        if count == 0 {
+            let cause = format!("{file} ends at {at}, wanted {} bytes more", rest.len());
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, cause));
+        }
+        done += count;
+    }
+    Ok(())
 }
 
 fn pwrite(fd: &OwnedFd, bytes: &[u8], offset: u64) -> io::Result<usize> {

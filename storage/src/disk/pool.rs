@@ -56,7 +56,7 @@ impl DiskQueue for Pool {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.log.submit(token, op),
-            (Owner::Fetch | Owner::Cache, _) => self.reads.submit(token, op),
+            (Owner::Fetch | Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
             _ => self.rest.submit(token, op),
         }
     }

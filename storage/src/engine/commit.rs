@@ -15,7 +15,7 @@ use holdfast_core::store::{Fault, View};
 use super::{Durable, Engine, EngineEvent};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, Formats};
-use crate::disk::{DiskOp, Done, FileName, Token, is_full};
+use crate::disk::{DiskOp, Done, FileName, Job, Token, is_full};
 use crate::operation_queue::Purpose;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes;
@@ -29,7 +29,7 @@ impl Engine {
     /// fault.
     pub fn takes_checkpoint(&self) -> bool {
         let busy = self.writing.is_some() || self.committing.is_some() || self.installing.is_some();
-        !busy && self.is_confirmed && self.fault.get().is_none()
+        !busy && self.is_confirmed && !self.lacks_state() && self.fault.get().is_none()
     }
 
     /// Begins a checkpoint of the last published state, which `meta` must describe. Returns false
@@ -46,13 +46,15 @@ impl Engine {
         let applied = self.published.mark().applied;
         assert_eq!(meta.at, applied, "a checkpoint is of the published state");
         let ids = [(); 4].map(|()| self.files.fresh_id());
+        let damaged = self.repairs.file_to_rewrite(&self.published);
         self.writing = Some(Writing::new(CheckpointInput {
             meta,
             cluster: self.identity.cluster,
             state: self.published.clone(),
             ids,
             earlier: self.earlier_index(ids[3]),
-            reclaim: self.unless_skipped(reclaim),
+            reclaim: if damaged.is_some() { reclaim } else { self.unless_skipped(reclaim) },
+            damaged,
             rewrite_bytes: self.rewrite_bytes,
             formats: self.formats,
             sizes: self.sizes,
@@ -81,7 +83,9 @@ impl Engine {
         let fits = bytes <= self.changes_bytes_max() && index.changes.len() < changes::FILES_MAX;
         // A tree that has become much smaller gives its disk space back.
         let has_shrunk = index.pages.len > 2 * self.state.index_bytes();
-        (fits && !has_shrunk && self.formats == Formats::Newest).then(|| (index.clone(), changes))
+        let is_damaged = index.files().any(|file| self.repairs.is_damaged(&file.name));
+        (fits && !has_shrunk && !is_damaged && self.formats == Formats::Newest)
+            .then(|| (index.clone(), changes))
     }
 
     /// The most bytes that the change files of the present key tree may have together.
@@ -147,9 +151,21 @@ impl Engine {
             log_restart: self.durable.superblock.log_restart,
             birth: self.durable.superblock.birth,
         };
-        let order = superblock.write(Superblock::file(), self.durable.pair.other());
+        let order = self.write_superblock(superblock.clone());
         self.committing = Some((superblock, written));
         self.operations.push(Purpose::Commit, order);
+    }
+
+    /// The operation that makes a superblock the durable one.
+    pub(super) fn write_superblock(&mut self, superblock: Superblock) -> DiskOp {
+        let (disk, pair) = (self.disk.clone(), self.durable.pair.other());
+        self.replaces_superblock = self.repairs.is_damaged(&Superblock::file());
+        match self.replaces_superblock {
+            true => DiskOp::Compute(Job::new(move || {
+                DiskOp::Finished(superblock.replace_file(&*disk, pair))
+            })),
+            false => superblock.write(Superblock::file(), pair),
+        }
     }
 
     /// Handles the result of writing a checkpoint's superblock.
@@ -165,6 +181,7 @@ impl Engine {
     fn adopt(&mut self, superblock: Superblock, written: Written) {
         self.state.seal(written.value_files.clone(), written.run);
         let mut values = self.published.values().clone();
+        (self.state.values.source.floor, values.source.floor) = (written.floor, written.floor);
         drop(values.seal(written.value_files, written.run));
         let (mark, root) = (self.published.mark(), self.published.root().clone());
         self.published = Snapshot::new(mark, root, values);
@@ -179,6 +196,7 @@ impl Engine {
         );
         let old = std::mem::replace(&mut self.durable, durable);
         self.retire(old.files());
+        self.repairs.saved(|file| self.replaces_superblock && *file == Superblock::file());
         self.events.push(EngineEvent::Checkpointed { at });
     }
 

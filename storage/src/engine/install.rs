@@ -10,6 +10,7 @@
 //! removed when their readers end.
 
 use std::io;
+use std::sync::Arc;
 
 use holdfast_core::id::{MemberId, Position, RevSub, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
@@ -17,7 +18,8 @@ use holdfast_core::store::{Fault, View};
 
 use super::state::State;
 use super::{Durable, Engine, EngineEvent};
-use crate::disk::{DiskOp, Done, Token};
+use crate::data_files::DataFile;
+use crate::disk::{DiskOp, Done, FileName, Owner, Token};
 use crate::operation_queue::Purpose;
 use crate::state_files::changes::Journal;
 use crate::state_files::superblock::Superblock;
@@ -29,7 +31,7 @@ const STALE_CHUNKS: usize = 16;
 
 impl Engine {
     /// Offers the durable checkpoint to another member, and keeps its files until the transfer
-    /// ends. Returns false if the durable checkpoint is not the one at `meta.at`. An earlier
+    /// ends. Returns false if the durable checkpoint is not the one at `meta.at`, or is damaged. An earlier
     /// transfer to the same member is replaced.
     pub fn ship(
         &mut self,
@@ -38,10 +40,10 @@ impl Engine {
         term: Term,
         out: &mut Vec<(MemberId, Transfer)>,
     ) -> bool {
-        if self.durable.superblock.meta.at != meta.at {
+        if self.durable.superblock.meta.at != meta.at || self.is_checkpoint_damaged() {
             return false;
         }
-        let files = self.durable.files();
+        let files = (self.durable.state_files(), self.state.values.source.clone());
         self.outbox.push((to, self.sender.offer(to, meta, term, files)));
         self.outgoing(out);
         true
@@ -60,7 +62,7 @@ impl Engine {
                 let read =
                     self.sender.have(from, number, FilePosition { file, offset }, &mut self.events);
                 if let Some((number, op)) = read {
-                    let token = self.operations.token();
+                    let token = Token { owner: Owner::Check, ..self.operations.token() };
                     self.sender.reading(number, token.number);
                     ops.push((token, op));
                 }
@@ -87,6 +89,7 @@ impl Engine {
     ) -> Vec<EngineEvent> {
         self.state.free_stale(STALE_CHUNKS);
         self.try_again();
+        self.repairs.tend();
         if self.warming.is_due(&self.published, self.sizes) {
             self.warm(RevSub::default(), ops);
         }
@@ -101,6 +104,17 @@ impl Engine {
     /// One superblock commits both the new state and the restart of the log at `meta.at`. The
     /// engine must not absorb a batch before [`EngineEvent::Installed`].
     pub fn install(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
+        self.keeps_log = false;
+        self.begin_install(meta, ops);
+    }
+
+    /// Like [`Engine::install`], for a snapshot whose last entry is durable in the log. The log goes on.
+    pub fn replace_state(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
+        self.keeps_log = true;
+        self.begin_install(meta, ops);
+    }
+
+    fn begin_install(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
         match self.receiver.take_staged(meta.at) {
             Some(staged) => {
                 let cause = "a snapshot from the leader takes its place";
@@ -140,7 +154,13 @@ impl Engine {
     }
 
     fn receiving(&mut self) -> (&mut crate::transfer::Receiver, Context<'_>) {
+        let cut = self.durable.value_files.iter().filter(|file| file.has_lost_its_end());
+        let is_damaged = |file: &&Arc<DataFile>| self.repairs.is_damaged(&file.name);
+        let others =
+            self.durable.index_files.iter().chain([&self.durable.manifest]).filter(is_damaged);
+        let unknown = self.retained_files.iter().filter(|_| self.remains.is_some());
         let context = Context {
+            damaged: cut.map(|file| &file.file).chain(others).chain(unknown).cloned().collect(),
             disk: &self.disk,
             cluster: self.identity.cluster,
             applied: self.state.mark().applied,
@@ -160,8 +180,7 @@ impl Engine {
         let busy = self.committing.is_some() || !self.is_confirmed;
         let Some(staged) = self.installing.as_ref().filter(|_| !busy) else { return };
         self.sequence += 1;
-        let order =
-            self.install_superblock(staged).write(Superblock::file(), self.durable.pair.other());
+        let order = self.write_superblock(self.install_superblock(staged));
         self.operations.push(Purpose::Install, order);
     }
 
@@ -173,7 +192,7 @@ impl Engine {
             meta: staged.meta.clone(),
             manifest: staged.manifest_ref,
             root: staged.manifest.index.root,
-            log_restart: staged.meta.at,
+            log_restart: if self.keeps_log { self.log_restart() } else { staged.meta.at },
             birth: self.durable.superblock.birth,
         }
     }
@@ -201,6 +220,10 @@ impl Engine {
             self.files.take(&file);
         }
         self.retire(old.files());
+        self.remains = None;
+        // A damaged file that the snapshot has, too, was received anew.
+        self.repairs
+            .saved(|file: &FileName| self.replaces_superblock || *file != Superblock::file());
         self.events.push(EngineEvent::Installed { meta, mark: manifest.mark });
     }
 }

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_core::id::Position;
+use holdfast_core::id::{Position, RevSub};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Batch, Fault};
 use holdfast_core::support::rng::Rng;
@@ -23,6 +23,7 @@ use crate::data_files::{DataFile, FOLDER, Files, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
 use crate::engine::warm::Warming;
 use crate::operation_queue::{OperationQueue, Purpose};
+use crate::repair::Repairs;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Journal;
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
@@ -30,9 +31,16 @@ use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::{MEMBERS_MAX, Pair, Superblock};
 use crate::transfer::{Receiver, Sender};
 use crate::values::Values;
+use crate::values::gaps::Findings;
 use crate::values::sealed::{Sealed, Source};
 
 pub(super) const CREATING: &str = "cannot create the data of this member";
+
+/// A state that was read from its files.
+pub(super) struct Loaded {
+    pub(super) manifest: Manifest,
+    pub(super) state: State,
+}
 
 impl Engine {
     /// Whether the disk has a state.
@@ -91,15 +99,25 @@ impl Engine {
         let manifest = read_manifest(&*disk, &superblock)?;
         let value_files = open_value_files(&*disk, &manifest)?;
         let tree = load_tree(&*disk, &manifest.index, options.sizes.piece_bytes)?;
+        let values = Values::sealed(source(&disk, &options), value_files);
+        let state = State::new(tree, values, manifest.mark);
+        Engine::with_state(options, (superblock, pair), Loaded { manifest, state })
+    }
+
+    /// Puts a loaded state to use.
+    pub(super) fn with_state(
+        options: EngineOptions,
+        (superblock, pair): (Superblock, Pair),
+        Loaded { manifest, state }: Loaded,
+    ) -> Result<Engine, Fault> {
+        let (disk, identity) = (state.values.source.disk.clone(), superblock.identity);
         let refused = confirm(&*disk, &superblock, pair)?;
         let before = refused.as_ref().map_or_else(Vec::new, |_| files_of(&*disk, pair.other()));
-        let values = Values::sealed(source(&disk, &options), value_files);
-        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &[]);
+        let durable = Durable::new(superblock, pair, &manifest, state.values.sealed.clone(), &[]);
         let keep = [durable.files(), before.clone()].concat();
         remove_leftovers(&*disk, &keep.iter().map(|file| file.name.clone()).collect())?;
         let rng = name_rng(&options, identity, durable.superblock.sequence);
         let files = Files::new(rng, keep.iter().filter_map(|file| file.id()).collect());
-        let state = State::new(tree, values, manifest.mark);
         let engine = Engine::assemble(disk, options, state, files, durable);
         Ok(Engine {
             retained_files: before,
@@ -109,7 +127,7 @@ impl Engine {
         })
     }
 
-    fn assemble(
+    pub(super) fn assemble(
         disk: Arc<dyn Disk>,
         options: EngineOptions,
         mut state: State,
@@ -140,6 +158,10 @@ impl Engine {
             is_trying_again: false,
             files,
             operations: OperationQueue::default(),
+            repairs: Repairs::new(numbers.fork(1)),
+            remains: None,
+            keeps_log: false,
+            replaces_superblock: false,
             sender: Sender::new(options.chunk_bytes, numbers),
             receiver: Receiver::default(),
             warming: Warming::default(),
@@ -155,7 +177,7 @@ pub(super) fn check_sizes(options: &EngineOptions) -> Result<(), Fault> {
     valid.map_err(|cause| Fault::new("cannot open the data of this member", "its options", cause))
 }
 
-fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> Result<(), Fault> {
+pub(super) fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> Result<(), Fault> {
     if found == wanted {
         return Ok(());
     }
@@ -168,7 +190,7 @@ fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> Result<(), F
     Err(Fault::new(what, Superblock::file().to_string(), cause))
 }
 
-fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, Fault> {
+pub(super) fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, Fault> {
     let reference = superblock.manifest;
     let file = Kind::Manifest.file(reference.id);
     let damaged = |cause: String| Fault::new(OPENING, file.to_string(), cause);
@@ -230,7 +252,8 @@ pub(super) fn first_superblock(
 /// Removes all data files except the superblock and the files in `keep`.
 pub(super) fn remove_leftovers(disk: &dyn Disk, keep: &BTreeSet<FileName>) -> Result<(), Fault> {
     for (file, _) in list(disk, OPENING)? {
-        let ours = Kind::parse(file.name()).is_some() || file == Superblock::file_unfinished();
+        let name = file.name().strip_suffix(".new").unwrap_or(file.name());
+        let ours = Kind::parse(name).is_some() || file == Superblock::file_unfinished();
         if ours && !keep.contains(&file) {
             perform(disk, DiskOp::Remove { file }, OPENING)?;
         }
@@ -238,7 +261,7 @@ pub(super) fn remove_leftovers(disk: &dyn Disk, keep: &BTreeSet<FileName>) -> Re
     Ok(())
 }
 
-fn list(disk: &dyn Disk, what: &str) -> Result<Vec<(FileName, u64)>, Fault> {
+pub(super) fn list(disk: &dyn Disk, what: &str) -> Result<Vec<(FileName, u64)>, Fault> {
     disk.list(FOLDER).map_err(|error| Fault::new(what, FOLDER, error))
 }
 
@@ -250,7 +273,8 @@ pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<(), Fau
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
     let (cache, history) = (options.cache.clone(), options.cache.new_history());
-    Source { disk: disk.clone(), cache, history, piece_bytes: options.sizes.piece_bytes }
+    let (piece_bytes, findings) = (options.sizes.piece_bytes, Arc::new(Findings::new()));
+    Source { disk: disk.clone(), cache, history, piece_bytes, findings, floor: RevSub::new(-1, 0) }
 }
 
 /// The random generator for file names, transfer numbers and the birth. It depends on the seed, the

@@ -15,7 +15,7 @@ use holdfast_core::store::{
 };
 
 use crate::row::{self, KEYS, TreeKey};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Snapshot, floor_of};
 use crate::state_files::changes::Journal;
 use crate::tree::Tree;
 use crate::values::Values;
@@ -49,7 +49,10 @@ impl State {
         let (scratch, stale) = (Vec::new(), VecDeque::new());
         let sealed_bytes = values.sealed_bytes();
         let journal = Journal::default();
-        State { tree, journal, values, mark, sealed_bytes, scratch, stale, arrived: (0, 0) }
+        let mut state =
+            State { tree, journal, values, mark, sealed_bytes, scratch, stale, arrived: (0, 0) };
+        state.values.source.floor = floor_of(&state);
+        state
     }
 
     /// Publishes the current state for readers.

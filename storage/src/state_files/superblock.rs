@@ -121,6 +121,33 @@ impl Superblock {
         DiskOp::Write { file, parts, sync: true }
     }
 
+    /// Makes a new file with this superblock alone, in place of a damaged one.
+    pub(crate) fn replace_file(&self, disk: &dyn Disk, pair: Pair) -> io::Result<()> {
+        let file = Superblock::file_unfinished();
+        disk.perform(DiskOp::Remove { file: file.clone() })?;
+        disk.perform(DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES })?;
+        // The caller repeats all steps, so it must not get a single write back to repeat.
+        disk.perform(self.write(file.clone(), pair))
+            .map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+        disk.perform(DiskOp::Rename { from: file, to: Superblock::file() }).map(drop)
+    }
+
+    /// Checks that both copies of a pair on the medium are this superblock.
+    pub(crate) fn check(&self, disk: &dyn Disk, pair: Pair) -> Result<(), Fault> {
+        let (file, mut bytes) = (Superblock::file(), vec![0; BLOCK]);
+        pair.offsets().into_iter().try_for_each(|offset| {
+            let read = match disk.read_medium(&file, offset, &mut bytes) {
+                Err(error) if !crate::disk::shows_damage(&error) => return Ok(()),
+                read => read.map_err(|error| error.to_string()),
+            };
+            let is_same =
+                read.and_then(|()| Superblock::decode(&bytes)).map(|found| found == *self);
+            let cause = is_same
+                .and_then(|is_same| is_same.then_some(()).ok_or("it is another superblock".into()));
+            cause.map_err(|cause| Fault::damage(format!("{file} at offset {offset}"), cause))
+        })
+    }
+
     /// Reads all copies, and returns the valid one with the highest sequence.
     pub(crate) fn read(disk: &dyn Disk) -> Result<(Superblock, Pair), Fault> {
         let file = Superblock::file();

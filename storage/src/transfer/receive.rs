@@ -39,12 +39,18 @@ pub(crate) struct Receiver {
     created: BTreeMap<FileName, Partial>,
     serial: u64,
     busy: Option<(u64, Order)>,
+    /// The periods since the last message of a sender.
+    quiet: u32,
 }
+
+/// The periods without a message after which a sender counts as gone.
+const QUIET_PERIODS: u32 = 4;
 
 /// The running disk operation.
 enum Order {
     Create(FileName),
     Write(FileName, u64),
+    Replace(FileName),
     Verify,
     /// The result does not matter any more.
     Forgotten,
@@ -53,6 +59,11 @@ enum Order {
 struct Partial {
     len: u64,
     written: u64,
+    /// The file that gets the bytes. If a damaged file has the final name, this is another one,
+    /// because the damaged file may have the only good copy of a block.
+    target: FileName,
+    /// The file has its final name.
+    is_in_place: bool,
 }
 
 struct Incoming {
@@ -76,6 +87,7 @@ enum Phase {
 impl Receiver {
     /// Handles an offer of a snapshot, or a chunk of one.
     pub(crate) fn message(&mut self, from: MemberId, message: Transfer, context: &mut Context<'_>) {
+        self.quiet = 0;
         match message {
             Transfer::Offer { number, meta, term, files } => {
                 match check_offer(&meta, files) {
@@ -99,6 +111,12 @@ impl Receiver {
         }
     }
 
+    /// Whether a snapshot is complete, or its sender was heard lately.
+    pub(crate) fn is_active(&self) -> bool {
+        let is_heard = self.quiet < QUIET_PERIODS || self.busy.is_some();
+        self.incoming.as_ref().is_some_and(|one| is_heard || !matches!(one.phase, Phase::Receiving))
+    }
+
     /// Handles a `Stop` of the sender. The files that have arrived stay for the next attempt.
     pub(crate) fn stopped(&mut self, from: MemberId, number: u64) {
         let receiving = |incoming: &mut Incoming| {
@@ -112,6 +130,7 @@ impl Receiver {
     /// Gives up a snapshot that this member's log has overtaken. Its sender may never end the
     /// transfer.
     pub(crate) fn tend(&mut self, applied: Position, operations: &mut OperationQueue) {
+        self.quiet = self.quiet.saturating_add(1);
         let overtaken = |incoming: &mut Incoming| {
             incoming.meta.at.index <= applied.index && matches!(incoming.phase, Phase::Receiving)
         };
@@ -139,6 +158,9 @@ impl Receiver {
             }
             (Order::Forgotten, _) | (Order::Create(_) | Order::Verify, Ok(_)) => {}
             (_, Err(_)) => self.fail(context),
+            (Order::Replace(file), Ok(_)) => {
+                self.created.entry(file).and_modify(|partial| partial.is_in_place = true);
+            }
             (Order::Write(file, len), Ok(_)) => {
                 if let Some(partial) = self.created.get_mut(&file) {
                     partial.written += len;
@@ -242,7 +264,7 @@ impl Receiver {
             return self.fail(context);
         }
         let op = DiskOp::Write {
-            file: wanted.name.clone(),
+            file: partial.target.clone(),
             parts: vec![(offset, Buffer::from_slice(data))],
             sync: len == left,
         };
@@ -300,12 +322,18 @@ impl Receiver {
     /// Handles the next file. Returns whether the receiver must now wait for a chunk.
     fn want(&mut self, file: &DataFile, context: &mut Context<'_>) -> bool {
         let Some(incoming) = self.incoming.as_mut() else { return true };
-        if let Some(held) = context.known_file(file) {
+        if let Some(held) =
+            context.known_file(file).filter(|_| !self.created.contains_key(&file.name))
+        {
             incoming.held.push(held);
             incoming.next += 1;
             return false;
         }
         match self.created.get(&file.name) {
+            Some(partial) if partial.written == file.len && !partial.is_in_place => {
+                let op = DiskOp::Rename { from: partial.target.clone(), to: file.name.clone() };
+                self.order(Order::Replace(file.name.clone()), op, context);
+            }
             Some(partial) if partial.written == file.len => incoming.next += 1,
             Some(partial) => {
                 let (number, offset) = (incoming.number, partial.written);
@@ -314,9 +342,22 @@ impl Receiver {
                 return true;
             }
             None => {
-                let op = DiskOp::Create { file: file.name.clone(), len: 0 };
+                let mut target = file.name.clone();
+                if let Some(damaged) = context.damaged_file(file).cloned() {
+                    target = FileName::new(target.folder(), &format!("{}.new", target.name()));
+                    context
+                        .operations
+                        .push(Purpose::Remove, DiskOp::Remove { file: target.clone() });
+                    // While it is held, no checkpoint removes the file of this name.
+                    incoming.held.push(damaged);
+                }
+                let op = DiskOp::Create { file: target.clone(), len: 0 };
+                let is_in_place = target == file.name;
                 let order = Order::Create(file.name.clone());
-                self.created.insert(file.name.clone(), Partial { len: file.len, written: 0 });
+                self.created.insert(
+                    file.name.clone(),
+                    Partial { len: file.len, written: 0, target, is_in_place },
+                );
                 self.order(order, op, context);
             }
         }
@@ -356,8 +397,10 @@ impl Receiver {
     }
 
     fn remove(&mut self, file: &FileName, operations: &mut OperationQueue) {
-        self.created.remove(file);
-        operations.push(Purpose::Remove, DiskOp::Remove { file: file.clone() });
+        // A file that has replaced a damaged one belongs to the engine.
+        let target =
+            self.created.remove(file).map_or_else(|| file.clone(), |partial| partial.target);
+        operations.push(Purpose::Remove, DiskOp::Remove { file: target });
         if let Some((_, order)) = self.busy.as_mut()
             && order.is_for(file)
         {
@@ -375,7 +418,7 @@ impl Receiver {
 impl Order {
     fn is_for(&self, file: &FileName) -> bool {
         match self {
-            Order::Create(name) | Order::Write(name, _) => name == file,
+            Order::Create(name) | Order::Write(name, _) | Order::Replace(name) => name == file,
             Order::Verify | Order::Forgotten => false,
         }
     }

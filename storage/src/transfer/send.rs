@@ -6,8 +6,7 @@
 //! remaining half MiB.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use holdfast_core::id::{MemberId, Term};
@@ -15,9 +14,10 @@ use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::support::rng::Rng;
 
 use super::PIECE_BYTES_MAX;
-use crate::data_files::DataFile;
-use crate::disk::{BLOCK, DiskOp, Done};
+use crate::disk::{BLOCK, DiskOp, Job};
 use crate::event::EngineEvent;
+use crate::state_files::checked::{CheckedReader, Origin, StateFile};
+use crate::values::sealed::Source;
 
 /// A transfer ends when a message was repeated this often without an answer.
 const TRIES_MAX: u32 = 20;
@@ -32,22 +32,36 @@ pub(crate) struct FilePosition {
 }
 
 /// All transfers to other members, by number.
-#[derive(Debug)]
 pub(crate) struct Sender {
     chunk_bytes: usize,
     numbers: Rng,
     shipments: BTreeMap<u64, Shipment>,
 }
 
-#[derive(Debug)]
 struct Shipment {
     to: MemberId,
-    files: Vec<Arc<DataFile>>,
+    files: Vec<StateFile>,
+    source: Source,
+    reader: Arc<Mutex<ChunkReader>>,
     last: Transfer,
     /// The start of the last chunk; `None` if only the offer was sent.
     sent: Option<FilePosition>,
     reading: Option<u64>,
     quiet: Quiet,
+}
+
+/// The part that the disk's thread uses, too. Only one operation runs at a time, so nobody waits for
+/// the lock.
+#[derive(Default)]
+struct ChunkReader {
+    /// The reader of the file with this index in the offer.
+    file: Option<(u32, CheckedReader)>,
+    /// The chunk that was read last, unless it is damaged.
+    chunk: Option<Bytes>,
+}
+
+fn lock(reader: &Mutex<ChunkReader>) -> MutexGuard<'_, ChunkReader> {
+    reader.lock().expect("reading a chunk does not panic")
 }
 
 /// The periods since the last answer, and the repetitions since then.
@@ -72,15 +86,21 @@ impl Sender {
         to: MemberId,
         meta: &SnapshotMeta,
         term: Term,
-        files: Vec<Arc<DataFile>>,
+        (files, source): (Vec<StateFile>, Source),
     ) -> Transfer {
         self.shipments.retain(|_, shipment| shipment.to != to);
         let number = self.numbers.next();
-        let names = files.iter().map(|file| (file.name.name().to_string(), file.len)).collect();
+        let names = files
+            .iter()
+            .map(StateFile::file)
+            .map(|file| (file.name.name().to_string(), file.len))
+            .collect();
         let offer = Transfer::Offer { number, meta: meta.clone(), term, files: names };
-        let (last, quiet) = (offer.clone(), Quiet::default());
-        self.shipments
-            .insert(number, Shipment { to, files, last, sent: None, reading: None, quiet });
+        let (last, quiet, reader) = (offer.clone(), Quiet::default(), Arc::default());
+        self.shipments.insert(
+            number,
+            Shipment { to, files, source, reader, last, sent: None, reading: None, quiet },
+        );
         offer
     }
 
@@ -106,12 +126,21 @@ impl Sender {
             events.push(EngineEvent::Shipped { to: from, complete: true });
             return None;
         };
-        if offset >= file.len || offset % BLOCK as u64 != 0 {
+        let (file, len) = (file.clone(), file.file().len);
+        if offset >= len || offset % BLOCK as u64 != 0 {
             return None;
         }
         shipment.sent = Some(position);
-        let len = (file.len - offset).min(self.chunk_bytes as u64) as usize;
-        Some((number, DiskOp::Read { file: file.name.clone(), offset, len }))
+        let part = offset..len.min(offset + self.chunk_bytes as u64);
+        let (reader, source) = (shipment.reader.clone(), shipment.source.clone());
+        let job = Job::new(move || {
+            let ChunkReader { file: open, chunk } = &mut *lock(&reader);
+            open.take_if(|(index, _)| *index != position.file);
+            let begin = || (position.file, CheckedReader::new(file, source, Origin::Cache));
+            *chunk = open.get_or_insert_with(begin).1.read(part).ok();
+            DiskOp::Finished(Ok(()))
+        });
+        Some((number, DiskOp::Compute(job)))
     }
 
     /// Records that the disk operation `order` reads the chunk that [`Sender::have`] returned.
@@ -121,11 +150,11 @@ impl Sender {
         }
     }
 
-    /// Handles a completed disk operation. If it has read a chunk, the chunk is sent.
+    /// Handles a completed disk operation. If it has read a chunk, the chunk is sent. A damaged chunk
+    /// ends the transfer.
     pub(crate) fn read(
         &mut self,
         order: u64,
-        result: io::Result<Done>,
         out: &mut Vec<(MemberId, Transfer)>,
         events: &mut Vec<EngineEvent>,
     ) {
@@ -133,14 +162,14 @@ impl Sender {
         let Some((&number, shipment)) = ours else { return };
         shipment.reading = None;
         let Some(FilePosition { file, offset }) = shipment.sent else { return };
-        match result {
-            Ok(done) => {
-                let data = Bytes::from(done.data);
+        let chunk = lock(&shipment.reader).chunk.take();
+        match chunk {
+            Some(data) => {
                 shipment.last = Transfer::Chunk { number, file, offset, data };
                 shipment.quiet = Quiet::default();
                 out.push((shipment.to, shipment.last.clone()));
             }
-            Err(_) => {
+            None => {
                 out.push((shipment.to, Transfer::Stop { number }));
                 self.end(number, events);
             }

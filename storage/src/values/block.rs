@@ -136,37 +136,39 @@ struct Inner {
 impl Block {
     /// Accepts `bytes` if they are the block at `address`. Otherwise returns what is wrong.
     pub(crate) fn verify(bytes: Bytes, address: BlockAddress) -> Result<Block, &'static str> {
-        let mut header = Reader::new(&bytes);
-        let crc = header.u32().ok_or("the block is shorter than its header")?;
-        if crc != crc32fast::hash(header.rest()) {
+        let bytes = match Block::check(&bytes, address)? {
+            0 => bytes,
+            expanded => {
+                let mut whole = bytes[..BLOCK_HEADER].to_vec();
+                compress::expand(&bytes[BLOCK_HEADER..], expanded, &mut whole)?;
+                whole.into()
+            }
+        };
+        let (starts, last) = starts(&bytes).ok_or("a record of the block cannot be decoded")?;
+        let first = address.first;
+        Ok(Block(Arc::new(Inner { bytes, starts, first, last: last.unwrap_or(first) })))
+    }
+
+    /// Verifies the checksum and the address of a block. Returns the bytes of its records before
+    /// their compression, or 0 if they are not compressed.
+    pub(crate) fn check(bytes: &[u8], address: BlockAddress) -> Result<usize, &'static str> {
+        let (crc, rest) =
+            bytes.split_first_chunk().ok_or("the block is shorter than its header")?;
+        if u32::from_le_bytes(*crc) != crc32fast::hash(rest) {
             return Err("the block's checksum does not match");
         }
-        let mut read = || {
-            let len = header.u32()? as usize;
-            let file_id = header.u64()?;
-            let number = header.u32()?;
-            let _count = header.u32()?;
-            let first = RevSub::new(header.i64()?, header.u32()?);
-            Some((len, BlockAddress { file_id, number, first }, header.u32()? as usize))
-        };
-        match read() {
-            Some((len, found, expanded)) if len == bytes.len() && found == address => {
-                let bytes = match expanded {
-                    0 => bytes,
-                    _ => {
-                        let mut whole = bytes[..BLOCK_HEADER].to_vec();
-                        compress::expand(&bytes[BLOCK_HEADER..], expanded, &mut whole)?;
-                        whole.into()
-                    }
-                };
-                let (starts, last) =
-                    starts(&bytes).ok_or("a record of the block cannot be decoded")?;
-                let first = address.first;
-                Ok(Block(Arc::new(Inner { bytes, starts, first, last: last.unwrap_or(first) })))
+        match read_header(bytes) {
+            Some((len, found, expanded)) if len as usize == bytes.len() && found == address => {
+                Ok(expanded)
             }
             Some(_) => Err("the block belongs to another place"),
             None => Err("the block is shorter than its header"),
         }
+    }
+
+    /// The length and the first revision in a header that is not verified yet.
+    pub(crate) fn announced(header: &[u8]) -> Option<(u32, RevSub)> {
+        read_header(header).map(|(len, address, _)| (len, address.first))
     }
 
     /// The header and the expanded records.
@@ -324,6 +326,15 @@ impl RawRecord<'_> {
             false => Err("a record's checksum does not match"),
         }
     }
+}
+
+/// The length, the address and the expanded size in the header of a block.
+fn read_header(block: &[u8]) -> Option<(u32, BlockAddress, usize)> {
+    let mut header = Reader::new(block.get(4..)?);
+    let (len, file_id, number, _count) =
+        (header.u32()?, header.u64()?, header.u32()?, header.u32()?);
+    let first = RevSub::new(header.i64()?, header.u32()?);
+    Some((len, BlockAddress { file_id, number, first }, header.u32()? as usize))
 }
 
 /// The offset of each record of a block, and the revision of the last one.

@@ -193,7 +193,8 @@ impl Footer {
         (low + between.partition_point(|block| block.first <= at)).checked_sub(1)
     }
 
-    fn end_of_blocks(&self) -> u64 {
+    /// The offset of the index.
+    pub(crate) fn end_of_blocks(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.offset + u64::from(block.len))
     }
 }

@@ -1,13 +1,14 @@
 //! Reads a sealed value file: a complete file that never changes.
 //!
 //! Opening reads and verifies the footer. Each block is verified every time it is read from the
-//! disk, because the system may have dropped a verified page from its cache and read it again.
+//! disk, because the system may have dropped a verified page from its cache and read it again. A
+//! block that fails becomes a [gap](super::gaps).
 //!
 //! Worked example: the blocks begin at `r2.0`, `r9.1` and `r30.0`. `r10.0` is searched in the
 //! second one.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::ops::{ControlFlow, Range};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use holdfast_core::id::RevSub;
@@ -16,6 +17,7 @@ use holdfast_core::store::{Fault, Record};
 use super::block::{BLOCK_BYTES_MAX, Block, BlockAddress};
 use super::cache::{BlockId, History, ValueCache};
 use super::footer::{BlockRef, Footer, TRAILER, Trailer};
+use super::gaps::{Findings, Gap, Gaps};
 use super::kept_bytes;
 use crate::data_files::DataFile;
 use crate::disk::{Disk, FileName};
@@ -28,6 +30,9 @@ pub(crate) struct Source {
     pub(crate) history: History,
     /// The most bytes that a scan reads at a time.
     pub(crate) piece_bytes: usize,
+    pub(crate) findings: Arc<Findings<Weak<Sealed>>>,
+    /// The last checkpoint may have reclaimed history below this revision. So no reader relies on it.
+    pub(crate) floor: RevSub,
 }
 
 impl Source {
@@ -48,6 +53,7 @@ pub(crate) struct Sealed {
     pub(crate) file: Arc<DataFile>,
     pub(crate) footer: Footer,
     pub(crate) crc: u32,
+    pub(crate) gaps: Gaps,
 }
 
 impl Sealed {
@@ -63,7 +69,7 @@ impl Sealed {
         disk.read(&file.name, trailer.index_offset, &mut bytes).map_err(|error| damaged(&error))?;
         let (footer, crc) = Footer::decode(&bytes, trailer).map_err(|cause| damaged(&cause))?;
         match file.id() == Some(footer.file_id) {
-            true => Ok(Sealed { file, footer, crc }),
+            true => Ok(Sealed { file, footer, crc, gaps: Gaps::default() }),
             false => Err(damaged(&"the segment is another one than its name says")),
         }
     }
@@ -90,17 +96,19 @@ impl Sealed {
 
     /// Reads a block of this file for the record at `wanted`, and offers it to the cache.
     pub(crate) fn load(
-        &self,
+        self: &Arc<Self>,
         source: &Source,
         id: BlockId,
         wanted: RevSub,
-    ) -> Result<Block, Fault> {
+    ) -> Result<Block, Gap> {
         let number = id.number as usize;
+        self.gaps.get(number).map_or(Ok(()), Err)?;
         let BlockRef { offset, len, .. } = self.footer.blocks[number];
         let mut bytes = vec![0; len as usize];
         let read = source.disk.read(&self.file.name, offset, &mut bytes);
-        read.map_err(|error| self.damaged_block(number, &error))?;
-        let block = self.verify(number, bytes.into())?;
+        let read = read.map_err(|error| self.damaged_block(number, &error));
+        let block = read.and_then(|()| self.verify(number, bytes.into()));
+        let block = block.map_err(|fault| self.note_gap(source, number, fault))?;
         source.cache.insert_read(source.history, id, &block, wanted);
         Ok(block)
     }
@@ -117,17 +125,32 @@ impl Sealed {
         BlockId { file_id: self.footer.file_id, number: number as u32 }
     }
 
-    /// Visits the records from `from` on. Returns whether `visit` broke. Reads larger and larger
-    /// parts of the file at a time, up to one piece.
-    pub(crate) fn scan(
-        &self,
+    /// Visits the records of some blocks, from `from` on. Returns whether `visit` broke. Reads larger
+    /// and larger parts of the file at a time, up to one piece.
+    pub(crate) fn scan_blocks(
+        self: &Arc<Self>,
         source: &Source,
+        numbers: Range<usize>,
         from: RevSub,
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
-        let (mut number, mut ahead) = (self.footer.block_of(from).unwrap_or(0), BLOCK_BYTES_MAX);
-        while number < self.footer.blocks.len() {
-            for block in self.blocks(source, number, ahead)? {
+        let (mut number, mut ahead) = (numbers.start, BLOCK_BYTES_MAX);
+        while number < numbers.end {
+            let read = self.gaps.get(number).map_or(Ok(()), Err).and_then(|()| {
+                self.blocks(source, number, ahead)
+                    .map_err(|fault| self.note_gap(source, number, fault))
+            });
+            let blocks = match read {
+                Ok(blocks) => blocks,
+                Err(gap) => {
+                    if self.scan_gap((number, gap), (from, source.floor), visit)?.is_break() {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    number += 1;
+                    continue;
+                }
+            };
+            for block in blocks.into_iter().take(numbers.end - number) {
                 let damaged = |cause| self.damaged_block(number, &cause);
                 let mut records = block.records();
                 while let Some(raw) = records.next().map_err(damaged)? {
@@ -183,14 +206,23 @@ impl Sealed {
 
     /// Verifies `bytes` as block `number`.
     pub(crate) fn verify(&self, number: usize, bytes: Bytes) -> Result<Block, Fault> {
+        Block::verify(bytes, self.address(number))
+            .map_err(|cause| self.damaged_block(number, &cause))
+    }
+
+    /// The address that block `number` must have in its header.
+    pub(crate) fn address(&self, number: usize) -> BlockAddress {
         let first = self.footer.blocks[number].first;
-        let address = BlockAddress { file_id: self.footer.file_id, number: number as u32, first };
-        Block::verify(bytes, address).map_err(|cause| self.damaged_block(number, &cause))
+        BlockAddress { file_id: self.footer.file_id, number: number as u32, first }
     }
 
     /// The fault that reports a damaged block.
     pub(crate) fn damaged_block(&self, number: usize, cause: &dyn std::fmt::Display) -> Fault {
-        let offset = self.footer.blocks.get(number).map_or(0, |block| block.offset);
+        let offset = self
+            .footer
+            .blocks
+            .get(number)
+            .map_or(self.footer.end_of_blocks(), |block| block.offset);
         Fault::new(READING, format!("{} at offset {offset}", self.file.name), cause)
     }
 }

@@ -15,6 +15,7 @@ use super::block::{BLOCK_HEADER, Block, BlockBuilder};
 use super::cache::BlockId;
 use super::compress::Compressor;
 use super::footer::{BlockRef, Footer};
+use super::gaps::Gaps;
 use super::sealed::Sealed;
 use crate::data_files::{DataFile, Formats};
 use crate::disk::{BLOCK, Buffer, FileName};
@@ -92,7 +93,7 @@ impl ValueFileWriter {
     pub(crate) fn finish(self, name: FileName) -> Sealed {
         let crc = self.crc.expect("finish follows the last piece");
         let file = Arc::new(DataFile { name, len: self.written });
-        Sealed { file, footer: self.footer, crc }
+        Sealed { file, footer: self.footer, crc, gaps: Gaps::default() }
     }
 
     fn end_block(&mut self, out: &mut Buffer) -> (BlockId, Block) {

@@ -214,6 +214,21 @@ pub fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>> {
     (rest.is_empty() && ends).then_some(entries)
 }
 
+/// The records of a damaged batch that are whole. A damaged record is skipped by its length. If that
+/// is damaged, too, the records behind it are lost.
+pub fn readable_records(header: &Header, body: &[u8]) -> Vec<Entry> {
+    let (mut entries, mut rest) = (Vec::new(), body);
+    for index in (header.first.0..).take(header.count as usize) {
+        entries.extend(decode_record(rest, Index(index)).map(|(entry, _)| entry));
+        let len = rest.get(..RECORD).map(|bytes| Reader { bytes, at: 4 }.u32() as usize);
+        match len.and_then(|len| rest.get((RECORD + len).next_multiple_of(RECORD_ALIGN)..)) {
+            Some(behind) => rest = behind,
+            None => break,
+        }
+    }
+    entries
+}
+
 /// Decodes the first record. Also returns the number of bytes that it takes.
 fn decode_record(bytes: &[u8], index: Index) -> Option<(Entry, usize)> {
     let mut reader = Reader { bytes: bytes.get(..RECORD)?, at: 0 };

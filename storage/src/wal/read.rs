@@ -25,6 +25,8 @@ pub struct LogRead {
     from: Index,
     below: Index,
     bytes_max: u64,
+    /// Whether it reads the medium instead of the system's cache.
+    is_check: bool,
 }
 
 impl Wal {
@@ -32,7 +34,7 @@ impl Wal {
     /// least one entry, and further ones while the total is at most `bytes_max` bytes. It returns
     /// none if the log does not have `from`.
     pub fn locate(&self, from: Index, below: Index, bytes_max: u64) -> LogRead {
-        let mut read = LogRead { spans: Vec::new(), from, below, bytes_max };
+        let mut read = LogRead { spans: Vec::new(), from, below, bytes_max, is_check: false };
         if self.restart.is_some_and(|restart| from <= restart) {
             return read;
         }
@@ -90,13 +92,39 @@ impl Wal {
 /// contain headers and replaced entries.
 const SLACK_BYTES: u64 = 1 << 20;
 
+fn extent_of(span: &Span) -> u64 {
+    batch::extent(HEADER + span.body_len as usize)
+}
+
 impl LogRead {
+    /// The same read for the scrubber: from the medium, and of whole batches, until these have
+    /// `disk_bytes`.
+    #[must_use]
+    pub fn checking(mut self, disk_bytes: u64) -> LogRead {
+        let sums = self
+            .spans
+            .iter()
+            .scan(0, |sum, (span, _)| Some(std::mem::replace(sum, *sum + extent_of(span))));
+        self.spans.truncate(sums.take_while(|before| *before < disk_bytes).count());
+        LogRead { bytes_max: u64::MAX, is_check: true, ..self }
+    }
+
+    /// The bytes of the batches that are read.
+    pub fn disk_bytes(&self) -> u64 {
+        self.spans.iter().map(|(span, _)| extent_of(span)).sum()
+    }
+
+    /// The index after the last entry that can be returned.
+    pub fn end(&self) -> Index {
+        self.spans.last().map_or(self.from.next(), |(span, _)| span.last.next().min(self.below))
+    }
+
     /// Reads the entries.
     pub fn entries(&self, disk: &dyn Disk) -> Result<Vec<Entry>, Fault> {
         let LogRead { below, bytes_max, .. } = *self;
         let (mut entries, mut next, mut bytes) = (Vec::new(), self.from, 0);
         for (span, uuid) in &self.spans {
-            for entry in LogRead::read_span(disk, span, *uuid)? {
+            for entry in self.read_span(disk, span, *uuid)? {
                 let wanted = entry.at.index == next && next < below && next <= span.last;
                 if wanted && (entries.is_empty() || bytes + entry.data.len() as u64 <= bytes_max) {
                     bytes += entry.data.len() as u64;
@@ -111,11 +139,14 @@ impl LogRead {
         Ok(entries)
     }
 
-    fn read_span(disk: &dyn Disk, span: &Span, uuid: u64) -> Result<Vec<Entry>, Fault> {
+    fn read_span(&self, disk: &dyn Disk, span: &Span, uuid: u64) -> Result<Vec<Entry>, Fault> {
         let file = file_name(span.sequence);
         let place = || format!("{file} at {}", span.offset);
         let mut bytes = vec![0; HEADER + span.body_len as usize];
-        let read = disk.read(&file, span.offset, &mut bytes);
+        let read = match self.is_check {
+            true => disk.read_medium(&file, span.offset, &mut bytes),
+            false => disk.read(&file, span.offset, &mut bytes),
+        };
         read.map_err(|error| Fault::new("read the log", place(), error))?;
         let own = |header: &Header| header.uuid == uuid && header.offset == span.offset;
         let header = Header::decode(&bytes).filter(own).filter(|header| {

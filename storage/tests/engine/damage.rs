@@ -72,8 +72,9 @@ fn a_damaged_block_harms_only_its_own_records() {
     assert!(
         bad.iter().all(|(_, f)| f.as_ref().unwrap_err().place == format!("{file} at offset 0"))
     );
-    let noted = engine.fault().expect("the engine remembers the first fault");
-    assert_eq!(noted.cause, "the block's checksum does not match");
+    let fault = bad[0].1.as_ref().unwrap_err();
+    assert!(fault.is_damage() && fault.cause == "the block's checksum does not match", "{fault}");
+    assert_eq!(engine.fault(), None, "damage that a peer can repair does not end the member");
 }
 
 #[test]

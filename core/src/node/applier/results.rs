@@ -22,6 +22,7 @@ use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
 use crate::node::requests::Answer;
+use crate::raft::Raft;
 use crate::store::{Fault, Store};
 use crate::time::Instant;
 
@@ -41,7 +42,7 @@ impl Node {
 
     /// Applies the next committed entry, or continues with it. Returns whether the entry is done.
     /// Also returns `false` if there is no entry, if the budget is spent, or if the entry must
-    /// begin in a later turn or after a checkpoint.
+    /// wait for a later turn, a checkpoint or a repair.
     ///
     /// # Errors
     /// This version cannot decode the entry, or the store cannot read its data. The member must
@@ -51,7 +52,7 @@ impl Node {
         budget: &mut Budget,
         context: &mut ApplyContext<'_, impl Store>,
     ) -> Result<bool, Fault> {
-        if budget.is_spent() || self.waits_for_checkpoint() {
+        if budget.is_spent() || self.must_not_apply() {
             return Ok(false);
         }
         let Some(entry) = self.applier.first().cloned() else { return Ok(false) };
@@ -93,9 +94,11 @@ impl Node {
             Schedule::Later => return Ok(false),
         };
         loop {
-            match entry.advance(&mut self.machine, context.store, budget)? {
+            let progress = entry.advance(&mut self.machine, context.store, budget)?;
+            self.set_blocked(context.now, entry.at(), matches!(progress, Progress::Blocked));
+            match progress {
                 Progress::Command(applied) => self.command_applied(&applied, entry, context),
-                Progress::Paused => return Ok(false),
+                Progress::Paused | Progress::Blocked => return Ok(false),
                 Progress::Done => return Ok(true),
             }
         }
@@ -248,19 +251,25 @@ impl Node {
         if let Some(other) = self.applier.stage(snapshot).filter(|other| other.meta.at != at) {
             out.effects.push(Effect::Discard { at: other.meta.at });
         }
-        if !self.applier.has_committed() {
-            self.take_staged(out);
-        }
+        self.take_staged(out);
     }
 
-    /// Offers the waiting snapshot to raft. Returns whether there was one.
+    /// Offers the waiting snapshot to raft, unless committed entries can be applied first. Returns
+    /// whether there was one.
     pub(in crate::node) fn take_staged(&mut self, out: &mut Output) -> bool {
-        let Some(StagedSnapshot { from, term, meta }) = self.applier.take_staged() else {
+        if self.applier.has_committed() && !self.needs_state() || self.is_replacing_state() {
             return false;
-        };
+        }
+        let Some(snapshot) = self.applier.take_staged() else { return false };
+        if self.is_for_repair(snapshot.meta.at) {
+            return self.replace_state(snapshot, out);
+        }
+        let StagedSnapshot { from, term, meta } = snapshot;
         // A snapshot may be announced again while it is being installed. Its files must then stay.
         let repeated = self.raft.installing().is_some_and(|at| at == meta.at);
-        if !repeated && !self.raft.staged(from, term, &meta) {
+        let offer =
+            if self.repairs.has_asked() { Raft::staged_by_any_member } else { Raft::staged };
+        if !repeated && !offer(&mut self.raft, from, term, &meta) {
             out.effects.push(Effect::Discard { at: meta.at });
         }
         true

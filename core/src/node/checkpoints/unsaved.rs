@@ -90,7 +90,7 @@ impl Node {
     /// the disk.
     pub(in crate::node) fn checkpoint_failed(&mut self, now: Instant) {
         self.space.plan_retry(now, self.config.limits.election_timeout);
-        if !self.checkpoints.failed() && !self.raft.is_installing() {
+        if !self.checkpoints.failed() && !self.raft.is_installing() && !self.is_state_frozen() {
             self.unsaved.retry_from = Some(now + self.config.limits.election_timeout);
             self.space.is_checkpoint_stuck = self.unsaved.is_high();
         }

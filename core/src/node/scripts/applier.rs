@@ -76,6 +76,7 @@ impl World {
                         printed.push(format!("{} applied", show_op(&applied.command.op)));
                     }
                     Progress::Paused => break false,
+                    Progress::Blocked => unreachable!("memory has no damage"),
                     Progress::Done => break true,
                 }
             };

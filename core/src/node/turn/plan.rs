@@ -163,12 +163,12 @@ impl Node {
         proposals.are_waiting |= self.space.is_alarm_wanted()
             || (self.leases.is_overdue
                 && self.leases.may_expire(limits, self.machine.raised().corrupt));
-        let may_apply = !self.waits_for_checkpoint();
+        let may_apply = !self.must_not_apply();
         TurnState {
             role: self.raft.role(),
             has_leader: self.raft.leader().is_some(),
             leads_alone: self.raft.leads_alone(),
-            is_installing: self.raft.is_installing(),
+            is_installing: self.raft.is_installing() || self.is_replacing_state(),
             next_tick: self.next_tick.min(self.leadership.next_campaign()),
             is_term_new: self.last_turn.is_term_new,
             proposals,
@@ -177,7 +177,9 @@ impl Node {
                 are_too_many: self.has_too_many_entries(),
                 is_one_begun: self.applier.is_within_entry(),
                 is_one_ahead: self.is_one_ahead() && may_apply,
-                is_compaction_pending: self.machine.compaction_pending(),
+                // Compaction waits for the end of a blocked entry, and must not cause turns meanwhile.
+                is_compaction_pending: self.machine.compaction_pending()
+                    && (may_apply || !self.needs_state()),
                 was_compacted: self.last_turn.has_compacted,
                 was_postponed: self.last_turn.has_postponed,
                 has_orders: out.is_some_and(|out| out.effects.iter().any(is_order)),

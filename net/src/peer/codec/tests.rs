@@ -2,9 +2,11 @@
 
 use super::super::frame::FrameReader;
 use super::*;
-use holdfast_core::id::Revision;
+use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::message::HashAsk;
+use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer, Repair};
 use holdfast_core::mvcc::hash::KvHash;
+use holdfast_core::store::Record;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -116,6 +118,40 @@ fn hash_outcome() -> impl Strategy<Value = HashOutcome> {
     ]
 }
 
+fn repair() -> impl Strategy<Value = Repair> {
+    let revision = || (1..1_000i64, any::<u32>()).prop_map(|(main, sub)| RevSub::new(main, sub));
+    let index = || proptest::option::of((1..1_000u64).prop_map(Index));
+    let record =
+        (revision(), any::<(bool, bool)>(), data()).prop_map(|(at, (has_prev, tombstone), kv)| {
+            Record { at, prev: has_prev.then_some(RevSub::new(at.main.0 - 1, 7)), tombstone, kv }
+        });
+    let fragment = (1..1_000u64, any::<u64>(), data()).prop_map(|(index, term, data)| {
+        let entry = Entry { at: Position::new(index, 5), kind: EntryKind::Normal, data };
+        Fragment { prev_term: Term(term), entry }
+    });
+    let log =
+        (0..9u64, [position(), position(), position()], [index(), index()], vec(fragment, 0..4));
+    prop_oneof![
+        (any::<u64>(), revision(), revision())
+            .prop_map(|(number, from, below)| Repair::AskRecords { number, from, below }),
+        (any::<(u64, i64)>(), revision(), vec(record, 0..4)).prop_map(
+            |((number, compacted), below, records)| {
+                Repair::Records {
+                    number,
+                    answer: RecordsAnswer { records, below, compacted: Revision(compacted) },
+                }
+            }
+        ),
+        (any::<u64>(), index()).prop_map(|(number, from)| Repair::AskEntries { number, from }),
+        log.prop_map(|(number, [last, tail, commit], [from, next], fragments)| {
+            let (leads_in, applied) = ((number > 0).then_some(Term(number)), Index(number + 1));
+            let answer = LogAnswer { leads_in, last, tail, commit, applied, from, fragments, next };
+            Repair::Entries { number, answer: Box::new(answer) }
+        }),
+        any::<u64>().prop_map(|least| Repair::AskState { least: Index(least) }),
+    ]
+}
+
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         3 => raft().prop_map(Message::Raft),
@@ -133,6 +169,7 @@ fn message() -> impl Strategy<Value = Message> {
         1 => (any::<u64>(), outcome())
             .prop_map(|(number, outcome)| Message::LeaseAnswer(LeaseAnswer { number, outcome })),
         2 => transfer().prop_map(Message::Transfer),
+        3 => repair().prop_map(Message::Repair),
     ]
 }
 
@@ -185,6 +222,7 @@ proptest! {
             Kind::Transfer,
             Kind::HashAsk,
             Kind::HashAnswer,
+            Kind::Repair,
         ];
         for kind in kinds {
             let frame = Frame { kind, payload: payload.clone().freeze() };
@@ -195,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(mut bytes in vec(any::<u8>(), 0..300), kind in 0u8..20) {
+    fn any_bytes_are_survived(mut bytes in vec(any::<u8>(), 0..300), kind in 0u8..26) {
         super::super::fuzz_peer_frame(&bytes);
         if let (Some(kind), false) = (Kind::from_wire(kind), bytes.is_empty()) {
             let cut = bytes.remove(0);

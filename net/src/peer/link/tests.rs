@@ -2,6 +2,7 @@
 
 use super::*;
 use holdfast_core::id::{LeaseId, Position, Revision, Term};
+use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{HashAsk, LeaseAsk};
 
 fn member(cluster: u64, member: u64) -> LocalPeer {
@@ -221,6 +222,8 @@ fn a_message_of_protocol_2_does_not_go_to_a_member_of_protocol_1() {
         acceptor.receive(&hello, &mut events);
         assert!(matches!(events[..], [LinkEvent::Opened { .. }]), "{events:?}");
         assert_eq!(acceptor.send(&hash), taken, "protocol {newest}");
+        let repair = Message::Repair(Repair::AskEntries { number: 1, from: None });
+        assert_eq!(acceptor.send(&repair), Err(SendError::TooOld));
         assert_eq!(acceptor.send(&ask(1)), Ok(()));
     }
 }

@@ -327,6 +327,20 @@ pub const FLAGS: &[Flag] = &[
          A number, or auto: half of --experimental-memory-bytes. Holdfast's own.",
     ),
     flag(
+        "experimental-scrub-interval",
+        Duration,
+        Served,
+        "24h0m0s",
+        "How often the member reads all its files to find and repair damage; 0 means never. Holdfast's own.",
+    ),
+    flag(
+        "experimental-scrub-bytes-per-second",
+        Count,
+        Served,
+        "8388608",
+        "Most bytes that the member reads in a second to find damage. Holdfast's own.",
+    ),
+    flag(
         "experimental-archive-url",
         Text,
         Served,

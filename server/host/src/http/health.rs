@@ -25,7 +25,7 @@ pub enum Endpoint {
 /// One check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Test {
-    /// No CORRUPT alarm is active.
+    /// No CORRUPT alarm is active, and no data wait for a repair.
     DataCorruption,
     /// This member can read its own data.
     SerializableRead,
@@ -49,6 +49,9 @@ impl Test {
         match self {
             Test::DataCorruption if probe.alarms().contains(&AlarmKind::Corrupt) => {
                 Err("alarm activated: CORRUPT".into())
+            }
+            Test::DataCorruption if probe.lacks_data() => {
+                Err("files of this member are damaged, and not repaired yet".into())
             }
             Test::NonLearner if probe.is_learner() => Err("not supported for learner".into()),
             Test::DataCorruption | Test::NonLearner => Ok(()),

@@ -103,6 +103,10 @@ impl Probe for MemberProbe {
         alarms.into_iter().map(|alarm| alarm.kind).collect()
     }
 
+    fn lacks_data(&self) -> bool {
+        self.metrics.lacks_data()
+    }
+
     fn is_auth_enabled(&self) -> bool {
         machine::auth_state(self.sessions.borrow().view().snapshot()).enabled
     }

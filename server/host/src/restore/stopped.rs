@@ -31,7 +31,7 @@ use holdfast_member::identity;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
 use holdfast_storage::snapshot::Snapshot;
-use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
+use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions};
 
 use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
 use crate::datadir::log::check_id;
@@ -176,7 +176,7 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let (cluster, member) = (identity.cluster, identity.member);
     let whose =
         WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() };
-    let recovered = check_id(folder).and_then(|()| {
+    let recovered = check_id(folder).and_then(|()| check_no_loss(folder)).and_then(|()| {
         Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
     });
     let revision = engine.mark().revision.0;
@@ -203,6 +203,17 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let last = engine.mark().applied;
     eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
     Ok((engine.publish(), time))
+}
+
+/// Refuses a log that has replaced a damaged one, until it has all entries again.
+fn check_no_loss(folder: &Path) -> Result<(), String> {
+    let files = [Salvage::unfinished_file(), Salvage::file()].map(|file| file.to_string());
+    let cause =
+        "the log was damaged, and may lack acknowledged entries. Use the data of another member";
+    match files.into_iter().find(|file| folder.join(file).exists()) {
+        Some(file) => Err(format!("{file} exists: {cause}")),
+        None => Ok(()),
+    }
 }
 
 /// The time of the log's last entry with commands, also if the checkpoint covers it. The search

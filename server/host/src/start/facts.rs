@@ -53,6 +53,11 @@ pub(super) fn log(own: Own, fact: &Fact) {
             entry = at.0,
             "this member's data differ from a peer's since this entry; one of the two is corrupt"
         ),
+        Fact::Damaged { place, cause } => error!(place, cause, "found damage in a file"),
+        Fact::Repaired { place, how } => info!(place, how, "repaired damage"),
+        Fact::Unrepaired { what } => error!(what, "cannot repair damage yet"),
+        Fact::DamageLeft { .. } => debug!("{fact}"),
+        Fact::Scrubbed { bytes } => info!(bytes, "the scrubber has read all files"),
         Fact::LeaseExpired { id } => debug!(lease_id = id.0, "lease expired"),
         Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => {
             debug!("{fact}");

@@ -10,6 +10,7 @@ use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::node::repair::Losses;
 use holdfast_core::node::{self, Node, NodeConfig};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Fault;
@@ -18,7 +19,10 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
 
+mod damaged;
 pub(crate) mod old_copy;
+
+use damaged::Opening;
 
 /// The settings for opening a member.
 #[derive(Clone, Debug)]
@@ -68,7 +72,7 @@ pub struct Booted {
 /// Opens a member's disk. Creates a new member if the disk is empty.
 ///
 /// # Errors
-/// The disk has data of another member or cluster, or damage that only peers could repair. The
+/// The disk has data of another member or cluster, or damage that no peer can repair. The
 /// fault says what is wrong, where it is, and what to do.
 pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Booted, Fault> {
     let identity = EngineIdentity { cluster: config.cluster, member: config.member };
@@ -78,18 +82,20 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         incarnation: config.incarnation,
         boot: config.boot_id,
     };
-    let (mut engine, (wal, recovered)) = if Engine::exists(&*disk)? {
-        old_copy::refuse(&*disk, config.force_new)?;
-        let engine = Engine::open(disk.clone(), identity, config.engine.clone())?;
-        if machine::is_removed(&engine.snapshot(), config.member) {
-            return Err(node::removed(config.member));
-        }
-        let log = Wal::reopen(&*disk, wal_identity, config.wal, engine.checkpoint().0.at)?;
-        (engine, log)
+    let (mut engine, (wal, recovered), losses) = if Engine::exists(&*disk)? {
+        let files = disk
+            .list("data")
+            .map_err(|error| Fault::new("opening the data directory", "data", error))?;
+        old_copy::refuse(&*disk, &files, config.force_new)?;
+        let (log, is_forced) = ((wal_identity, config.wal), config.force_new);
+        Opening { disk: &disk, files, log, is_forced }.open(&config.engine, |engine| {
+            let is_removed = machine::is_removed(&engine.snapshot(), config.member);
+            if is_removed { Err(node::removed(config.member)) } else { Ok(()) }
+        })?
     } else {
         // The log comes first. So a superblock without a log always means that the log is lost.
         let log = first_log(&*disk, wal_identity, config.wal)?;
-        (create(disk.clone(), identity, config)?, log)
+        (create(disk.clone(), identity, config)?, log, Losses::default())
     };
     let (checkpoint, _) = engine.checkpoint();
     let boot = Boot {
@@ -110,7 +116,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         tells_entries: config.archives,
     };
     engine.publish();
-    let mut node = Node::new(node, boot, &engine, now)?;
+    let mut node = Node::with_losses(node, boot, losses, &engine, now)?;
     if engine.log_restart() != Position::default() {
         node.log_began_late();
     }

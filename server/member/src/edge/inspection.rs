@@ -36,6 +36,7 @@ use holdfast_core::inspector::{
 use holdfast_core::machine;
 use holdfast_core::message::{HashAnswer, HashAsk, HashOutcome, Message};
 use holdfast_core::mvcc::Budget;
+use holdfast_core::mvcc::ReadError;
 use holdfast_core::mvcc::hash::{HashKv, KvHash};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
@@ -76,6 +77,8 @@ pub(super) struct Inspection {
     warnings: Vec<String>,
     concluded: Option<Result<(), String>>,
     wants_initial: bool,
+    /// When the hashes go on after damage, and how often the own hash has waited for a repair.
+    pause: (Instant, u32),
 }
 
 /// A hash that waits or is being computed.
@@ -95,6 +98,10 @@ enum Purpose {
 
 /// Maximum number of warnings for the operator that wait to be taken.
 const WARNINGS_MAX: usize = 16;
+
+/// The member's own hash waits for the repair of a value, because a start may depend on the hash.
+const REPAIR_PAUSE: Duration = Duration::from_millis(100);
+const PAUSES_MAX: u32 = 300;
 
 impl Inspection {
     pub(super) fn new(config: &EdgeConfig) -> Inspection {
@@ -117,15 +124,17 @@ impl Inspection {
             warnings: Vec::new(),
             concluded: None,
             wants_initial: false,
+            pause: Default::default(),
         }
     }
 
     /// When there is work without a turn of the driver.
     pub(super) fn deadline(&self) -> Instant {
-        if !self.jobs.is_empty() || !self.orders.is_empty() || self.wants_initial {
+        if !self.orders.is_empty() || self.wants_initial {
             return Instant(0);
         }
-        self.inspector.as_ref().map_or(Instant::NEVER, Inspector::deadline)
+        let of_jobs = if self.jobs.is_empty() { Instant::NEVER } else { self.pause.0 };
+        self.inspector.as_ref().map_or(Instant::NEVER, Inspector::deadline).min(of_jobs)
     }
 
     /// Asks for the check that precedes serving clients.
@@ -308,6 +317,7 @@ impl Inspection {
     ) {
         let mut budget = self.budget;
         while !budget.is_spent()
+            && now >= self.pause.0
             && let Some(mut job) = self.jobs.pop_front()
         {
             let whole = budget;
@@ -320,8 +330,19 @@ impl Inspection {
                     continue;
                 }
                 Ok(true) => Some(job.hash.finish()),
+                Err(ReadError::Fault(fault))
+                    if fault.is_damage()
+                        && job.purpose == Purpose::Own
+                        && self.pause.1 < PAUSES_MAX =>
+                {
+                    self.pause = (now + REPAIR_PAUSE, self.pause.1 + 1);
+                    return self.jobs.push_back(job);
+                }
                 Err(_) => None,
             };
+            if job.purpose == Purpose::Own {
+                self.pause = Default::default();
+            }
             match (job.purpose, hash) {
                 (Purpose::Own, _) => self.own_hashed(now, hash, state),
                 (Purpose::Peer(by, ask), _) => {

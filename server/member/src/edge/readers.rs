@@ -6,7 +6,7 @@
 //! repeatable.
 //!
 //! Laws:
-//!  1. Each read returns once: complete, failed, or because it must wait for memory. A cancelled
+//!  1. Each read returns once: complete, failed, or because it must wait for memory or a repair. A cancelled
 //!     read may return earlier and without a result. The readers free its partial answer, because
 //!     that can take milliseconds that the edge's thread must not spend.
 //!  2. The reads take turns, some bounded pieces each, so that a short one need not wait for the end of
@@ -50,6 +50,8 @@ pub struct Reading {
     pub(super) late: Rejection,
     /// When that happens. `None` until the read first waits for memory.
     pub(super) deadline: Option<Instant>,
+    /// The damaged place that the read has met last, and until when it waits for its repair.
+    pub(super) damage: Option<(String, Instant)>,
     pub(super) state: State,
     /// Set by the edge when the call is cancelled.
     pub(super) is_unwanted: Arc<AtomicBool>,
@@ -63,6 +65,8 @@ pub(super) enum State {
     Going(Work),
     /// The read waits for memory with this ticket.
     Starved(u64, Work),
+    /// The read waits for the repair of this place on the disk.
+    Damaged(String, Work),
     Complete(AnswerBody),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
@@ -74,7 +78,16 @@ pub(super) enum State {
 impl Reading {
     pub(super) fn new(call: StreamId, source: Source, work: Work, late: Rejection) -> Reading {
         let (state, is_unwanted) = (State::Going(work), Arc::default());
-        Reading { call, source, late, deadline: None, state, is_unwanted, is_bulk: false }
+        Reading {
+            call,
+            source,
+            late,
+            deadline: None,
+            damage: None,
+            state,
+            is_unwanted,
+            is_bulk: false,
+        }
     }
 
     /// Whether the call was cancelled, or was already answered.
@@ -85,7 +98,11 @@ impl Reading {
     /// Does one piece. Returns whether the read can continue at once.
     pub(super) fn step(&mut self, piece: &mut Budget) -> bool {
         let state = std::mem::replace(&mut self.state, State::Dropped);
-        let (State::Going(mut work) | State::Starved(_, mut work)) = state else { return false };
+        let (State::Going(mut work) | State::Starved(_, mut work) | State::Damaged(_, mut work)) =
+            state
+        else {
+            return false;
+        };
         let whole = *piece;
         let done = work.step(&self.source.snapshot, piece);
         // Each step costs at least one key, so the loops of a turn end.
@@ -99,6 +116,7 @@ impl Reading {
                 Work::Preload(preload) => State::Preloaded(preload.from()),
                 work => State::Complete(work.into_answer()),
             },
+            Err(ReadError::Fault(fault)) if fault.is_damage() => State::Damaged(fault.place, work),
             Err(error) => State::Failed(error),
         };
         matches!(self.state, State::Going(_))

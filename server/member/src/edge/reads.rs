@@ -21,6 +21,9 @@
 //!  6. Reads of one key each are checked for permission on arrival, and are then gathered and
 //!     answered together: at most [`POINTS`], and always before the next state is published and
 //!     before the turn ends.
+//!  7. A read that meets damage is tried again every [`RETRY_PERIOD`], where it has stopped. It waits
+//!     for each damaged place for half the time of a request, so that a client with the usual deadline
+//!     still gets the error. The answer of an applied write is a timeout then, as in law 5.
 //!
 //! Worked example: a list of a million keys does its first piece here and continues outside. A get
 //! that arrives meanwhile is answered.
@@ -125,7 +128,9 @@ pub(super) struct Reads {
     back: Vec<Box<Reading>>,
     /// Reads that wait for memory, by their tickets (law 4).
     waiting_for_memory: BTreeMap<u64, Reading>,
-    /// When these are tried next.
+    /// Reads that wait for a repair (law 7).
+    waiting_for_repair: Vec<Reading>,
+    /// When the waiting reads are tried next.
     retry_at: Instant,
     memory: AnswerMemory,
     lists: ListCache,
@@ -148,6 +153,7 @@ impl Reads {
             in_readers: BTreeMap::new(),
             back: Vec::new(),
             waiting_for_memory: BTreeMap::new(),
+            waiting_for_repair: Vec::new(),
             retry_at: Instant(0),
             memory: config.answers.clone(),
             lists: ListCache::new(limits.list_cache_bytes, limits.list_piece_bytes),
@@ -164,8 +170,7 @@ impl Reads {
 
     /// When to retry the reads that wait for memory, or to collect those of the readers.
     pub(super) fn deadline(&self) -> Instant {
-        let retry_at =
-            if self.waiting_for_memory.is_empty() { Instant::NEVER } else { self.retry_at };
+        let retry_at = if self.has_waiting() { self.retry_at } else { Instant::NEVER };
         retry_at.min(self.readers.deadline())
     }
 
@@ -180,6 +185,12 @@ impl Reads {
             + self.queued.len()
             + self.in_readers.len()
             + self.waiting_for_memory.len()
+            + self.waiting_for_repair.len()
+    }
+
+    /// Whether reads wait for memory or for a repair.
+    fn has_waiting(&self) -> bool {
+        !self.waiting_for_memory.is_empty() || !self.waiting_for_repair.is_empty()
     }
 
     /// The preloads that have ended since the last call, by their first revisions.
@@ -243,7 +254,7 @@ impl Reads {
         self.points.retain(|(call, _)| !cancelled.contains(call));
         self.queued.retain(|queued| !cancelled.contains(&queued.call()));
         let in_readers = cancelled.iter().filter_map(|call| self.in_readers.get(call));
-        let starved = self.waiting_for_memory.values();
+        let starved = self.waiting_for_memory.values().chain(&self.waiting_for_repair);
         let starved = starved.filter(|reading| cancelled.contains(&reading.call));
         for is_unwanted in in_readers.chain(starved.map(|reading| &reading.is_unwanted)) {
             is_unwanted.store(true, Ordering::Relaxed);
@@ -278,12 +289,13 @@ impl Reads {
 
     /// Continues the reads that wait for memory, in order, up to the first that still gets none.
     fn retry_starved(&mut self, answers: &mut Answers) {
-        if self.waiting_for_memory.is_empty() {
+        if !self.has_waiting() {
             return;
         }
         if self.retry_at <= self.now {
             self.retry_at = self.now + RETRY_PERIOD;
             self.expire_starved(answers);
+            self.retry_damaged(answers);
         }
         while !self.slice.reads().is_spent()
             && let Some((ticket, reading)) = self.waiting_for_memory.pop_first()
@@ -294,6 +306,26 @@ impl Reads {
             }
             if self.waiting_for_memory.contains_key(&ticket) {
                 break;
+            }
+        }
+    }
+
+    /// Lets the reads that have met damage try again, or refuses them (law 7).
+    fn retry_damaged(&mut self, answers: &mut Answers) {
+        for reading in std::mem::take(&mut self.waiting_for_repair) {
+            let is_late = reading.damage.as_ref().is_some_and(|(_, until)| *until <= self.now);
+            if is_late && !reading.is_unwanted() {
+                let is_applied = reading.late == Rejection::Timeout;
+                answers.refuse(
+                    reading.call,
+                    if is_applied { reading.late } else { Rejection::Corrupt },
+                );
+            }
+            if is_late || reading.is_unwanted() {
+                self.discard(reading);
+            } else {
+                self.in_readers.insert(reading.call, reading.is_unwanted.clone());
+                self.readers.submit(self.now, Box::new(reading));
             }
         }
     }
@@ -472,13 +504,21 @@ impl Reads {
         self.settle(reading, answers);
     }
 
-    fn settle(&mut self, reading: Reading, answers: &mut Answers) {
+    fn settle(&mut self, mut reading: Reading, answers: &mut Answers) {
         match reading.state {
             State::Going(_) => {
                 self.in_readers.insert(reading.call, reading.is_unwanted.clone());
                 self.readers.submit(self.now, Box::new(reading));
             }
             State::Starved(ticket, _) => self.starve(ticket, reading),
+            State::Damaged(ref place, _) => {
+                reading.damage.take_if(|(before, _)| before != place);
+                reading
+                    .damage
+                    .get_or_insert_with(|| (place.clone(), self.now + self.memory_timeout / 2));
+                self.plan_retry();
+                self.waiting_for_repair.push(reading);
+            }
             State::Complete(body) => answers.answer(reading.call, reading.source.header, body),
             State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
@@ -490,10 +530,15 @@ impl Reads {
     fn starve(&mut self, ticket: u64, mut reading: Reading) {
         let deadline = self.now + self.memory_timeout;
         reading.deadline.get_or_insert(deadline);
-        if self.waiting_for_memory.is_empty() {
+        self.plan_retry();
+        self.waiting_for_memory.insert(ticket, reading);
+    }
+
+    /// Call this before a read begins to wait.
+    fn plan_retry(&mut self) {
+        if !self.has_waiting() {
             self.retry_at = self.now + RETRY_PERIOD;
         }
-        self.waiting_for_memory.insert(ticket, reading);
     }
 }
 
@@ -503,7 +548,7 @@ const NO_CALL: StreamId = StreamId(u64::MAX);
 /// Maximum number of reads of single keys that are answered together.
 const POINTS: usize = 64;
 
-/// How often reads that wait for memory are tried when nothing else happens.
+/// How often reads that wait for memory or for a repair are tried when nothing else happens.
 const RETRY_PERIOD: Duration = Duration::from_millis(10);
 
 /// Checks whether the caller may do this read. Returns a reader if each key must be checked during

@@ -53,6 +53,14 @@ impl Peers {
         self.admission.borrow_mut().set_membership(membership);
     }
 
+    /// Takes the cluster's first members from a state, if the member has started without its own.
+    pub(crate) fn learn_genesis(&self, state: &dyn holdfast_core::store::View) {
+        if self.genesis.borrow().is_empty() {
+            self.genesis
+                .replace(holdfast_core::machine::initial_members(state).unwrap_or_default());
+        }
+    }
+
     /// Judges peers by these facts from now on.
     pub(crate) fn set_log_facts(&self, facts: &LogFacts) {
         self.admission.borrow_mut().set_log_facts(facts);
@@ -121,7 +129,7 @@ impl Peers {
         MemberList {
             cluster: self.local.borrow().cluster,
             members: self.admission.borrow().membership().members.values().cloned().collect(),
-            genesis: self.genesis.clone(),
+            genesis: self.genesis.borrow().clone(),
         }
     }
 

@@ -25,12 +25,15 @@ use holdfast_core::id::{Index, Position};
 use holdfast_core::store::Fault;
 
 use super::classify::{Body, Descriptor};
-use crate::disk::{BLOCK, Disk, FileName};
+use crate::disk::{BLOCK, Disk, FileName, read_what_is_left};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::{Geometry, LANES, SLOTS, SegmentHeader, Unreadable, sequence_of};
 use crate::wal::{WalIdentity, batch};
 
 const BLOCK_BYTES: u64 = BLOCK as u64;
+
+/// The blocks of the shortest segment.
+const SHORTEST_BLOCKS: u64 = 7;
 
 /// A batch that a header or a descriptor in the file describes.
 #[derive(Clone, Debug)]
@@ -106,6 +109,27 @@ pub fn scan(
     bytes.resize(usize::try_from(len).expect("a file read whole fits the memory"), 0);
     let read = read_whole(disk, &file, geometry.data, bytes);
     read.map_err(|error| Fault::new("read the log", file.to_string(), error))?;
+    let mut scan = begin((file, len), geometry, identity, bytes)?;
+    scan.read_batches(bytes, after);
+    scan.read_directory();
+    Ok(scan)
+}
+
+/// Like [`scan`], but takes unreadable blocks for zeros wherever they are, and accepts any length.
+pub fn scan_damaged(
+    disk: &dyn Disk,
+    (file, len): (FileName, u64),
+    identity: &WalIdentity,
+    after: Index,
+    bytes: &mut Vec<u8>,
+) -> Result<Scan, Fault> {
+    let whole = (len - len % BLOCK_BYTES).max(SHORTEST_BLOCKS * BLOCK_BYTES);
+    let geometry = Geometry::of(whole).ok_or_else(|| {
+        Fault::new("read the log", file.to_string(), "it is too long for a segment")
+    })?;
+    bytes.clear();
+    bytes.resize(len.max(whole) as usize, 0);
+    read_what_is_left(disk, &file, &mut bytes[..len as usize]);
     let mut scan = begin((file, len), geometry, identity, bytes)?;
     scan.read_batches(bytes, after);
     scan.read_directory();

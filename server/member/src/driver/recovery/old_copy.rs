@@ -50,11 +50,14 @@ fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.list(file.folder())?.iter().any(|(name, _)| *name == file))
 }
 
-/// Refuses a disk that has the mark, unless the start is forced.
-pub(super) fn refuse(disk: &dyn Disk, is_forced: bool) -> Result<(), Fault> {
+/// Refuses a disk that has the mark among the `files` of its data, unless the start is forced.
+pub(super) fn refuse(
+    disk: &dyn Disk,
+    files: &[(FileName, u64)],
+    is_forced: bool,
+) -> Result<(), Fault> {
     let file = file();
-    let failed = |error| Fault::new("opening the data directory", file.to_string(), error);
-    if !is_marked(disk).map_err(failed)? || is_forced {
+    if files.iter().all(|(name, _)| *name != file) || is_forced {
         return Ok(());
     }
     let mut text = vec![0; BLOCK];

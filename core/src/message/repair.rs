@@ -1,0 +1,95 @@
+//! The messages with which a member fetches from its peers what its disk has lost.
+//!
+//! Files differ between members. So a question names only what is equal on all of them: records by
+//! their revisions, log entries by their indexes, and states by their last entries.
+//!
+//! Worked example: a block with the records from `r40.0` up to `r52.0` is damaged. The member asks
+//! a peer for this range. The peer answers with five records, and that its answer reaches `r52.0`.
+
+use crate::entry::Entry;
+use crate::id::{Index, Position, RevSub, Revision, Term};
+use crate::store::Record;
+
+/// A question or an answer of a repair. Each may be lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// Asks for the records in a range of revisions.
+    AskRecords {
+        /// Identifies the question.
+        number: u64,
+        /// The first revision.
+        from: RevSub,
+        /// The revision after the last one.
+        below: RevSub,
+    },
+    /// The answer to [`Repair::AskRecords`].
+    Records {
+        /// The number of the question.
+        number: u64,
+        /// The records.
+        answer: RecordsAnswer,
+    },
+    /// Asks for the end of the receiver's log, and for its entries.
+    AskEntries {
+        /// The run of the asking member.
+        number: u64,
+        /// The first index that is wanted; `None` if no entries are.
+        from: Option<Index>,
+    },
+    /// The answer to [`Repair::AskEntries`].
+    Entries {
+        /// The number of the question.
+        number: u64,
+        /// The description of the log, and the entries.
+        answer: Box<LogAnswer>,
+    },
+    /// Asks for a snapshot. The answer is a [`Transfer`](super::Transfer), or nothing.
+    AskState {
+        /// The snapshot must include the entry with this index.
+        least: Index,
+    },
+}
+
+/// The records of a peer, from the first revision of the question on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordsAnswer {
+    /// All records that the peer has before `below`, in order.
+    pub records: Vec<Record>,
+    /// The end of the answer. It is the first revision of the question if the peer cannot help.
+    pub below: RevSub,
+    /// The peer may lack records that a compaction to this revision has made unreadable.
+    pub compacted: Revision,
+}
+
+/// The description of a peer's log, and some of its entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogAnswer {
+    /// The term in which the peer leads, if it does.
+    pub leads_in: Option<Term>,
+    /// The end of its log.
+    pub last: Position,
+    /// The same, or its virtual tail if that is later. The peer has certainly never acknowledged a
+    /// committed entry after this position.
+    pub tail: Position,
+    /// Its last committed entry.
+    pub commit: Position,
+    /// The last entry of the state that it can send as a snapshot; 0 if it has no state.
+    pub applied: Index,
+    /// The first index that was asked for.
+    pub from: Option<Index>,
+    /// Entries in the order of their indexes. There may be gaps, and several entries for an index.
+    pub fragments: Vec<Fragment>,
+    /// The index to ask for next, if the peer has more entries.
+    pub next: Option<Index>,
+}
+
+/// A log entry outside of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fragment {
+    /// The term of the entry before it. If that is unknown, the entry's own term stands here. That
+    /// is safe: if any log has an entry of the same term at the index before, it is the predecessor,
+    /// because one leader has made both.
+    pub prev_term: Term,
+    /// The entry. Its index is at least 1.
+    pub entry: Entry,
+}

@@ -1,0 +1,177 @@
+//! Keeps a member in its cluster while its disk lacks something, and gets that back from peers.
+//!
+//! | what is missing | meanwhile the member | the repair |
+//! |---|---|---|
+//! | entries at the end of the log | votes as if it had them, and is no candidate | `repair/log.rs` |
+//! | a value that a command needs | applies nothing, and goes on with its log | the storage engine fetches the value; a snapshot is the last resort (`repair/state.rs`) |
+//! | the whole state | the same, and is no candidate | `repair/state.rs` |
+//! | any other value | goes on | the storage engine fetches it |
+//!
+//! Law: a leader that still has damage after half an election timeout hands over. Its successor may
+//! have damage, too, so the time until it tries again doubles each time.
+//!
+//! Worked example: a transaction compares a value whose block is damaged. The turn stops applying.
+//! A millisecond later a peer has sent the block's records, and the next turn continues.
+
+mod fragments;
+mod log;
+mod state;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Node;
+use super::fact::Fact;
+use super::output::Output;
+use crate::api::status::Role;
+use crate::id::{Index, MemberId, Position};
+use crate::message::repair::Repair;
+use crate::time::Instant;
+pub use fragments::Fragments;
+use log::Refill;
+use state::Health;
+
+/// The index of a virtual tail whose end is unknown. The member may have acknowledged any entry up
+/// to the tail's term.
+pub const UNKNOWN_END: Index = Index(u64::MAX);
+
+/// Election timeouts until a member first reports that it waits, and between two such reports.
+const FIRST_REPORT_TIMEOUTS: u32 = 3;
+const REPORT_TIMEOUTS: u32 = 30;
+
+/// Election timeouts between the first two attempts of a leader with damage to hand over.
+const HAND_OVER_TIMEOUTS: u32 = 4;
+
+/// What a starting member has lost.
+#[derive(Clone, Debug, Default)]
+pub struct Losses {
+    /// The virtual tail: the last entry that the member may have acknowledged.
+    pub tail: Option<Position>,
+    /// The readable entries that are not part of its log.
+    pub fragments: Fragments,
+    /// The state at the checkpoint cannot be loaded, and the store is empty.
+    pub lacks_state: bool,
+}
+
+/// The repairs of a node.
+#[derive(Debug)]
+pub(super) struct Repairs {
+    refill: Refill,
+    health: Health,
+    /// The peers to which a snapshot is on its way.
+    shipping: BTreeSet<MemberId>,
+    /// When peers are asked next, and how often that has happened.
+    next_round: Instant,
+    rounds: usize,
+    /// When the member next reports what it waits for. `None` while it waits for nothing.
+    next_report: Option<Instant>,
+    /// When a leader next tries to hand over, and the pause after that. `None` without damage.
+    hand_over: Option<(Instant, Duration)>,
+}
+
+impl Repairs {
+    /// For a start from the checkpoint at `checkpoint`.
+    pub fn new(losses: Losses, checkpoint: Index) -> Repairs {
+        Repairs {
+            refill: Refill::new(losses.fragments, losses.tail.is_some()),
+            health: Health::at_start(losses.lacks_state, checkpoint),
+            shipping: BTreeSet::new(),
+            next_round: Instant(0),
+            rounds: 0,
+            next_report: None,
+            hand_over: None,
+        }
+    }
+
+    /// Whether this run has asked peers for anything. A snapshot need not come from a leader then.
+    pub fn has_asked(&self) -> bool {
+        self.rounds > 0
+    }
+
+    /// The transfer of a snapshot to a peer has begun or ended.
+    pub fn set_shipping(&mut self, to: MemberId, is_shipping: bool) {
+        match is_shipping {
+            true => self.shipping.insert(to),
+            false => self.shipping.remove(&to),
+        };
+    }
+}
+
+impl Node {
+    /// The last entry that this member may have acknowledged, while its durable log lacks that
+    /// entry. The driver keeps this position on the disk.
+    pub fn virtual_tail(&self) -> Option<Position> {
+        self.raft.virtual_tail()
+    }
+
+    /// Whether the store is empty because its files are damaged. The member waits for a snapshot.
+    pub fn lacks_state(&self) -> bool {
+        self.repairs.health.is_lost()
+    }
+
+    /// Whether damage keeps this member from being a candidate.
+    pub fn is_unfit_to_lead(&self) -> bool {
+        self.raft.is_unfit()
+    }
+
+    /// The storage engine has found damage, or has repaired some.
+    pub(super) fn damage_changed(&mut self, now: Instant, is_unrepaired: bool) {
+        self.repairs.health.retry();
+        let timeout = self.config.limits.election_timeout;
+        let first = (now + timeout / 2, timeout * HAND_OVER_TIMEOUTS);
+        self.repairs.hand_over = is_unrepaired.then(|| self.repairs.hand_over.unwrap_or(first));
+    }
+
+    /// Handles a peer's message about a repair.
+    pub(super) fn receive_repair(&mut self, from: MemberId, message: Repair, out: &mut Output) {
+        match message {
+            Repair::AskEntries { number, from: index } => {
+                self.tell_entries(from, number, index, out)
+            }
+            Repair::Entries { number, answer } if number == self.config.incarnation.0 => {
+                self.take_entries(from, *answer, out);
+            }
+            Repair::AskState { least } => self.offer_state(from, least, out),
+            // The driver passes records to the storage engine.
+            Repair::Entries { .. } | Repair::AskRecords { .. } | Repair::Records { .. } => {}
+        }
+    }
+
+    /// Does what is due once per heartbeat.
+    pub(super) fn tend_repairs(&mut self, now: Instant, out: &mut Output) {
+        self.repairs.health.retry();
+        self.refill_log(out);
+        self.hand_over_if_damaged(now, out);
+        let wanted_state = self.wanted_state(now);
+        if self.lost_tail().is_none() && wanted_state.is_none() {
+            self.repairs.next_report = None;
+            return;
+        }
+        let timeout = self.config.limits.election_timeout;
+        if now >= self.repairs.next_round {
+            self.repairs.next_round = now + timeout / 2;
+            self.repairs.rounds += 1;
+            self.ask_for_entries(out);
+            self.ask_for_state(wanted_state, out);
+        }
+        let due = self.repairs.next_report.get_or_insert(now + timeout * FIRST_REPORT_TIMEOUTS);
+        if now >= *due {
+            *due = now + timeout * REPORT_TIMEOUTS;
+            let waits = [self.entries_in_question(), self.repairs.health.waits_for()];
+            out.facts.extend(waits.into_iter().flatten().map(|what| Fact::Unrepaired { what }));
+        }
+    }
+
+    fn hand_over_if_damaged(&mut self, now: Instant, out: &mut Output) {
+        let Some((at, pause)) = self.repairs.hand_over else { return };
+        if now < at || self.raft.role() != Role::Leader {
+            return;
+        }
+        self.proposer.propose_gathered(&mut self.raft);
+        if let Some(to) = self.raft.transfer_leadership(Index(0)) {
+            self.repairs.hand_over = Some((now + pause, pause * 2));
+            let what = format!("this leader has damaged data, and hands over to {to}");
+            out.facts.push(Fact::Unrepaired { what });
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Refills a log that ends before its virtual tail (`raft/older_copy.rs`).
+//!
+//! A leader sends the missing entries as ordinary appends. But there may be no leader, because
+//! several members have damaged logs. So the member also asks its peers for entries, and joins
+//! them with the readable rest of its own log ([`Fragments`]).
+//!
+//! Laws:
+//!  1. A repair only adds entries to the end of the log. Each of them names the entry before it.
+//!     Any such log is safe in elections, because the proof of leader completeness needs only log
+//!     matching (thesis 3.6.3).
+//!  2. The tail is lowered to the end of a leader's log, if that leader's term is at least this
+//!     member's. Such a leader has every entry that is committed, or can still be.
+//!  3. The tail is given up if no other voter may have acknowledged a later entry than the last one
+//!     here, and the log has no pending change of the members. No majority has had the rest then.
+//!  4. A peer with damage names its own virtual tail. So its lost entries never count as absent.
+//!
+//! An entry may also be left only in the checkpoint of a peer. That peer is asked for a snapshot.
+//!
+//! Worked example: n1, n2 and n3 have the entries 1 to 4, and each has lost another one. Each asks
+//! the two others, gets the entry, and has a whole log again. Then they elect a leader.
+
+use std::collections::BTreeMap;
+
+use super::{Fragments, UNKNOWN_END};
+use crate::api::status::Role;
+use crate::id::{Index, MemberId, Position};
+use crate::message::Message;
+use crate::message::repair::{Fragment, LogAnswer, Repair};
+use crate::node::Node;
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
+
+/// The bytes that an entry counts for in an answer, beside its data.
+const ENTRY_BYTES: usize = 32;
+
+/// The bytes that are added to the log at a time, because the queue of its writes is bounded.
+const CONTINUED_BYTES: usize = 16 << 20;
+
+/// The entries and the answers that a member has gathered for its log.
+#[derive(Debug)]
+pub(super) struct Refill {
+    fragments: Fragments,
+    /// The last answer of each peer, without its entries.
+    answers: BTreeMap<MemberId, LogAnswer>,
+    /// Recovery has found a virtual tail, and the durable log has not reached it. If only a leader has
+    /// named the tail, that leader sends the entries.
+    is_short: bool,
+    /// The end of the log at the last attempt to continue it. `None` if there are new answers.
+    tried_from: Option<Position>,
+}
+
+impl Refill {
+    pub fn new(fragments: Fragments, is_short: bool) -> Refill {
+        Refill { fragments, answers: BTreeMap::new(), is_short, tried_from: None }
+    }
+}
+
+impl Node {
+    /// The virtual tail that recovery has found, while the log ends before it.
+    pub(in crate::node) fn lost_tail(&self) -> Option<Position> {
+        self.raft.missing().filter(|_| self.repairs.refill.is_short)
+    }
+
+    /// Asks all peers for the end of their logs. Without a leader it asks for their entries, too.
+    pub(super) fn ask_for_entries(&self, out: &mut Output) {
+        if self.lost_tail().is_none() {
+            return;
+        }
+        let first = self.raft.last().index.next();
+        for peer in self.members.connected() {
+            let from = self.repairs.refill.answers.get(&peer).map_or(Some(first), |told| told.next);
+            self.ask_peer(peer, from.filter(|_| self.raft.leader().is_none()), out);
+        }
+    }
+
+    fn ask_peer(&self, to: MemberId, from: Option<Index>, out: &mut Output) {
+        let ask = Repair::AskEntries { number: self.config.incarnation.0, from };
+        out.effects.push(Effect::Send { to, message: Message::Repair(ask) });
+    }
+
+    /// Answers a peer with the entries that are in memory, in the log or beside it.
+    pub(super) fn tell_entries(
+        &self,
+        to: MemberId,
+        number: u64,
+        from: Option<Index>,
+        out: &mut Output,
+    ) {
+        // The commit index already belongs to the snapshot, while the entries are still the old ones.
+        if self.raft.is_installing() {
+            return;
+        }
+        let (fragments, next) = from.map(|from| self.entries_from(from)).unwrap_or_default();
+        let last = self.raft.last();
+        let answer = Box::new(LogAnswer {
+            leads_in: (self.raft.role() == Role::Leader).then(|| self.raft.term()),
+            last,
+            tail: self.raft.virtual_tail().map_or(last, |tail| tail.max(last)),
+            commit: self.raft.last_committed(),
+            applied: self.applier.published().applied.index,
+            from,
+            fragments,
+            next,
+        });
+        let message = Message::Repair(Repair::Entries { number, answer });
+        out.effects.push(Effect::Send { to, message });
+    }
+
+    /// As many entries as fit into a message, and the index to continue with.
+    fn entries_from(&self, from: Index) -> (Vec<Fragment>, Option<Index>) {
+        let mut own = self.raft.log().fragments(from).peekable();
+        let mut loose = self.repairs.refill.fragments.from(from).cloned().peekable();
+        let (mut taken, mut bytes) = (Vec::<Fragment>::new(), 0);
+        loop {
+            let index = |next: Option<&Fragment>| next.map(|fragment| fragment.entry.at.index);
+            let Some(next) = index(own.peek()).into_iter().chain(index(loose.peek())).min() else {
+                return (taken, None);
+            };
+            if bytes >= self.config.limits.entry_bytes_max {
+                return (taken, Some(next));
+            }
+            let is_next = |fragment: &Fragment| fragment.entry.at.index == next;
+            while let Some(fragment) = own.next_if(is_next).or_else(|| loose.next_if(is_next)) {
+                bytes += fragment.entry.data.len() + ENTRY_BYTES;
+                if taken.last().is_none_or(|last| last.entry.at != fragment.entry.at) {
+                    taken.push(fragment);
+                }
+            }
+        }
+    }
+
+    /// Takes a peer's answer to a question of this run.
+    pub(super) fn take_entries(&mut self, peer: MemberId, mut answer: LogAnswer, out: &mut Output) {
+        let Some(tail) = self.lost_tail() else { return };
+        let (term, first) = (self.raft.term(), self.raft.last().index.next());
+        if answer.leads_in.is_some_and(|leads_in| leads_in >= term) {
+            self.raft.lower_tail(answer.last);
+        }
+        let refill = &mut self.repairs.refill;
+        for fragment in answer.fragments.drain(..) {
+            let at = fragment.entry.at;
+            let fits = fragment.prev_term <= at.term && (1..=term.0).contains(&at.term.0);
+            if fits && at.index >= first && at.index <= tail.index {
+                refill.fragments.add(fragment);
+            }
+        }
+        // A peer is asked for all its entries again when its log has changed. A repeated answer must not
+        // begin a second series of questions, and neither must a log that grows during the first one.
+        let still_counts = |before: &&LogAnswer| {
+            let has_grown = before.last.term == answer.last.term && before.last < answer.last;
+            let has_missed_nothing = before.next.is_some() || before.last.index >= tail.index;
+            before.last == answer.last || has_grown && has_missed_nothing
+        };
+        let before = refill.answers.get(&peer).filter(still_counts);
+        let wanted = before.map_or(Some(first), |before| before.next);
+        let is_due = answer.from.is_some() && answer.from <= wanted;
+        let goes_on = |next: &Index| *next <= tail.index;
+        answer.next = if is_due { answer.next.filter(goes_on) } else { wanted };
+        let next = answer.next.filter(|next| Some(*next) > wanted);
+        refill.answers.insert(peer, answer);
+        refill.tried_from = None;
+        if next.is_some() && self.raft.leader().is_none() {
+            return self.ask_peer(peer, next, out);
+        }
+        self.refill_log(out);
+    }
+
+    /// Continues the log with the gathered entries, if that ends the repair.
+    pub(super) fn refill_log(&mut self, out: &mut Output) {
+        if let Some(tail) = self.lost_tail().filter(|_| !self.raft.is_installing()) {
+            self.continue_log(tail);
+        }
+        if self.repairs.refill.is_short && self.raft.virtual_tail().is_none() {
+            self.repairs.refill = Refill::new(Fragments::default(), false);
+            let how = format!("the log reaches {} again", self.raft.last());
+            out.facts.push(Fact::Repaired { place: "wal".into(), how });
+        }
+    }
+
+    /// Laws 1 and 3.
+    fn continue_log(&mut self, tail: Position) {
+        let Refill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
+        let last = self.raft.last();
+        let voters = self.raft.voters();
+        let others = voters.iter().filter(|voter| **voter != self.config.member);
+        let tails: Option<Vec<_>> = others.map(|voter| Some(answers.get(voter)?.tail)).collect();
+        let of_others = tails.and_then(|tails| tails.into_iter().max());
+        if self.raft.is_log_durable() && tried_from.replace(last) != Some(last) {
+            let best = fragments.reachable(last).pop_last().unwrap_or(last);
+            if best >= of_others.map_or(tail, |of_others| of_others.min(tail)) {
+                let (mut entries, mut bytes) = (fragments.chain(last, best), 0);
+                entries.retain(|entry| {
+                    let fits = bytes < CONTINUED_BYTES;
+                    bytes += entry.data.len() + ENTRY_BYTES;
+                    fits
+                });
+                self.raft.continue_log(entries);
+            }
+        }
+        answers.values().for_each(|answer| self.raft.learn_commit(answer.commit));
+        let has_all = of_others.is_some_and(|of_others| of_others <= self.raft.last());
+        if has_all && !self.raft.has_unapplied_change() && !self.repairs.health.is_lost() {
+            self.raft.lower_tail(self.raft.last());
+        }
+    }
+
+    /// A peer whose state includes entries that no peer has sent, and the last entry of that state.
+    pub(super) fn peer_ahead(&self) -> Option<(MemberId, Index)> {
+        let answers = &self.repairs.refill.answers;
+        let is_stuck = self.lost_tail().is_some()
+            && self.raft.leader().is_none()
+            && answers.values().all(|answer| answer.next.is_none());
+        let last = self.raft.last().index;
+        let is_ahead = |(peer, answer): &(&MemberId, &LogAnswer)| {
+            is_stuck && answer.applied > last && self.members.is_connected(**peer)
+        };
+        let ahead: Vec<_> = answers.iter().filter(is_ahead).collect();
+        let (peer, answer) = ahead.get(self.repairs.rounds % ahead.len().max(1))?;
+        Some((**peer, answer.applied))
+    }
+
+    /// The report of a member whose log is still short.
+    pub(super) fn entries_in_question(&self) -> Option<String> {
+        let (tail, last) = (self.lost_tail()?, self.raft.last());
+        let fragments = &self.repairs.refill.fragments;
+        let first = fragments.reachable(last).pop_last().unwrap_or(last).index.next();
+        let behind = fragments.from(first.next()).next().map(|fragment| fragment.entry.at.index);
+        let entries = match behind.map_or(tail.index, |behind| Index(behind.0 - 1)).max(first) {
+            UNKNOWN_END => {
+                format!("the entries from {first} on, up to the end of term {}", tail.term.0)
+            }
+            end => format!("the entries {first} to {end}"),
+        };
+        Some(format!(
+            "this member has lost log entries that it may have acknowledged, and no member has sent \
+             them yet. In question are {entries}. Start all members. If none has these entries, restore \
+             a backup, or give them up with --force-new-cluster on the member that has applied most"
+        ))
+    }
+}

@@ -1,0 +1,199 @@
+//! Replaces a state that cannot be used by the snapshot of a peer. This is the last resort.
+//!
+//! The state cannot be used if its key index is lost, or if the next command needs a damaged value
+//! that no peer sends. Any peer may send the snapshot, because it contains only committed entries.
+//!
+//! Laws:
+//!  1. If the log has the snapshot's last entry, the log stays. Its later entries may be
+//!     acknowledged.
+//!  2. Such a snapshot is put to use only when that entry is durable, because a start needs a log
+//!     that reaches the checkpoint.
+//!  3. Nothing is applied, compacted or saved while the state is lost or being replaced.
+//!
+//! Worked example: the page file of n2 is gone, and its log has the entries 81 to 95. n2 votes and
+//! acknowledges entries as before. n3 sends its checkpoint at 90. n2 applies the entries from 91 on.
+
+use crate::api::status::Role;
+use crate::id::{Index, MemberId, Position};
+use crate::message::Message;
+use crate::message::repair::Repair;
+use crate::node::Node;
+use crate::node::applier::StagedSnapshot;
+use crate::node::output::{Effect, Output};
+use crate::time::Instant;
+
+/// Election timeouts for which a command waits for a damaged value before a snapshot is asked for.
+const PATIENCE_TIMEOUTS: u32 = 2;
+
+/// Whether the state can be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Usable,
+    /// The entry `at` needs a damaged value. `is_due` says that it is to be tried again.
+    Blocked {
+        at: Position,
+        since: Instant,
+        is_due: bool,
+    },
+    /// The store is empty. The log continues a state that includes the entry `least`.
+    Lost {
+        least: Index,
+    },
+    /// A snapshot is being put to use.
+    Replacing {
+        was_lost: bool,
+    },
+}
+
+impl Health {
+    pub fn at_start(is_lost: bool, checkpoint: Index) -> Health {
+        if is_lost { Health::Lost { least: checkpoint.max(Index(1)) } } else { Health::Usable }
+    }
+
+    pub fn is_lost(self) -> bool {
+        matches!(self, Health::Lost { .. } | Health::Replacing { was_lost: true })
+    }
+
+    /// Lets the next turn try a blocked entry again.
+    pub fn retry(&mut self) {
+        if let Health::Blocked { is_due, .. } = self {
+            *is_due = true;
+        }
+    }
+
+    /// The entry that a snapshot must include to be of help, if one is needed.
+    fn least(self) -> Option<Index> {
+        match self {
+            // A part of the blocked entry may be applied. The engine takes only later snapshots then.
+            Health::Blocked { at, .. } => Some(at.index.next()),
+            Health::Lost { least } => Some(least),
+            Health::Usable | Health::Replacing { .. } => None,
+        }
+    }
+
+    /// The report of a member that waits.
+    pub fn waits_for(self) -> Option<String> {
+        let what = match self {
+            Health::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
+            Health::Lost { .. } => "the state on this disk is damaged".into(),
+            Health::Usable | Health::Replacing { .. } => return None,
+        };
+        Some(format!(
+            "{what}, so this member applies no entries until another member has sent its data. \
+             Start all members, and upgrade those that lack peer protocol 6. If none has the data, \
+             restore a backup"
+        ))
+    }
+}
+
+impl Node {
+    /// Whether the next committed entry must wait, for a checkpoint or for a repair.
+    pub(in crate::node) fn must_not_apply(&self) -> bool {
+        match self.repairs.health {
+            Health::Usable | Health::Blocked { is_due: true, .. } => self.waits_for_checkpoint(),
+            Health::Blocked { .. } | Health::Lost { .. } | Health::Replacing { .. } => true,
+        }
+    }
+
+    /// Whether law 3 holds now.
+    pub(in crate::node) fn is_state_frozen(&self) -> bool {
+        matches!(self.repairs.health, Health::Lost { .. } | Health::Replacing { .. })
+    }
+
+    /// Whether a snapshot may take the place of the committed entries that wait.
+    pub(in crate::node) fn needs_state(&self) -> bool {
+        self.repairs.health.least().is_some()
+    }
+
+    /// Notes whether the entry at `at` has stopped at a damaged value.
+    pub(in crate::node) fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
+        self.repairs.health = match self.repairs.health {
+            _ if !is_blocked => Health::Usable,
+            Health::Blocked { since, .. } => Health::Blocked { at, since, is_due: false },
+            _ => Health::Blocked { at, since: now, is_due: false },
+        };
+    }
+
+    /// The peer to ask for a snapshot now, and the entry that the snapshot must include. The peer is
+    /// `None` if none is connected.
+    pub(super) fn wanted_state(&self, now: Instant) -> Option<(Option<MemberId>, Index)> {
+        let patience = self.config.limits.election_timeout * PATIENCE_TIMEOUTS;
+        let health = self.repairs.health;
+        let is_early =
+            matches!(health, Health::Blocked { since, .. } if now.since(since) < patience);
+        let Some(least) = health.least().filter(|_| !is_early) else {
+            return self.peer_ahead().map(|(peer, applied)| (Some(peer), applied));
+        };
+        let peers: Vec<MemberId> = self.members.connected().collect();
+        Some((peers.get(self.repairs.rounds % peers.len().max(1)).copied(), least))
+    }
+
+    pub(super) fn ask_for_state(
+        &self,
+        wanted: Option<(Option<MemberId>, Index)>,
+        out: &mut Output,
+    ) {
+        let is_busy = self.raft.role() == Role::Leader || self.raft.is_installing();
+        if let Some((Some(to), least)) = wanted.filter(|_| !is_busy) {
+            let message = Message::Repair(Repair::AskState { least });
+            out.effects.push(Effect::Send { to, message });
+        }
+    }
+
+    /// Sends a peer the checkpoint, or makes a later one for its next question.
+    pub(super) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
+        let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
+        let is_busy = self.is_state_frozen() || self.raft.is_installing();
+        if !is_known || is_busy || self.repairs.shipping.contains(&to) {
+            return;
+        }
+        let meta = self.raft.log().checkpoint().clone();
+        if meta.at.index >= least && (meta.voters.contains(&to) || meta.learners.contains(&to)) {
+            self.repairs.set_shipping(to, true);
+            out.effects.push(Effect::Ship { to, meta, term: self.raft.term() });
+        } else if self.applier.published().applied.index >= least {
+            self.checkpoints.want();
+        }
+    }
+
+    /// Whether a snapshot is one that this member has asked for, or could have.
+    pub(in crate::node) fn is_for_repair(&self, at: Position) -> bool {
+        let is_short = self.lost_tail().is_some() && at.index > self.raft.last().index;
+        let helps = self.repairs.health.least().map_or(is_short, |least| at.index >= least);
+        helps && !self.raft.is_installing() && self.raft.role() != Role::Leader
+    }
+
+    /// Whether a snapshot is being put to use for a repair.
+    pub(in crate::node) fn is_replacing_state(&self) -> bool {
+        matches!(self.repairs.health, Health::Replacing { .. })
+    }
+
+    /// Begins to put a snapshot to use for which [`Node::is_for_repair`] holds. Returns false if it
+    /// must wait for the log's disk (law 2).
+    pub(in crate::node) fn replace_state(
+        &mut self,
+        snapshot: StagedSnapshot,
+        out: &mut Output,
+    ) -> bool {
+        let StagedSnapshot { from, term, meta } = snapshot.clone();
+        if self.raft.has_entry(meta.at) {
+            if !self.raft.commit_if_durable(meta.at) {
+                self.applier.stage(snapshot);
+                return false;
+            }
+            out.effects.push(Effect::Replace { meta });
+        } else if !self.raft.staged_by_any_member(from, term, &meta) {
+            out.effects.push(Effect::Discard { at: meta.at });
+            return true;
+        }
+        self.repairs.health = Health::Replacing { was_lost: self.repairs.health.is_lost() };
+        self.raft.set_unfit(true);
+        true
+    }
+
+    /// A snapshot has become the state.
+    pub(in crate::node) fn state_is_usable(&mut self) {
+        self.repairs.health = Health::Usable;
+        self.raft.set_unfit(false);
+    }
+}

@@ -1,0 +1,103 @@
+//! Changes the crate's log and configuration for a repair, without a message from a leader.
+//!
+//! Leaves out when that is safe (`node/repair.rs`).
+//!
+//! Worked example: the log ends at 4@2, and peers have sent 5@2 and 6@2. After
+//! [`Raft::continue_log`] the next `Ready` has both entries, and no acknowledgement.
+
+use raft::eraftpb::{ConfChangeType, EntryType};
+use raft::{GetEntriesContext, INVALID_ID};
+
+use super::{Raft, message};
+use crate::entry::Entry;
+use crate::id::{Index, MemberId, Position, Term};
+use crate::message::SnapshotMeta;
+
+impl Raft {
+    /// Adds entries that follow the end of the log.
+    pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
+        let entries: Vec<_> = entries.into_iter().map(message::entry_to_raft).collect();
+        self.raw.raft.raft_log.append(&entries);
+        // A leader proposes a change of the members only when the one before is committed. A member
+        // that had forgotten this could be elected by voters that are two changes behind.
+        if let [.., committed, _] = self.unapplied_changes()[..] {
+            self.raw.raft.raft_log.commit_to(committed.0);
+        }
+    }
+
+    /// Whether all entries of the log are durable.
+    pub(crate) fn is_log_durable(&self) -> bool {
+        self.raw.raft.raft_log.persisted == self.last().index.0
+    }
+
+    /// A peer knows that this entry is committed.
+    pub(crate) fn learn_commit(&mut self, at: Position) {
+        if self.has_entry(at) {
+            self.raw.raft.raft_log.commit_to(at.index.0);
+        }
+    }
+
+    /// The last committed entry.
+    pub(crate) fn last_committed(&self) -> Position {
+        let (index, term) = self.raw.raft.raft_log.commit_info();
+        Position::new(index, term)
+    }
+
+    /// Whether the log has a change of the members that is not applied.
+    pub(crate) fn has_unapplied_change(&self) -> bool {
+        !self.unapplied_changes().is_empty()
+    }
+
+    fn unapplied_changes(&self) -> Vec<Index> {
+        let log = &self.raw.raft.raft_log;
+        let entries = log.entries(log.applied + 1, None, GetEntriesContext::empty(false));
+        let entries = entries.expect("the entries above the applied index are in memory");
+        let changes =
+            entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
+        changes.map(|entry| Index(entry.index)).collect()
+    }
+
+    /// Whether the log has this entry, or begins directly after it.
+    pub(crate) fn has_entry(&self, at: Position) -> bool {
+        at.term.0 > 0 && self.raw.raft.raft_log.match_term(at.index.0, at.term.0)
+    }
+
+    /// Commits an entry of the log that a snapshot includes. Returns false if it is not durable yet.
+    pub(crate) fn commit_if_durable(&mut self, at: Position) -> bool {
+        self.learn_commit(at);
+        self.raw.raft.raft_log.persisted >= at.index.0
+    }
+
+    /// Like [`Raft::staged`], for a snapshot whose sender may never have led.
+    pub(crate) fn staged_by_any_member(
+        &mut self,
+        from: MemberId,
+        term: Term,
+        meta: &SnapshotMeta,
+    ) -> bool {
+        let leader = self.leader().filter(|_| term <= self.term());
+        let is_taken = self.staged(leader.unwrap_or(from), term.max(self.term()), meta);
+        if leader.is_none() {
+            self.call(|raw| raw.raft.leader_id = INVALID_ID);
+        }
+        is_taken
+    }
+
+    /// A snapshot has replaced the state, and the log stays. The entries up to the snapshot count as
+    /// applied, so their changes of the members take effect now.
+    pub(crate) fn state_replaced(&mut self, meta: &SnapshotMeta) {
+        self.raw.mut_store().set_checkpoint(meta.clone());
+        self.raw.advance_apply_to(meta.at.index.0);
+        let (voters, learners) = (self.voters(), self.learners());
+        for id in meta.voters.iter().filter(|id| !voters.contains(id)) {
+            self.reconfigure(ConfChangeType::AddNode, *id);
+        }
+        for id in meta.learners.iter().filter(|id| !learners.contains(id)) {
+            self.reconfigure(ConfChangeType::AddLearnerNode, *id);
+        }
+        let is_gone = |id: &MemberId| !meta.voters.contains(id) && !meta.learners.contains(id);
+        for id in voters.into_iter().chain(learners).filter(is_gone) {
+            self.reconfigure(ConfChangeType::RemoveNode, id);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Metrics of damage to the member's files, of its repair, and of the scrubber.
+//!
+//! Worked example: a read meets a damaged block of values. `holdfast_damage_found_total` goes up by
+//! 1, and `holdfast_damaged_places` is 1 until the records have come from a peer.
+
+use std::cell::Cell;
+
+use holdfast_core::node::fact::Fact;
+use holdfast_member::telemetry::series::{Counter, Page};
+
+/// The counters of damage.
+#[derive(Debug, Default)]
+pub struct Damage {
+    found: Counter,
+    repaired: Counter,
+    places: Cell<u64>,
+    pub lacks_data: Cell<bool>,
+    passes: Counter,
+    scrubbed_bytes: Counter,
+}
+
+impl Damage {
+    /// Takes a fact.
+    pub fn learn(&self, fact: &Fact) {
+        match fact {
+            Fact::Damaged { .. } => self.found.add(1),
+            Fact::Repaired { .. } => self.repaired.add(1),
+            Fact::DamageLeft { places, lacks_data } => {
+                self.places.set(*places as u64);
+                self.lacks_data.set(*lacks_data);
+            }
+            Fact::Scrubbed { bytes } => {
+                self.passes.add(1);
+                self.scrubbed_bytes.add(*bytes);
+            }
+            _ => {}
+        }
+    }
+
+    /// Appends the metrics.
+    pub fn render(&self, page: &mut Page<'_>) {
+        let help = "Damaged places that this member has found in its files.";
+        page.counter("holdfast_damage_found_total", help).value(self.found.get());
+        let help = "Damaged places that this member has repaired, or does not need any more.";
+        page.counter("holdfast_damage_repaired_total", help).value(self.repaired.get());
+        let help = "Damaged places that are not repaired yet.";
+        page.gauge("holdfast_damaged_places", help).value(self.places.get());
+        let help = "Passes of the scrubber over all files.";
+        page.counter("holdfast_scrub_passes_total", help).value(self.passes.get());
+        let help = "Bytes that these passes have read.";
+        page.counter("holdfast_scrub_bytes_total", help).value(self.scrubbed_bytes.get());
+    }
+}

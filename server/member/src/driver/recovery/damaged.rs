@@ -1,0 +1,186 @@
+//! Opens the state and the log of a member, also if they are damaged.
+//!
+//! Laws:
+//!  1. A member starts without its state, or without entries that it may have acknowledged, only if it
+//!     has peers. Otherwise the start is refused, and the files stay as they are.
+//!  2. Only an error that shows a bad medium or a bad file counts as damage. A missing permission
+//!     does not.
+//!  3. `--force-new-cluster` gives up lost entries only if an earlier start has reported them.
+//!
+//! Worked example: an entry below the checkpoint is damaged. Nothing is lost, so even a member without
+//! peers gets a new log, and starts.
+
+use std::sync::Arc;
+
+use holdfast_core::entry::EntryKind;
+use holdfast_core::id::{Index, Position, Term};
+use holdfast_core::message::SnapshotMeta;
+use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
+use holdfast_core::store::Fault;
+use holdfast_storage::disk::{Disk, DiskOp, FileName, shows_damage};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::wal::{
+    RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions, salvage,
+};
+
+/// The start of a member that has data.
+pub(super) struct Opening<'a> {
+    pub disk: &'a Arc<dyn Disk>,
+    /// The files in `data`.
+    pub files: Vec<(FileName, u64)>,
+    pub log: (WalIdentity, WalOptions),
+    pub is_forced: bool,
+}
+
+impl Opening<'_> {
+    /// Opens the state and the log. `check` may refuse the state before the log is touched.
+    pub fn open(
+        mut self,
+        options: &EngineOptions,
+        check: impl FnOnce(&Engine) -> Result<(), Fault>,
+    ) -> Result<(Engine, (Wal, RecoveredLog), Losses), Fault> {
+        let identity = EngineIdentity { cluster: self.log.0.cluster, member: self.log.0.member };
+        let log_reaches = |at: Position| matches!(salvage(&**self.disk, self.log.0, at), Ok(Some(left)) if left.hard_state.term >= at.term);
+        let (engine, refusal) = match Engine::open(self.disk.clone(), identity, options.clone()) {
+            Ok(engine) => (engine, None),
+            Err(fault) if !self.may_be_damage() => return Err(fault),
+            Err(fault) => (
+                Engine::rescue(self.disk.clone(), identity, options.clone(), &log_reaches)?,
+                Some(fault),
+            ),
+        };
+        check(&engine)?;
+        let checkpoint = engine.checkpoint().0;
+        let is_stranded = engine.lacks_state() && (self.is_forced || !self.has_peers(&checkpoint));
+        if let Some(fault) = refusal.filter(|_| is_stranded) {
+            return Err(fault);
+        }
+        let (log, losses) = self.open_log(&checkpoint)?;
+        let losses = Losses { lacks_state: engine.lacks_state(), ..losses };
+        Ok((engine, log, losses))
+    }
+
+    fn open_log(
+        &mut self,
+        checkpoint: &SnapshotMeta,
+    ) -> Result<((Wal, RecoveredLog), Losses), Fault> {
+        let (disk, after) = (&**self.disk, checkpoint.at);
+        if let Some(file) = self.find(Salvage::unfinished_file()) {
+            let cause = "it is damaged, and the log was being made anew from it: remove this member's \
+                         data, and add it again as a new member";
+            let unreadable = || Fault::new("recover the log", file.0.to_string(), cause);
+            self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
+        }
+        let mut notes = Vec::new();
+        let (wal, mut log) = match self.reopen(after) {
+            Ok(opened) if !self.is_forced || self.find(Salvage::file()).is_none() => opened,
+            Err(fault) if !Wal::refuses_content(&fault) => return Err(fault),
+            refused => {
+                notes.extend(self.replace_log(refused.err(), checkpoint)?);
+                self.reopen(after)?
+            }
+        };
+        let (tail, fragments) = self.earlier_loss(after, log.hard_state.term)?;
+        if notes.is_empty() && self.find(Salvage::file()).is_some() {
+            let cause = "an earlier start has found the log damaged".into();
+            notes.push(RecoveryNote::Damaged {
+                place: Salvage::file().to_string(),
+                cause,
+                has_lost: true,
+            });
+        }
+        log.notes.append(&mut notes);
+        Ok(((wal, log), Losses { tail, fragments, lacks_state: false }))
+    }
+
+    /// Makes a new log of what is left. `fault` is the refusal of the old log; without one, the
+    /// entries that an earlier start has lost are given up (law 3).
+    fn replace_log(
+        &mut self,
+        fault: Option<Fault>,
+        checkpoint: &SnapshotMeta,
+    ) -> Result<Vec<RecoveryNote>, Fault> {
+        let (disk, after) = (&**self.disk, checkpoint.at);
+        let left = if self.may_be_damage() { salvage(disk, self.log.0, after)? } else { None };
+        let can_refill = || !self.is_forced && self.has_peers(checkpoint);
+        let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
+            return Err(fault.unwrap_or_else(|| {
+                Fault::new("recover the log", "wal", "it cannot be read again")
+            }));
+        };
+        let (tail, fragments) = self.earlier_loss(after, left.hard_state.term)?;
+        left.tail = left.tail.max(tail);
+        fragments.from(Index(0)).for_each(|fragment| left.fragments.add(fragment.clone()));
+        let mut notes = Vec::new();
+        if self.is_forced
+            && let Some(tail) = left.tail.take()
+        {
+            let last = left.entries.last().map_or(after, |entry| entry.at);
+            let best = left.fragments.reachable(last).pop_last().unwrap_or(last);
+            left.entries.extend(left.fragments.chain(last, best));
+            notes.extend((best < tail).then_some(RecoveryNote::GivenUp { after: best }));
+        }
+        left.save(disk, after)?;
+        self.rebuild(&left, after)?;
+        notes.extend(fault.map(|Fault { place, cause, .. }| {
+            // The rest of the cause is advice for a start that is refused.
+            let cause = cause.split(". ").next().unwrap_or_default().to_owned();
+            RecoveryNote::Damaged { place, cause, has_lost: left.tail.is_some() }
+        }));
+        Ok(notes)
+    }
+
+    fn reopen(&self, after: Position) -> Result<(Wal, RecoveredLog), Fault> {
+        Wal::reopen(&**self.disk, self.log.0, self.log.1, after)
+    }
+
+    fn rebuild(&mut self, left: &Salvage, after: Position) -> Result<(), Fault> {
+        let failed = |error| Fault::new("replace the damaged log", "data", error);
+        // `left` includes all that this file has.
+        self.disk.perform(DiskOp::Remove { file: Salvage::file() }).map_err(failed)?;
+        left.rebuild(&**self.disk, self.log, after)?;
+        self.files = self.disk.list("data").map_err(failed)?;
+        Ok(())
+    }
+
+    /// The virtual tail and the fragments that a rebuild of the log has left.
+    fn earlier_loss(
+        &self,
+        after: Position,
+        term: Term,
+    ) -> Result<(Option<Position>, Fragments), Fault> {
+        let Some(file) = self.find(Salvage::file()) else { return Ok(Default::default()) };
+        let unknown = (Some(Position { term, index: UNKNOWN_END }), Fragments::default());
+        Ok(Salvage::load(&**self.disk, file, after)?
+            .map_or(unknown, |left| (left.tail, left.fragments)))
+    }
+
+    /// Whether the checkpoint has other members, or the log may add some.
+    fn has_peers(&self, checkpoint: &SnapshotMeta) -> bool {
+        let changes_members = |left: Salvage| {
+            let loose = left.fragments.from(Index(0)).map(|fragment| &fragment.entry);
+            left.entries.iter().chain(loose).any(|entry| entry.kind != EntryKind::Normal)
+        };
+        checkpoint.voters.iter().chain(&checkpoint.learners).any(|id| *id != self.log.0.member)
+            || self.find(Salvage::file()).is_some()
+            || matches!(
+                salvage(&**self.disk, self.log.0, checkpoint.at)
+                    .map(|left| left.map(changes_members)),
+                Ok(Some(true))
+            )
+    }
+
+    fn find(&self, name: FileName) -> Option<&(FileName, u64)> {
+        self.files.iter().find(|(file, _)| *file == name)
+    }
+
+    /// Law 2: whether each file can be opened, or fails as a damaged one does.
+    fn may_be_damage(&self) -> bool {
+        let opens = |(file, _): &(FileName, u64)| {
+            self.disk.read(file, 0, &mut [0]).err().as_ref().is_none_or(shows_damage)
+        };
+        ["data", "wal"]
+            .into_iter()
+            .all(|folder| self.disk.list(folder).is_ok_and(|files| files.iter().all(opens)))
+    }
+}

@@ -1,0 +1,194 @@
+//! Connects the repairs of the storage engine with the core, the peers and the operator, and runs the
+//! scrubber.
+//!
+//! A pass of the scrubber reads the files of the state, and then the entries of the log. The first pass
+//! begins ten minutes after the start, so that a member that restarts every day is scrubbed, too.
+//!
+//! A damaged entry of a running log needs no peer. Entries stay in memory until they are applied, so
+//! the next checkpoint makes the damaged copy needless.
+//!
+//! Worked example: the scrubber cannot read the entry 90, and the checkpoint is at 80. The driver
+//! reports the damage, and asks for a checkpoint. Once that is durable, it reports the repair.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_core::entry::Entry;
+use holdfast_core::id::{Index, MemberId};
+use holdfast_core::message::Message;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
+use holdfast_core::store::{Fault, View};
+use holdfast_core::time::Instant;
+use holdfast_storage::disk::{DiskOp, Owner, Token};
+use holdfast_storage::wal::{RecoveryNote, Salvage};
+
+use super::{Driver, DriverOrder, RETRY};
+
+/// The number of the scrubber's read among the reads of the log.
+pub(super) const SCRUB: u64 = u64::MAX - 1;
+
+/// The longest time from a start to the first pass.
+const FIRST_PASS: Duration = Duration::from_secs(600);
+
+/// The driver's part of the repairs.
+pub(super) struct Repairs {
+    peers: BTreeSet<MemberId>,
+    /// Findings of recovery that are not reported yet.
+    found: Vec<Fact>,
+    /// The disk has the file with the virtual tail.
+    has_lost_entries: bool,
+    /// The log is damaged up to this entry, and the place of the damage until a checkpoint covers it.
+    log: (Index, Option<String>),
+    /// The damaged places as last reported, whether values were missing, and whether any data were.
+    reported: (usize, bool, bool),
+    pass: Pass,
+    next_pass: Instant,
+}
+
+/// The progress of the scrubber.
+#[derive(Clone, Copy)]
+enum Pass {
+    Idle,
+    State,
+    /// Reading the log from `next` up to `last`.
+    Log {
+        next: Index,
+        last: Index,
+        bytes: u64,
+        is_reading: bool,
+    },
+}
+
+impl Repairs {
+    pub(super) fn new(notes: &[RecoveryNote], now: Instant, interval: Option<Duration>) -> Repairs {
+        let (mut found, mut has_lost_entries) = (Vec::new(), false);
+        for note in notes {
+            let RecoveryNote::Damaged { place, cause, has_lost } = note.clone() else { continue };
+            found.push(Fact::Damaged { place: place.clone(), cause });
+            has_lost_entries |= has_lost;
+            let how = "the log is made anew, and has lost no entry that is needed".into();
+            found.extend((!has_lost).then_some(Fact::Repaired { place, how }));
+        }
+        let next_pass = interval.map_or(Instant::NEVER, |interval| now + interval.min(FIRST_PASS));
+        let (peers, log, reported) = Default::default();
+        Repairs { peers, found, has_lost_entries, log, reported, pass: Pass::Idle, next_pass }
+    }
+}
+
+impl Driver {
+    /// A peer has connected or disconnected.
+    pub(super) fn set_connected(&mut self, peer: MemberId, is_connected: bool) {
+        match is_connected {
+            true => self.repairs.peers.insert(peer),
+            false => self.repairs.peers.remove(&peer),
+        };
+        self.engine.set_peers(self.repairs.peers.iter().copied().collect());
+    }
+
+    /// Continues the repairs, and reports their state. Called in each turn.
+    pub(super) fn mend(&mut self, now: Instant) {
+        self.output.facts.append(&mut self.repairs.found);
+        let mut has_mended = false;
+        if let Some(mut out) = self.engine.mend(&mut self.ops) {
+            self.output.facts.append(&mut out.facts);
+            let send = |(to, message)| DriverOrder::Send { to, message: Message::Repair(message) };
+            self.output.orders.extend(out.messages.into_iter().map(send));
+            has_mended = out.has_mended;
+            if out.wants_checkpoint {
+                self.step(now, Input::CheckpointUnusable);
+            }
+        }
+        if self.repairs.has_lost_entries && self.node.virtual_tail().is_none() {
+            self.repairs.has_lost_entries = false;
+            // If this fails, the next start finds that the log has reached the tail.
+            let token = Token { owner: Owner::Check, number: u64::MAX };
+            self.ops.push((token, DiskOp::Remove { file: Salvage::file() }));
+        }
+        let (damage, is_short) = (self.engine.damage(), self.repairs.has_lost_entries);
+        let places =
+            damage.places + usize::from(is_short) + usize::from(self.repairs.log.1.is_some());
+        let lacks_data = damage.lacks_values || is_short || self.engine.lacks_state();
+        let state = (places, damage.lacks_values, lacks_data);
+        let before = std::mem::replace(&mut self.repairs.reported, state);
+        if has_mended || before.1 != damage.lacks_values {
+            self.step(now, Input::Damage { is_unrepaired: damage.lacks_values });
+        }
+        if before != state {
+            self.output.facts.push(Fact::DamageLeft { places, lacks_data });
+            if places == 0 {
+                self.shipments.hurry();
+            }
+        }
+    }
+
+    /// Entries of the log up to `upto` cannot be read.
+    pub(super) fn log_damaged(&mut self, upto: Index, fault: Fault) {
+        let (known, place) = &mut self.repairs.log;
+        if upto > *known && place.is_none() {
+            *place = Some(fault.place.clone());
+            self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
+        }
+        *known = upto.max(*known);
+    }
+
+    /// The periodic work.
+    pub(super) fn tend_repairs(&mut self, now: Instant) {
+        let (upto, place) = &mut self.repairs.log;
+        if let Some(place) = place.take_if(|_| self.engine.checkpoint().0.at.index >= *upto) {
+            let how = "a checkpoint includes the entries".into();
+            self.output.facts.push(Fact::Repaired { place, how });
+        } else if place.is_some()
+            && !self.full
+            && self.engine.takes_checkpoint()
+            && self.engine.mark().applied.index >= *upto
+        {
+            self.step(now, Input::CheckpointUnusable);
+        }
+        self.scrub(now);
+    }
+
+    fn scrub(&mut self, now: Instant) {
+        let limits = self.node.limits();
+        let budget = (limits.scrub_bytes_per_second as f64 * RETRY.as_secs_f64()).ceil() as u64;
+        match self.repairs.pass {
+            Pass::Idle if now >= self.repairs.next_pass && !self.engine.lacks_state() => {
+                self.repairs.next_pass =
+                    limits.scrub_interval.map_or(Instant::NEVER, |interval| now + interval);
+                self.engine.begin_scrub();
+                self.engine.allow_scrub(budget);
+                self.repairs.pass = Pass::State;
+            }
+            Pass::State => {
+                if let Some(bytes) = self.engine.allow_scrub(budget) {
+                    let last = self.node.durable_last().index;
+                    self.repairs.pass =
+                        Pass::Log { next: Index(0), last, bytes, is_reading: false };
+                }
+            }
+            Pass::Log { next, last, bytes, is_reading: false } => {
+                let first = self
+                    .wal
+                    .first_index()
+                    .map(|first| first.max(next).max(self.repairs.log.0.next()));
+                let Some(next) = first.filter(|first| *first <= last) else {
+                    self.repairs.pass = Pass::Idle;
+                    return self.output.facts.push(Fact::Scrubbed { bytes });
+                };
+                let read = self.wal.locate(next, last.next(), budget).checking(budget);
+                let bytes = bytes + read.disk_bytes();
+                self.ops.push(self.fetches.begin(SCRUB, next..read.end(), read, self.disk.clone()));
+                self.repairs.pass = Pass::Log { next, last, bytes, is_reading: true };
+            }
+            Pass::Idle | Pass::Log { .. } => {}
+        }
+    }
+
+    /// The scrubber's read of the log has ended. It has no entries if they are damaged or dropped.
+    pub(super) fn log_scrubbed(&mut self, entries: &[Entry]) {
+        if let Pass::Log { next, is_reading, .. } = &mut self.repairs.pass {
+            *next = entries.last().map_or(*next, |entry| entry.at.index).next();
+            *is_reading = false;
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Lets a member wait longer after each snapshot that it has failed to send to a peer.
+//!
+//! Raft begins the next transfer as soon as it hears of the failure. So the driver reports it late.
+//!
+//! Law: the first two failures in a row are reported at once. The third waits [`FIRST_PAUSE`], and each
+//! further one twice as long, up to [`PAUSE_MAX`]. A success or a new connection begins the count anew.
+//!
+//! Worked example: the receiver's disk is full for an hour. After the first minute it gets an offer
+//! every 30 seconds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_core::id::MemberId;
+use holdfast_core::time::Instant;
+
+const FREE_FAILURES: u32 = 2;
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// For each peer the failures in a row, and when the last one is to be reported.
+#[derive(Default)]
+pub(super) struct Shipments(BTreeMap<MemberId, (u32, Option<Instant>)>);
+
+impl Shipments {
+    /// A transfer begins. The failure of an earlier one does not matter to Raft any more.
+    pub(super) fn begun(&mut self, to: MemberId) {
+        self.0.entry(to).and_modify(|(_, due)| *due = None);
+    }
+
+    /// A transfer has ended. Returns whether that is to be reported now.
+    pub(super) fn ended(&mut self, now: Instant, to: MemberId, is_complete: bool) -> bool {
+        let (failures, due) = self.0.entry(to).or_default();
+        *failures = if is_complete { 0 } else { failures.saturating_add(1) };
+        let doublings = failures.checked_sub(FREE_FAILURES + 1);
+        *due = doublings.map(|times| now + (FIRST_PAUSE * (1 << times.min(16))).min(PAUSE_MAX));
+        due.is_none()
+    }
+
+    /// The cause of the failures with a peer may be gone.
+    pub(super) fn hurry_for(&mut self, peer: MemberId) {
+        self.0
+            .entry(peer)
+            .and_modify(|(failures, due)| (*failures, *due) = (0, due.map(|_| Instant(0))));
+    }
+
+    /// The same for all peers.
+    pub(super) fn hurry(&mut self) {
+        self.0
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|peer| self.hurry_for(peer));
+    }
+
+    /// A peer whose failure is to be reported now.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<MemberId> {
+        self.0.iter_mut().find_map(|(peer, (_, due))| due.take_if(|due| *due <= now).map(|_| *peer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_until_a_transfer_succeeds() {
+        let (mut shipments, peer, now) = (Shipments::default(), MemberId(2), Instant(0));
+        let mut pause_after = |is_complete| match shipments.ended(now, peer, is_complete) {
+            true => 0,
+            false => (1..)
+                .find(|ms| shipments.take_due(now + Duration::from_millis(*ms)).is_some())
+                .unwrap(),
+        };
+        let pauses: Vec<u64> = (0..14).map(|_| pause_after(false)).collect();
+        assert_eq!(pauses[..5], [0, 0, 50, 100, 200]);
+        assert_eq!(pauses[11..], [25_600, 30_000, 30_000]);
+        assert_eq!([pause_after(true), pause_after(false)], [0, 0]);
+    }
+}

@@ -1,0 +1,220 @@
+//! Tests that a cluster of real processes repairs a damaged file of one member, without an operator.
+//!
+//! `cargo test` runs a sample of the matrix. With `DAMAGE_MATRIX=1` it runs all of it: each kind of
+//! file and of damage, on a leader and a follower, stopped and running.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pb::{KvClient, MaintenanceClient};
+
+use crate::proto::etcdserverpb as pb;
+use crate::rig::{Cluster, Server, has_all, http_get, put, range};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Damage {
+    Bit,
+    Zeroes,
+    Cut,
+    Deleted,
+}
+
+/// A part of the file's name, the damage, whether the member leads, and whether it is stopped.
+type Case = (&'static str, Damage, bool, bool);
+
+struct Damaged {
+    cluster: Cluster,
+    expected: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Damaged {
+    async fn start(name: &str) -> Damaged {
+        let flags = [
+            "--snapshot-count=40",
+            "--experimental-scrub-interval=500ms",
+            "--experimental-scrub-bytes-per-second=1000000000",
+        ];
+        let mut cluster = Cluster::with_flags(name, 3, &flags);
+        cluster.start_missing();
+        cluster.wait_until_ready().await.expect("it starts");
+        Damaged { cluster, expected: BTreeMap::new() }
+    }
+
+    /// Writes enough for some checkpoints, and leaves entries after the last one.
+    async fn write(&mut self) {
+        let mut kv = KvClient::new(self.cluster.channel(0).await);
+        for _ in 0..130 {
+            let key = format!("key-{:05}", self.expected.len());
+            let value = key.repeat(100);
+            let mut failures = 0;
+            while let Err(status) = kv.put(put(&key, &value)).await {
+                failures += 1;
+                assert!(failures < 5, "{status}");
+            }
+            self.expected.insert(key.into(), value.into());
+        }
+    }
+
+    fn metric(&self, at: usize, name: &str) -> u64 {
+        let page = http_get(self.cluster.layout.client_address(at).port(), "/metrics");
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.expect("is a metric").parse().expect("is a number")
+    }
+
+    /// Whether the member serves all keys. It must never serve anything else.
+    async fn serves(&self, at: usize) -> bool {
+        let answer =
+            KvClient::new(self.cluster.channel(at).await).range(range("key-", "key.")).await;
+        let Ok(answer) = answer else { return false };
+        let pairs = answer
+            .into_inner()
+            .kvs
+            .into_iter()
+            .map(|pair| (pair.key.to_vec(), pair.value.to_vec()));
+        assert!(pairs.eq(self.expected.clone()), "member {at} serves wrong data");
+        true
+    }
+
+    /// Returns whether the member has noticed the damage. A checkpoint may replace the file first.
+    async fn survives(&mut self, case: Case) -> bool {
+        let (kind, damage, leads, stops) = case;
+        self.write().await;
+        // A member must know that its last write is durable, and no torn one.
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
+        let at = (self.cluster.leader().await.expect("one leads") + usize::from(!leads)) % 3;
+        let seen = self.cluster.layout.log_text(at).len();
+        if stops {
+            self.cluster.kill(at);
+        }
+        let newest = self.expected.keys().nth_back(1).expect("are written");
+        let Some((file, offset)) = place(&self.cluster.layout.member_dir(at), kind, newest) else {
+            self.cluster.start_missing();
+            return false;
+        };
+        inflict(&file, offset, damage);
+        self.cluster.start_missing();
+        self.cluster.channel(at).await;
+        let passes = self.metric(at, "holdfast_scrub_passes_total");
+        for round in 0.. {
+            assert!(
+                round < 300,
+                "{case:?} is not repaired: {}",
+                self.cluster.layout.last_lines(at, 30)
+            );
+            self.cluster.check_alive().expect("no member ends");
+            let is_scrubbed = self.metric(at, "holdfast_scrub_passes_total") >= passes + 2;
+            if self.serves(at).await
+                && is_scrubbed
+                && self.metric(at, "holdfast_damaged_places") == 0
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let mut hashes = Vec::new();
+        for member in 0..3 {
+            assert!(self.serves(member).await, "{case:?}: member {member} does not serve");
+            let mut maintenance = MaintenanceClient::new(self.cluster.channel(member).await);
+            hashes.push(
+                maintenance
+                    .hash_kv(pb::HashKvRequest::default())
+                    .await
+                    .expect("is hashed")
+                    .into_inner()
+                    .hash,
+            );
+        }
+        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{case:?}: {hashes:?}");
+        has_all(&http_get(self.cluster.layout.client_address(at).port(), "/readyz"), &["200 OK"]);
+        let said = self.cluster.layout.log_text(at).split_off(seen);
+        let has_noticed = said.contains("found damage in a file");
+        assert_eq!(said.contains("repaired damage"), has_noticed, "{case:?}: {said}");
+        has_noticed
+    }
+}
+
+/// A file of a kind, and a byte in it that is in use. In the log, that is a byte of `key`.
+fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
+    let folders =
+        ["data", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
+    let files = folders.into_iter().flatten().map(|entry| entry.expect("is listed").path());
+    let mut files: Vec<_> = files
+        .filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().contains(kind)))
+        .collect();
+    files.sort();
+    files.into_iter().rev().find_map(|file| {
+        let bytes = fs::read(&file).ok()?;
+        let offset = match kind {
+            ".seg" => bytes.windows(key.len()).position(|window| window == key)?,
+            _ => (0..=bytes.len() / 3).rfind(|at| bytes.get(*at).is_some_and(|byte| *byte != 0))?,
+        };
+        Some((file, offset))
+    })
+}
+
+fn inflict(path: &Path, offset: usize, damage: Damage) {
+    let file = File::options().read(true).write(true).open(path).expect("is opened");
+    let (offset, mut byte) = (offset as u64, [0]);
+    file.read_exact_at(&mut byte, offset).expect("is read");
+    let done = match damage {
+        Damage::Bit => file.write_all_at(&[byte[0] ^ 4], offset),
+        Damage::Zeroes => file.write_all_at(&[0; 4096], offset / 4096 * 4096),
+        Damage::Cut => file.set_len(offset),
+        Damage::Deleted => fs::remove_file(path),
+    };
+    done.and_then(|()| file.sync_all()).expect("is damaged");
+}
+
+#[tokio::test]
+async fn a_lone_member_starts_with_a_damaged_entry_that_its_checkpoint_includes() {
+    let mut server = Server::start("repair-alone", &["--snapshot-count=20"]).await;
+    let mut kv = server.kv().await;
+    for key in ["key-old"].into_iter().chain(["key-new"; 30]) {
+        kv.put(put(key, "value")).await.expect("is put");
+    }
+    server.says("saved snapshot").await;
+    server.stop().await;
+    let member = server.segments()[0].ancestors().nth(2).expect("is in `wal`").to_path_buf();
+    let (file, offset) = place(&member, ".seg", b"key-old").expect("the log has the entry");
+    inflict(&file, offset, Damage::Bit);
+    server.restart().await;
+    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
+    assert_eq!(answer.into_inner().count, 2);
+    has_all(&server.says("repaired damage").await, &["found damage in a file", "wal/"]);
+}
+
+#[tokio::test]
+async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
+    let mut damaged = Damaged::start("repair").await;
+    let sample = [
+        (".values", Damage::Bit, true, false),
+        (".seg", Damage::Bit, true, true),
+        (".values", Damage::Deleted, false, true),
+        (".manifest", Damage::Zeroes, false, true),
+    ];
+    for case in sample {
+        assert!(damaged.survives(case).await, "{case:?} is not noticed");
+    }
+    if std::env::var_os("DAMAGE_MATRIX").is_none() {
+        return;
+    }
+    for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "witness"] {
+        // The loss of one of these files still needs an operator.
+        let kinds = if kind.starts_with('.') && kind != ".seg" { 4 } else { 2 };
+        for damage in
+            [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted].into_iter().take(kinds)
+        {
+            for (leads, stops) in [(true, true), (true, false), (false, true), (false, false)] {
+                let (case, began) = ((kind, damage, leads, stops), std::time::Instant::now());
+                println!(
+                    "{case:?}: noticed: {}, {:?}",
+                    damaged.survives(case).await,
+                    began.elapsed()
+                );
+            }
+        }
+    }
+}

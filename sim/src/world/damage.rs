@@ -1,0 +1,258 @@
+//! Runs in which files are damaged, and the cluster must heal without an operator.
+//!
+//! A run has several rounds. Each damages one file of one member, which runs or is stopped, while
+//! writes go on. The checkers of Raft's laws watch. The checkers that read the members' states are
+//! replaced by these rules:
+//!  1. A state that can be read equals the model.
+//!  2. Within 30 s each member has the model's state, and files that open without a repair.
+//!  3. A member may refuse to start only if it has lost its superblock or the end of its log.
+//!
+//! `DAMAGE_SEEDS=0..5000 cargo test -p holdfast-sim --lib damage -- --nocapture` runs more seeds, and
+//! prints how often each kind of damage was noticed.
+//!
+//! Worked example: a bit flips in a value file of the running leader. A put that keeps the old value
+//! needs the block, so the leader fetches it. The next checkpoint replaces the file.
+
+mod entries;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::request::{Op, Put};
+use holdfast_core::id::{LeaseId, Revision};
+use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
+use holdfast_storage::disk::{BLOCK, Disk, FileName};
+use holdfast_storage::engine::{Engine, EngineOptions};
+
+use super::RunOptions;
+use super::scenario::{Scenario, Verdict, quiet};
+use crate::cluster::member::OWN_CALL;
+use crate::config::SeedConfig;
+use crate::hardware::disk::damage::Damage;
+use crate::laws::state_comparison::{digest, equals_model};
+
+const MEMBERS: usize = 3;
+const ROUNDS: usize = 4;
+const HEALS_WITHIN: Duration = Duration::from_secs(30);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After this time a member knows that its last write was durable, and no torn one.
+const CONFIRMED: Duration = Duration::from_millis(1_500);
+
+/// The laws whose checkers expect that each state can be read, that each start succeeds, and that
+/// each request comes from a client.
+const LEFT_OUT: [&str; 8] = ["R5", "R6", "A2", "A3", "L3", "K7", "U1", "R8"];
+
+/// For each kind of file and damage: how often it was done, noticed, and refused.
+type Tally = BTreeMap<(String, Damage), [u64; 3]>;
+
+impl Scenario {
+    fn with_damage(config: SeedConfig) -> Scenario {
+        let verbose = std::env::var_os("DAMAGE_VERBOSE").is_some();
+        let mut scenario = Scenario::start(
+            RunOptions { seed: config.seed, verbose, ..RunOptions::default() },
+            config,
+        );
+        scenario.world.cx.verifier.leave_out(&LEFT_OUT);
+        scenario
+    }
+
+    fn laws_hold(&self) -> Verdict {
+        self.world.cx.verifier.violation().map_or(Ok(()), |violation| Err(format!("{violation:?}")))
+    }
+
+    /// Sends writes to all members. Some of them need an old value.
+    fn write_some(&mut self, count: u64, rng: &mut Rng) -> Verdict {
+        for _ in 0..count {
+            let (revision, ignore_value) = (self.world.cx.model().revision(), rng.chance(15));
+            let len = if ignore_value { 0 } else { rng.between(1, 300) };
+            let value = (0..len).map(|_| rng.below(256) as u8).collect::<Vec<_>>().into();
+            let (key, prev_kv) = (format!("k/{}", rng.below(60)).into(), rng.chance(15));
+            let op = match rng.chance(2) {
+                true => Op::Compact { revision: Revision(revision.0 * 2 / 3) },
+                false => Op::Put(Put {
+                    key,
+                    value,
+                    lease: LeaseId::NONE,
+                    prev_kv,
+                    ignore_value,
+                    ignore_lease: false,
+                }),
+            };
+            let member = rng.below(MEMBERS as u64) as usize;
+            self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+            self.run_for(Duration::from_millis(rng.below(30)));
+        }
+        self.laws_hold()
+    }
+
+    /// Whether the member has applied the whole log, and can read all its data. An error if they
+    /// are wrong (rule 1).
+    fn is_up_to_date(&self, member: usize) -> Result<bool, String> {
+        let Some(process) = &self.world.cluster[member].process else { return Ok(false) };
+        let view = process.driver.engine().snapshot();
+        if view.mark().applied.index.0 != self.world.cx.log().len() as u64 || digest(&view).is_err()
+        {
+            return Ok(false);
+        }
+        equals_model(&view, self.world.cx.model())
+            .map_err(|what| format!("m{member} has wrong data: {what}"))?;
+        Ok(process.driver.node().virtual_tail().is_none()
+            && process.driver.engine().damage().places == 0)
+    }
+
+    fn has_whole_files(&self, member: usize) -> bool {
+        let copy = Arc::new(self.world.cluster[member].disk.copied(Rng::new(0)));
+        let opened = Engine::identity(&*copy)
+            .and_then(|whose| Engine::open(copy, whose, EngineOptions::default()));
+        opened.is_ok_and(|engine| digest(&engine.snapshot()).is_ok())
+    }
+
+    /// Rule 2.
+    fn must_heal(&mut self) -> Verdict {
+        let end = self.world.cx.now().after(HEALS_WITHIN);
+        for member in 0..MEMBERS {
+            while !(self.is_up_to_date(member)? && self.has_whole_files(member)) {
+                self.run_for(Duration::from_millis(250));
+                self.laws_hold()?;
+                if self.world.cx.now() >= end {
+                    let (slot, is_up_to_date) =
+                        (&self.world.cluster[member], self.is_up_to_date(member));
+                    return Err(format!(
+                        "m{member} does not heal: up to date: {is_up_to_date:?}, {:?}",
+                        slot.halt
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Selects a kind of file, a file, and a byte that is in use if the file has one.
+    fn select_place(&self, member: usize, rng: &mut Rng) -> (String, FileName, usize) {
+        let disk = &self.world.cluster[member].disk;
+        let mut kinds = BTreeMap::<String, Vec<FileName>>::new();
+        for (file, len) in
+            ["data", "wal"].into_iter().flat_map(|folder| disk.list(folder).expect("is listed"))
+        {
+            let kind: String = file
+                .name()
+                .rsplit('.')
+                .next()
+                .into_iter()
+                .flat_map(|end| end.split('-').next())
+                .collect();
+            if len > 0 && !["new", "tmp"].contains(&&*kind) {
+                kinds.entry(kind).or_default().push(file);
+            }
+        }
+        let (kind, files) =
+            kinds.iter().nth(rng.below(kinds.len() as u64) as usize).expect("there are files");
+        let file = files[rng.below(files.len() as u64) as usize].clone();
+        let content = disk.content(&file);
+        let used: Vec<usize> = (0..content.len()).filter(|at| content[*at] != 0).collect();
+        (
+            kind.clone(),
+            file,
+            used.get(rng.below(used.len().max(1) as u64) as usize).copied().unwrap_or(0),
+        )
+    }
+
+    /// Damages a file, and waits for the repair. `Ok(false)` if the member rightly refuses to start.
+    fn damage_round(&mut self, rng: &mut Rng, tally: &mut Tally) -> Result<bool, String> {
+        self.write_some(rng.between(20, 150), rng)?;
+        let (member, stops) = (rng.below(MEMBERS as u64) as usize, rng.chance(60));
+        self.run_for(CONFIRMED);
+        if stops {
+            self.world.faults().crash(
+                member,
+                rng.chance(50),
+                Duration::from_millis(rng.between(20, 2_000)),
+            );
+        }
+        let (kind, file, at) = self.select_place(member, rng);
+        let is_log = file.folder() == "wal";
+        // A running member has the files of its log and its superblock open.
+        let kinds = if !stops && (is_log || kind == "superblock") { 5 } else { Damage::ALL.len() };
+        let damage = Damage::ALL[rng.below(kinds as u64) as usize];
+        self.world.cx.say(|| format!("m{member}: {damage:?} in {file} at {at}"));
+        self.world.cluster[member].disk.damage(&file, at, damage);
+        let (found, counts) =
+            (self.world.cx.counts.damage_found, tally.entry((kind.clone(), damage)).or_default());
+        counts[0] += 1;
+        let what =
+            |why| format!("{damage:?} in {file} at {at} of m{member}, stopped: {stops}: {why}");
+        for _ in 0..rng.below(3) {
+            self.write_some(rng.below(40), rng).map_err(what)?;
+            if rng.chance(50) {
+                self.is_up_to_date(member).map_err(what)?;
+            }
+            if rng.chance(30) {
+                // The power fails during the repair, and perhaps again during the next start.
+                self.world.cluster[member].power_failures_left = rng.below(3) as u8;
+                self.world.faults().crash(
+                    member,
+                    true,
+                    Duration::from_millis(rng.between(20, 500)),
+                );
+            }
+        }
+        self.run_for(SCRUB_INTERVAL * 2);
+        if self.world.cluster[member].failures > 0 {
+            counts[2] += 1;
+            let is_gone =
+                damage == Damage::Deleted || damage == Damage::Cut && (is_log || at < BLOCK);
+            let why = format!("the member refuses to start: {:?}", self.world.cluster[member].halt);
+            return if is_gone && (is_log || kind == "superblock") {
+                Ok(false)
+            } else {
+                Err(what(why))
+            };
+        }
+        self.must_heal().map_err(what)?;
+        counts[1] += u64::from(self.world.cx.counts.damage_found > found);
+        Ok(true)
+    }
+}
+
+fn run(seed: u64, tally: &mut Tally) -> Verdict {
+    let mut config = SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) };
+    config.limits.scrub_interval = Some(SCRUB_INTERVAL);
+    let (mut scenario, mut rng) = (Scenario::with_damage(config), Rng::new(seed));
+    scenario.know_births(0..MEMBERS)?;
+    for _ in 0..ROUNDS {
+        if !scenario.damage_round(&mut rng, tally)? {
+            return Ok(());
+        }
+    }
+    (0..MEMBERS).try_for_each(|member| scenario.write(member, &format!("last/{member}")))?;
+    scenario.must_heal()
+}
+
+/// The range in an environment variable, such as `0..500`.
+fn range_from(variable: &str) -> Option<std::ops::Range<u64>> {
+    let text = std::env::var(variable).ok()?;
+    let (from, to) = text.split_once("..").expect("a range such as 0..500");
+    Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+#[test]
+fn a_cluster_heals_each_damaged_file() {
+    let mut tally = Tally::new();
+    let seeds = range_from("DAMAGE_SEEDS").unwrap_or(0..40);
+    let failures: Vec<_> = seeds
+        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)))
+        .collect();
+    for ((kind, damage), [done, noticed, refused]) in &tally {
+        println!(
+            "{kind} {damage:?}: {done} done, {noticed} noticed and repaired, {refused} refused"
+        );
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    for damage in Damage::ALL {
+        let noticed = tally.iter().any(|((_, kind), counts)| *kind == damage && counts[1] > 0);
+        assert!(noticed, "{damage:?} has never mattered");
+    }
+}

@@ -1,0 +1,106 @@
+//! The engine's interface for repairs and for the scrubber ([`crate::repair`]).
+//!
+//! Worked example: the driver calls [`Engine::mend`] in each turn. Without damage the call returns
+//! `None` after a look at two flags.
+
+use std::sync::Arc;
+
+use holdfast_core::id::MemberId;
+use holdfast_core::message::repair::Repair;
+use holdfast_core::store::View;
+
+use super::{Durable, Engine};
+use crate::data_files::DataFile;
+use crate::disk::{DiskOp, Owner, Token};
+use crate::repair::{Context, Damage, RepairOutput, Repairs};
+use crate::state_files::checked::StateFile;
+
+impl Engine {
+    /// Whether [`Engine::mend`] has work.
+    pub fn must_mend(&self) -> bool {
+        self.repairs.is_due || self.state.values.source.findings.are_new()
+    }
+
+    /// Continues all repairs, if anything has happened that concerns them.
+    pub fn mend(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> Option<RepairOutput> {
+        if !self.must_mend() {
+            return None;
+        }
+        let (out, jobs) = self.with_repairs(Repairs::advance);
+        ops.extend(
+            jobs.into_iter()
+                .map(|job| (Token { owner: Owner::Check, ..self.operations.token() }, job)),
+        );
+        Some(out)
+    }
+
+    /// Handles a peer's question for records, or its answer. [`Engine::mend`] must follow.
+    pub fn repair_message(&mut self, from: MemberId, message: Repair) {
+        self.with_repairs(|repairs, context| repairs.message(from, message, context));
+    }
+
+    /// Sets the peers that repairs can ask.
+    pub fn set_peers(&mut self, peers: Vec<MemberId>) {
+        self.repairs.set_peers(peers);
+    }
+
+    /// The damage that is known, and not repaired.
+    pub fn damage(&self) -> Damage {
+        self.repairs.damage()
+    }
+
+    /// Whether the state could not be loaded, so that the store is empty.
+    pub fn lacks_state(&self) -> bool {
+        self.remains.is_some()
+    }
+
+    /// Whether a snapshot from a peer is arriving, or is being verified or installed.
+    pub fn is_receiving(&self) -> bool {
+        self.installing.is_some() || self.receiver.is_active()
+    }
+
+    /// Begins a pass of the scrubber over the files of the state.
+    pub fn begin_scrub(&mut self) {
+        self.with_repairs(Repairs::begin_scrub);
+    }
+
+    /// Lets the pass read so many bytes. Returns the bytes that it has read, once it is over.
+    pub fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
+        self.repairs.allow_scrub(bytes)
+    }
+
+    fn with_repairs<T>(&mut self, call: impl FnOnce(&mut Repairs, &Context<'_>) -> T) -> T {
+        let Engine { repairs, published, durable, remains, .. } = self;
+        let served = match remains {
+            Some(remains) => (&remains.values, remains.mark),
+            None => (published.values(), published.mark()),
+        };
+        let files = durable.state_files();
+        let superblock = (&durable.superblock, durable.pair);
+        call(repairs, &Context { state: published, served, files: &files, superblock })
+    }
+
+    /// Whether the durable state has damage, so that it cannot be sent to a peer.
+    pub(super) fn is_checkpoint_damaged(&self) -> bool {
+        self.lacks_state()
+            || self.durable.state_files().iter().any(|file| match file {
+                StateFile::Values(file) => !file.gaps.is_empty(),
+                StateFile::Other(file, _) => self.repairs.is_damaged(&file.name),
+            })
+    }
+}
+
+impl Durable {
+    /// The files in the order of a transfer, each with what identifies its content.
+    pub(super) fn state_files(&self) -> Vec<StateFile> {
+        let other = |(file, crc): (&Arc<DataFile>, u32)| StateFile::Other(file.clone(), crc);
+        let crcs = self.index.changes.iter().chain([&self.index.pages]).map(|file| file.crc);
+        let manifest = other((&self.manifest, self.superblock.manifest.crc));
+        let value_files = self.value_files.iter().cloned().map(StateFile::Values);
+        [manifest]
+            .into_iter()
+            .chain(value_files)
+            .chain(self.index_files.iter().zip(crcs).map(other))
+            .collect()
+    }
+}

@@ -1,0 +1,212 @@
+//! Opens a data folder that has damage, for a member that will repair it.
+//!
+//! | damage | result |
+//! |---|---|
+//! | the newer pair of the superblock | the state of the newest whole manifest, with a new superblock |
+//! | the footer or the end of a value file, or a whole one | the state, with a gap in that file |
+//! | the manifest, a file of the key index, two value files side by side | no state: an empty store, until a peer has sent a snapshot |
+//!
+//! Laws:
+//!  1. An engine without a state changes and removes nothing before a snapshot has arrived. Its value
+//!     files may have the only good copy of a peer's block, so it still answers questions for them.
+//!  2. A file of a newer format is no damage.
+//!
+//! Worked example: the page file fails its checksum. The engine opens with an empty store, and
+//! [`Engine::lacks_state`] holds.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use holdfast_core::id::{Position, RevSub};
+use holdfast_core::machine;
+use holdfast_core::message::SnapshotMeta;
+use holdfast_core::store::{Fault, Mark};
+
+use super::open::{Loaded, check_identity, check_sizes, list, name_rng, read_manifest, source};
+use super::state::State;
+use super::{Durable, Engine, EngineIdentity, EngineOptions};
+use crate::data_files::{DataFile, Files, Kind};
+use crate::disk::Disk;
+use crate::row;
+use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::state_files::superblock::{Pair, Superblock};
+use crate::values::Values;
+use crate::values::damaged::successor;
+use crate::values::sealed::{Sealed, Source};
+
+/// The values of a state that cannot be loaded.
+pub(super) struct Remains {
+    pub(super) values: Values,
+    /// [`Mark::EMPTY`] if it is unknown which files they are in.
+    pub(super) mark: Mark,
+}
+
+impl Engine {
+    /// Like [`Engine::open`], but also opens a damaged state. [`Engine::mend`] reports the damage.
+    /// `log_reaches` says whether the member's log can continue a state with this last entry.
+    ///
+    /// # Errors
+    /// No copy of the superblock is valid, the data are of another member or of a newer release, or
+    /// the disk cannot be written.
+    pub fn rescue(
+        disk: Arc<dyn Disk>,
+        identity: EngineIdentity,
+        options: EngineOptions,
+        log_reaches: &dyn Fn(Position) -> bool,
+    ) -> Result<Engine, Fault> {
+        check_sizes(&options)?;
+        let (superblock, pair) = Superblock::read(&*disk)?;
+        check_identity(superblock.identity, identity)?;
+        let source = source(&disk, &options);
+        let manifest = read_manifest(&*disk, &superblock);
+        let fault = match manifest.clone().and_then(|manifest| load(manifest, &source)) {
+            Ok(loaded) => return Engine::with_state(options, (superblock, pair), loaded),
+            Err(fault) => fault,
+        };
+        if fault.cause.contains("this program reads") || fault.cause == row::UNKNOWN {
+            return Err(fault);
+        }
+        let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
+            return Engine::without_state(
+                options,
+                (superblock, pair),
+                (manifest.ok(), source),
+                fault,
+            );
+        };
+        let written = later.replace_file(&*disk, pair);
+        written.map_err(|error| Fault::new(OPENING, Superblock::file().to_string(), error))?;
+        let mut engine = Engine::with_state(options, (later, pair), loaded)?;
+        let cause =
+            format!("its newest valid copy leads to a state that cannot be loaded ({fault})");
+        let fault = Fault::damage(Superblock::file().to_string(), cause);
+        engine.repairs.report(fault, "a manifest has named a later state");
+        Ok(engine)
+    }
+
+    fn without_state(
+        options: EngineOptions,
+        (superblock, pair): (Superblock, Pair),
+        (manifest, source): (Option<Manifest>, Source),
+        fault: Fault,
+    ) -> Result<Engine, Fault> {
+        let disk = source.disk.clone();
+        let readable = manifest
+            .and_then(|manifest| Some((open_values(&manifest, &source).ok()?, manifest.mark)));
+        let (value_files, mark) = readable.unwrap_or((Vec::new(), Mark::EMPTY));
+        let values = Values::sealed(source.clone(), value_files);
+        let (own, no_file) = (superblock.manifest, FileRef { id: 0, len: 0, crc: 0 });
+        let durable = Durable {
+            manifest: Arc::new(DataFile::new(Kind::Manifest, own.id, own.len)),
+            index: IndexFiles { root: superblock.root, pages: no_file, changes: Vec::new() },
+            index_files: Vec::new(),
+            value_files: values.sealed.clone(),
+            superblock,
+            pair,
+        };
+        let used: BTreeSet<_> = durable.files().iter().map(|file| file.name.clone()).collect();
+        let mut others = list(&*disk, OPENING)?;
+        others.retain(|(name, _)| Kind::parse(name.name()).is_some() && !used.contains(name));
+        let others: Vec<_> =
+            others.into_iter().map(|(name, len)| Arc::new(DataFile { name, len })).collect();
+        let ids = durable.files().iter().chain(&others).filter_map(|file| file.id()).collect();
+        let rng = name_rng(&options, durable.superblock.identity, durable.superblock.sequence);
+        let lost = durable.manifest.name.clone();
+        let mut engine =
+            Engine::assemble(disk, options, State::empty(source), Files::new(rng, ids), durable);
+        (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark }));
+        // The manifest stands for the whole state, because it is in use until a snapshot has come.
+        engine.repairs.note_file(lost, fault);
+        Ok(engine)
+    }
+}
+
+/// Loads the state of a manifest. Its value files may have gaps.
+fn load(manifest: Manifest, source: &Source) -> Result<Loaded, Fault> {
+    let tree = load_tree(&*source.disk, &manifest.index, source.piece_bytes)?;
+    let values = Values::sealed(source.clone(), open_values(&manifest, source)?);
+    Ok(Loaded { state: State::new(tree, values, manifest.mark), manifest })
+}
+
+/// Opens the value files, the newest first, because a damaged file ends where the next one begins.
+fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>, Fault> {
+    let file_of = |reference: &FileRef| Arc::new(reference.file(Kind::Values));
+    let open =
+        |reference: &FileRef| open_value_file(&*source.disk, *reference, file_of(reference), None);
+    let mut opened: Vec<_> =
+        manifest.value_files.iter().map(|reference| (reference, open(reference))).collect();
+    let (mut files, mut end) = (Vec::new(), manifest.mark.revision.after());
+    while let Some((reference, file)) = opened.pop() {
+        let file = match (file, opened.last()) {
+            (Ok(file), _) => Arc::new(file),
+            (Err(fault), before) => {
+                let before =
+                    before.map(|(_, before)| before.as_ref().map(|file| successor(file.last())));
+                let start = before.and_then(Result::ok).unwrap_or(RevSub::default());
+                let (file, number) = Sealed::without_footer(
+                    &*source.disk,
+                    (file_of(reference), reference.crc),
+                    start..end,
+                );
+                // Without a block of its own, the file cannot tell where the one before it ends.
+                if file.footer.blocks.is_empty() || number == 0 && matches!(before, Some(Err(_))) {
+                    return Err(fault);
+                }
+                let file = Arc::new(file);
+                file.note_gap(source, number, fault);
+                file
+            }
+        };
+        end = file.first();
+        files.push(file);
+    }
+    files.reverse();
+    Ok(files)
+}
+
+/// The newest state that can be loaded, among those that are at least as late as the superblock's,
+/// and a superblock for it. A checkpoint writes its manifest last, and a transfer its page file. So
+/// such a state is complete. But the log may end before a received state that was never installed.
+fn later_state(
+    known: &Superblock,
+    source: &Source,
+    log_reaches: &dyn Fn(Position) -> bool,
+) -> Result<Option<(Superblock, Loaded)>, Fault> {
+    let read = |(name, len)| {
+        let file = DataFile { name, len };
+        let (_, id) = Kind::parse(file.name.name()).filter(|(kind, _)| *kind == Kind::Manifest)?;
+        let (manifest, crc) = load_manifest(&*source.disk, &file).ok()?;
+        let is_later = id != known.manifest.id && manifest.mark.applied >= known.mark.applied;
+        let is_own = manifest.id == id && manifest.cluster == known.identity.cluster;
+        (is_later && is_own).then_some((manifest, ManifestRef { id, len, crc }))
+    };
+    let mut manifests: Vec<_> =
+        list(&*source.disk, OPENING)?.into_iter().filter_map(read).collect();
+    manifests.retain(|(manifest, _)| log_reaches(manifest.mark.applied));
+    manifests.sort_by_key(|(manifest, _)| std::cmp::Reverse(manifest.mark.applied));
+    Ok(manifests.into_iter().find_map(|(manifest, reference)| {
+        let loaded = load(manifest, source).ok()?;
+        let Manifest { mark, index, .. } = &loaded.manifest;
+        let (meta, sequence) = (meta_of(&loaded.state, mark.applied), known.sequence + 1);
+        Some((
+            Superblock {
+                sequence,
+                mark: *mark,
+                meta,
+                manifest: reference,
+                root: index.root,
+                ..known.clone()
+            },
+            loaded,
+        ))
+    }))
+}
+
+fn meta_of(state: &State, at: Position) -> SnapshotMeta {
+    let members = machine::members(state);
+    let ids = |is_learner| {
+        members.iter().filter(|one| one.is_learner == is_learner).map(|one| one.id).collect()
+    };
+    SnapshotMeta { at, voters: ids(false), learners: ids(true) }
+}

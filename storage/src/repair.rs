@@ -1,0 +1,296 @@
+//! Repairs the files of the durable state while the member runs.
+//!
+//! | damage | where the content comes from |
+//! |---|---|
+//! | a block of a value file | a peer, by its revisions ([`fetch`], [`answer`]); nowhere if no state can read its records ([`needed`]) |
+//! | the footer of a value file, the key index, the manifest, the superblock | memory |
+//!
+//! A checkpoint then writes new files in place of the damaged ones. Readers and the scrubber
+//! ([`scrub`]) find the damage.
+//!
+//! Laws:
+//!  1. Each damaged place is reported once when it is found, and once when it is gone.
+//!  2. A value file is rewritten only when the scrubber has read all of it, and each of its gaps has
+//!     a patch that the checkpoint can scan.
+//!  3. A damaged state is not offered to a peer.
+//!
+//! Worked example: a read fails at block 7 of a file. The block is read once more, and a peer is
+//! asked for its records. The read goes on with these. The scrubber finds no further gap in the file,
+//! and the next checkpoint copies the file with the patch.
+
+mod answer;
+mod fetch;
+mod needed;
+mod scrub;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use holdfast_core::id::MemberId;
+use holdfast_core::message::repair::{RecordsAnswer, Repair};
+use holdfast_core::node::fact::Fact;
+use holdfast_core::store::{Fault, Mark};
+use holdfast_core::support::rng::Rng;
+
+use crate::disk::{DiskOp, FileName, Job};
+use crate::snapshot::Snapshot;
+use crate::state_files::checked::StateFile;
+use crate::state_files::superblock::{Pair, Superblock};
+use crate::values::Values;
+use crate::values::gaps::Finding;
+use crate::values::sealed::Sealed;
+use fetch::{Fetcher, Reread};
+use scrub::Scrubber;
+
+/// The most questions of peers that are being answered. Further ones are dropped, and repeated.
+const ANSWERS_MAX: usize = 16;
+
+/// The most periods between two requests for a checkpoint that does not succeed.
+const CHECKPOINT_PAUSE_MAX: u32 = 120;
+
+/// The damage of a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Damage {
+    /// The damaged places on the disk.
+    pub places: usize,
+    /// Whether some values cannot be read.
+    pub lacks_values: bool,
+}
+
+/// The repairs of an engine.
+pub(crate) struct Repairs {
+    fetcher: Fetcher,
+    scrubber: Scrubber,
+    /// The damaged files of the durable state that are no value files, and the places in them.
+    files: BTreeMap<FileName, String>,
+    outcomes: Receiver<Outcome>,
+    work: Work,
+    answering: usize,
+    /// The periods until a checkpoint is asked for again, and the length of the pause after that.
+    checkpoint_pause: (u32, u32),
+    /// Something has happened since the last call of [`Repairs::advance`].
+    pub(crate) is_due: bool,
+}
+
+/// What repairs hand to the driver.
+#[derive(Debug, Default)]
+pub struct RepairOutput {
+    /// Findings and repairs, for the operator.
+    pub facts: Vec<Fact>,
+    /// Messages for peers.
+    pub messages: Vec<(MemberId, Repair)>,
+    /// Whether values that could not be read can be read now.
+    pub has_mended: bool,
+    /// Whether a checkpoint would replace damaged files.
+    pub wants_checkpoint: bool,
+}
+
+/// The output of the parts, and their disk operations.
+pub(crate) struct Work {
+    out: RepairOutput,
+    jobs: Vec<DiskOp>,
+    results: Sender<Outcome>,
+}
+
+/// The result of a disk operation.
+enum Outcome {
+    Answered(MemberId, u64, RecordsAnswer),
+    Reread(u64, Reread),
+    Searched(Box<needed::Search>, Result<bool, Fault>),
+    Scrubbed(Box<scrub::Reading>),
+    /// The superblock with this sequence was read, and perhaps found damaged.
+    Superblock(u64, Option<Fault>),
+}
+
+/// The durable state.
+pub(crate) struct Context<'a> {
+    /// The published state. It has no keys if the state is lost.
+    pub(crate) state: &'a Snapshot,
+    /// The values that peers can get, and the mark of their state.
+    pub(crate) served: (&'a Values, Mark),
+    pub(crate) files: &'a [StateFile],
+    pub(crate) superblock: (&'a Superblock, Pair),
+}
+
+impl Work {
+    /// Runs `job` on a thread of the disk.
+    fn run(&mut self, job: impl FnOnce() -> Outcome + Send + 'static) {
+        let results = self.results.clone();
+        self.jobs.push(DiskOp::Compute(Job::new(move || {
+            // Nobody takes the result if the engine is gone.
+            drop(results.send(job()));
+            DiskOp::Finished(Ok(()))
+        })));
+    }
+
+    fn damaged(&mut self, Fault { place, cause, .. }: Fault) {
+        self.out.facts.push(Fact::Damaged { place, cause });
+    }
+
+    fn repaired(&mut self, place: String, how: impl Into<String>) {
+        self.out.facts.push(Fact::Repaired { place, how: how.into() });
+    }
+}
+
+impl Repairs {
+    /// The numbers of questions are drawn from `numbers`, so that they differ from those of other runs.
+    pub(crate) fn new(numbers: Rng) -> Repairs {
+        let (results, outcomes) = channel();
+        Repairs {
+            fetcher: Fetcher::new(numbers),
+            scrubber: Scrubber::default(),
+            files: BTreeMap::new(),
+            outcomes,
+            work: Work { out: RepairOutput::default(), jobs: Vec::new(), results },
+            answering: 0,
+            checkpoint_pause: (0, 1),
+            is_due: false,
+        }
+    }
+
+    /// Sets the peers that can be asked.
+    pub(crate) fn set_peers(&mut self, peers: Vec<MemberId>) {
+        self.fetcher.set_peers(peers);
+        self.is_due |= !self.fetcher.is_idle();
+    }
+
+    /// Reports damage that is repaired already.
+    pub(crate) fn report(&mut self, fault: Fault, how: &str) {
+        self.work.damaged(fault.clone());
+        self.work.repaired(fault.place, how);
+        self.is_due = true;
+    }
+
+    /// Handles a peer's question for records, or its answer.
+    pub(crate) fn message(&mut self, from: MemberId, message: Repair, context: &Context<'_>) {
+        match message {
+            Repair::AskRecords { number, from: first, below } if self.answering < ANSWERS_MAX => {
+                self.answering += 1;
+                let (values, mark) = (context.served.0.clone(), context.served.1);
+                let compacted = context.superblock.0.mark.compacted;
+                self.work.run(move || {
+                    let answer = answer::records(&values, (mark.revision, compacted), first..below);
+                    Outcome::Answered(from, number, answer)
+                });
+            }
+            Repair::Records { number, answer } => {
+                self.fetcher.answered((from, number), answer, &mut self.work);
+            }
+            _ => {}
+        }
+        self.is_due = true;
+    }
+
+    /// Call this once per period.
+    pub(crate) fn tend(&mut self) {
+        self.fetcher.tend();
+        self.checkpoint_pause.0 = self.checkpoint_pause.0.saturating_sub(1);
+        self.is_due |= !self.fetcher.is_idle() || !self.files.is_empty();
+    }
+
+    /// Begins a pass of the scrubber.
+    pub(crate) fn begin_scrub(&mut self, context: &Context<'_>) {
+        self.scrubber.begin(context, &mut self.work);
+        self.is_due = true;
+    }
+
+    /// Lets the pass read so many bytes. Returns the bytes that it has read, if it is over.
+    pub(crate) fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
+        self.is_due = true;
+        self.scrubber.allow(bytes)
+    }
+
+    /// Takes findings and results, and starts what can start. Returns the disk operations.
+    pub(crate) fn advance(&mut self, context: &Context<'_>) -> (RepairOutput, Vec<DiskOp>) {
+        self.is_due = false;
+        while let Ok(outcome) = self.outcomes.try_recv() {
+            self.take(outcome, context);
+        }
+        for finding in context.state.values().source.findings.take() {
+            match finding {
+                Finding::Block(file, number) => self.fetcher.add(file, number, &mut self.work),
+                Finding::File(file, fault) => self.note_file(file, fault),
+            }
+        }
+        let is_used = |name: &FileName| context.files.iter().any(|file| file.file().name == *name);
+        let replaced =
+            self.files.extract_if(.., |name, _| *name != Superblock::file() && !is_used(name));
+        replaced.for_each(|(_, place)| self.work.repaired(place, "another file has replaced it"));
+        self.fetcher.advance(context, &mut self.work);
+        self.scrubber.advance(self.fetcher.files_to_examine(), context, &mut self.work);
+        let is_ready = !self.files.is_empty() || self.file_to_rewrite(context.state).is_some();
+        self.checkpoint_pause = match self.checkpoint_pause {
+            _ if !is_ready => (0, 1),
+            (0, pause) => {
+                self.work.out.wants_checkpoint = true;
+                (pause, (pause * 2).min(CHECKPOINT_PAUSE_MAX))
+            }
+            waiting => waiting,
+        };
+        (std::mem::take(&mut self.work.out), std::mem::take(&mut self.work.jobs))
+    }
+
+    fn take(&mut self, outcome: Outcome, context: &Context<'_>) {
+        match outcome {
+            Outcome::Answered(to, number, answer) => {
+                self.answering -= 1;
+                self.work.out.messages.push((to, Repair::Records { number, answer }));
+            }
+            Outcome::Reread(number, read) => self.fetcher.reread(number, read, &mut self.work),
+            Outcome::Searched(search, result) => {
+                self.fetcher.searched(search, &result, &mut self.work)
+            }
+            Outcome::Scrubbed(reading) => self.scrubber.read(reading),
+            // A later superblock may have been written over the copies while they were read.
+            Outcome::Superblock(sequence, fault) => {
+                if let Some(fault) = fault.filter(|_| sequence == context.superblock.0.sequence) {
+                    self.note_file(Superblock::file(), fault);
+                }
+            }
+        }
+    }
+
+    /// Notes a damaged file that is no value file.
+    pub(crate) fn note_file(&mut self, file: FileName, fault: Fault) {
+        if let std::collections::btree_map::Entry::Vacant(unknown) = self.files.entry(file) {
+            unknown.insert(fault.place.clone());
+            self.work.damaged(fault);
+            self.is_due = true;
+        }
+    }
+
+    /// Whether a file that is no value file is damaged.
+    pub(crate) fn is_damaged(&self, file: &FileName) -> bool {
+        self.files.contains_key(file)
+    }
+
+    /// A checkpoint or a snapshot is durable. It has replaced the damaged files for which `is_new`
+    /// holds by others of the same name.
+    pub(crate) fn saved(&mut self, is_new: impl Fn(&FileName) -> bool) {
+        let replaced = self.files.extract_if(.., |name, _| is_new(name));
+        replaced.for_each(|(_, place)| self.work.repaired(place, "another file has replaced it"));
+        self.is_due |=
+            !self.fetcher.is_idle() || !self.files.is_empty() || !self.work.out.facts.is_empty();
+    }
+
+    /// A value file of `state` for which law 2 holds.
+    pub(crate) fn file_to_rewrite(&self, state: &Snapshot) -> Option<Arc<Sealed>> {
+        if self.fetcher.is_idle() {
+            return None;
+        }
+        let floor = state.floor();
+        let is_ready = |file: &&Arc<Sealed>| {
+            let gaps = file.gaps.all();
+            let are_patched = gaps.iter().all(|(number, gap)| file.is_patched(*number, gap, floor));
+            !gaps.is_empty() && are_patched && self.scrubber.has_examined(&file.file.name)
+        };
+        state.values().sealed.iter().find(is_ready).cloned()
+    }
+
+    /// The damage that is known.
+    pub(crate) fn damage(&self) -> Damage {
+        let Damage { places, lacks_values } = self.fetcher.damage();
+        Damage { places: places + self.files.len(), lacks_values }
+    }
+}

@@ -1,0 +1,137 @@
+//! The damaged blocks of a value file, and the records that stand in for them.
+//!
+//! Any thread that cannot read a block notes a *gap*, and tells the engine ([`Findings`]). The engine
+//! gets the block's records from a peer, and keeps them in memory as a *patch* until a checkpoint has
+//! rewritten the file. All snapshots that have the file see the patch at once.
+//!
+//! A peer may have reclaimed records that this member still has. A lookup notices a missing record,
+//! but a scan would not.
+//!
+//! Law: a scan uses a patch only if the patch has every record that the scanned state may read.
+//!
+//! Worked example: the patch for `r40.0` to `r52.0` is from a peer that has compacted to r45. A state
+//! that is compacted to r30 finds `r47.0` in it, but cannot scan it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use holdfast_core::id::{RevSub, Revision};
+use holdfast_core::store::{Fault, Record};
+
+use crate::disk::FileName;
+
+/// The gaps of one file, by the numbers of their blocks. The number after the last block stands for
+/// the footer.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps(Mutex<BTreeMap<usize, Gap>>);
+
+/// A block that cannot be read.
+#[derive(Clone, Debug)]
+pub(crate) struct Gap {
+    pub(crate) fault: Fault,
+    pub(crate) patch: Option<Patch>,
+}
+
+/// The records of a damaged block.
+#[derive(Clone, Debug)]
+pub(crate) struct Patch {
+    pub(crate) records: Arc<[Record]>,
+    /// The patch may lack records that a compaction to this revision has made unreadable.
+    pub(crate) compacted: Revision,
+}
+
+impl Patch {
+    /// A patch with all records of its block.
+    pub(crate) fn whole(records: Vec<Record>) -> Patch {
+        Patch { records: records.into(), compacted: Revision(-1) }
+    }
+
+    /// The law, for a block that begins at `first`. The state reads no history below `floor`.
+    pub(crate) fn is_complete(&self, first: RevSub, floor: RevSub) -> bool {
+        first.max(floor) >= RevSub { main: self.compacted, sub: 0 }
+    }
+}
+
+impl Gap {
+    /// The record at a revision.
+    pub(crate) fn record(&self, at: RevSub) -> Result<Record, Fault> {
+        let records = self.patch.as_ref().map_or(&[][..], |patch| &patch.records);
+        let found = records.binary_search_by_key(&at, |record| record.at);
+        found.map(|nth| records[nth].clone()).map_err(|_| self.fault.clone())
+    }
+}
+
+impl Gaps {
+    /// The gap at a block.
+    pub(crate) fn get(&self, number: usize) -> Option<Gap> {
+        self.lock().get(&number).cloned()
+    }
+
+    /// Notes a gap. Returns whether it is new.
+    pub(crate) fn add(&self, number: usize, gap: Gap) -> bool {
+        let mut gaps = self.lock();
+        !gaps.contains_key(&number) && gaps.insert(number, gap).is_none()
+    }
+
+    /// Sets the patch of a gap.
+    pub(crate) fn patch(&self, number: usize, patch: Patch) {
+        self.lock().entry(number).and_modify(|gap| gap.patch = Some(patch));
+    }
+
+    /// The block can be read again.
+    pub(crate) fn remove(&self, number: usize) {
+        self.lock().remove(&number);
+    }
+
+    /// All gaps.
+    pub(crate) fn all(&self) -> Vec<(usize, Gap)> {
+        self.lock().iter().map(|(number, gap)| (*number, gap.clone())).collect()
+    }
+
+    /// Whether the file has no known damage.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Gap>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Damage that a reader has found.
+#[derive(Debug)]
+pub(crate) enum Finding<F> {
+    /// A gap, by its file and the number of its block.
+    Block(F, usize),
+    /// A file of the key index, or a manifest.
+    File(FileName, Fault),
+}
+
+/// The findings that the engine has not taken yet. `F` refers to a value file.
+#[derive(Debug)]
+pub(crate) struct Findings<F> {
+    /// Spares the driver a lock in each turn.
+    are_new: AtomicBool,
+    list: Mutex<Vec<Finding<F>>>,
+}
+
+impl<F> Findings<F> {
+    pub(crate) fn new() -> Findings<F> {
+        Findings { are_new: AtomicBool::new(false), list: Mutex::default() }
+    }
+
+    pub(crate) fn push(&self, finding: Finding<F>) {
+        self.list.lock().unwrap_or_else(PoisonError::into_inner).push(finding);
+        self.are_new.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn are_new(&self) -> bool {
+        self.are_new.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn take(&self) -> Vec<Finding<F>> {
+        self.are_new.store(false, Ordering::SeqCst);
+        std::mem::take(&mut self.list.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

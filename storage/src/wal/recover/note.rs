@@ -1,0 +1,103 @@
+//! What recovery tells the operator about a log that it has opened.
+//!
+//! Worked example: after a power cut the last batch is torn. The note [`RecoveryNote::Cut`] names its
+//! entries, and says that nobody was told of them.
+
+use std::fmt;
+
+use holdfast_core::id::{Index, Position};
+
+use crate::disk::FileName;
+use crate::wal::witness::Witness;
+
+/// A remark on something that recovery has found or changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecoveryNote {
+    /// The log was cut. Nobody was told that the lost batches were durable, unless the disk has
+    /// damaged exactly these last batches.
+    Cut {
+        /// The first batch that is gone.
+        number: u64,
+        /// Its place.
+        place: String,
+        /// The first and the last index of the lost entries, if they are known.
+        entries: Option<(Index, Index)>,
+        /// Whether the kernel was started again since. Then the machine had stopped, and not only
+        /// the process.
+        rebooted: bool,
+    },
+    /// Missing descriptors of complete batches were written again.
+    Redescribed {
+        /// The number of these batches.
+        batches: u64,
+    },
+    /// The installation of a snapshot was not completed. The log is as it was before.
+    RestartVoid {
+        /// The position behind which the log would have continued.
+        at: Position,
+    },
+    /// A file was still being made when the last run ended. It was removed.
+    Unfinished {
+        /// The file.
+        file: FileName,
+    },
+    /// The folder has no batch, because the first start was not completed. This start begins with
+    /// an empty log.
+    Empty,
+    /// The file that names the end of the log is missing or damaged, and is made anew.
+    Unwitnessed,
+    /// The log was damaged, and was made anew of what was left.
+    Damaged {
+        /// The first damaged place.
+        place: String,
+        /// What was wrong there.
+        cause: String,
+        /// Whether entries are missing that the member may have acknowledged.
+        has_lost: bool,
+    },
+    /// A forced start has given up the entries that a damaged log had lost.
+    GivenUp {
+        /// The last entry that is kept.
+        after: Position,
+    },
+}
+
+impl fmt::Display for RecoveryNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RecoveryNote::Cut { number, place, entries, rebooted } => {
+                let why = if *rebooted { "the machine" } else { "the process" };
+                write!(f, "the log was cut before batch {number} ({place}), ")?;
+                write!(f, "which was being written when {why} stopped and was never acknowledged")?;
+                match entries {
+                    Some((first, last)) if first <= last => {
+                        write!(f, "; entries {first} to {last} are gone")
+                    }
+                    Some(_) => write!(f, "; it held no entries"),
+                    None => write!(f, "; which entries it held is not known"),
+                }
+            }
+            RecoveryNote::Redescribed { batches } => {
+                write!(f, "{batches} descriptors of whole batches were lost and are written again")
+            }
+            RecoveryNote::RestartVoid { at } => {
+                write!(f, "the snapshot at {at} was not installed to the end: the log is as before")
+            }
+            RecoveryNote::Unfinished { file } => write!(f, "{file} was never finished: removed"),
+            RecoveryNote::Empty => {
+                write!(f, "the log is empty: the first start did not finish, this one begins anew")
+            }
+            RecoveryNote::Damaged { place, cause, .. } => write!(f, "damage in {place}: {cause}"),
+            RecoveryNote::GivenUp { after } => write!(
+                f,
+                "--force-new-cluster gives up the lost entries after {after}, and the writes in them"
+            ),
+            RecoveryNote::Unwitnessed => write!(
+                f,
+                "{} is missing or damaged, so this start cannot check that the log is complete; \
+                 that is normal at the first start after an upgrade from a release without this file",
+                Witness::file()
+            ),
+        }
+    }
+}

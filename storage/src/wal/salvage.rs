@@ -1,0 +1,142 @@
+//! Reads all that is left of a log that recovery refuses, and finds out what may be lost.
+//!
+//! Changes nothing. Leaves out how a new log is made of the result ([`rebuild`](super::rebuild)).
+//!
+//! The end of the log is the one that recovery would find: the first batch that is neither proven
+//! nor whole. The header of the batch before it has the term, the vote and the last entry. If that
+//! header is gone, the member cannot know what it has promised, and there is no result.
+//!
+//! Laws:
+//!  1. Each entry of the result has passed its own checksum, in a batch of the segment's current life.
+//!  2. An entry counts as committed only if a header says so, and all entries from the checkpoint to
+//!     the end of that header's log are there. A lost batch may have replaced entries.
+//!  3. If the result does not reach the last entry of the log, that entry is the virtual tail.
+//!
+//! Worked example: the checkpoint is at 4@1, and the batches have 5@1, 6@1 and 7@1. The record of 6@1
+//! is damaged. The result is a log up to 5@1 at most, the fragment 7@1, and the tail 7@1.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::entry::{Entry, HardState};
+use holdfast_core::id::{Index, Position};
+use holdfast_core::message::repair::Fragment;
+use holdfast_core::node::repair::Fragments;
+use holdfast_core::store::Fault;
+
+use super::WalIdentity;
+use super::batch::{HEADER, Header, header_crc, readable_records};
+use super::recover::classify::Body;
+use super::recover::scan::{Scan, scan_damaged};
+use super::segment::{FOLDER, sequence_of};
+use super::witness::Witness;
+use crate::disk::Disk;
+
+/// What is left of a log.
+#[derive(Clone, Debug, Default)]
+pub struct Salvage {
+    /// The term and the vote. `commit` lies between the checkpoint and the end of `entries`.
+    pub hard_state: HardState,
+    /// The log after the checkpoint, without gaps.
+    pub entries: Vec<Entry>,
+    /// The last entry that the member may have acknowledged, if `entries` does not reach it.
+    pub tail: Option<Position>,
+    /// The readable entries that are not in `entries`.
+    pub fragments: Fragments,
+}
+
+/// A batch whose header is known.
+struct Batch {
+    header: Header,
+    is_whole: bool,
+    /// Its file is shorter than it should be.
+    is_cut: bool,
+    entries: Vec<Entry>,
+}
+
+/// Reads the log that continues the checkpoint at `after`. `None` if its end is lost.
+///
+/// # Errors
+/// The files are of another member or of a newer release, or cannot be listed.
+pub fn salvage(
+    disk: &dyn Disk,
+    identity: WalIdentity,
+    after: Position,
+) -> Result<Option<Salvage>, Fault> {
+    let files =
+        disk.list(FOLDER).map_err(|error| Fault::new("list the log's files", FOLDER, error))?;
+    let Some(witnessed) = Witness::read(disk, &files, &identity)?.1 else { return Ok(None) };
+    let (mut batches, mut proven, mut bytes) = (BTreeMap::new(), witnessed.number, Vec::new());
+    // The checkpoint's own entry is read, because the next one must name its term.
+    let skipped = Index(after.index.0.saturating_sub(1));
+    for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
+        let scan = scan_damaged(disk, file, &identity, skipped, &mut bytes)?;
+        let headers = scan.found.values().map(|found| found.header.watermark);
+        proven = headers.fold(proven, u64::max);
+        if scan.head.is_some() {
+            batches.extend(batches_of(scan, &bytes, skipped));
+        }
+    }
+    let is_whole = |number: &u64| batches.get(number).is_some_and(|batch: &Batch| batch.is_whole);
+    let newest = (proven + 1..).take_while(is_whole).last().unwrap_or(proven);
+    batches.split_off(&(newest + 1));
+    let is_chained = |(number, batch): (&u64, &Batch)| {
+        let before = number.checked_sub(1).and_then(|before| batches.get(&before));
+        before.is_none_or(|before| header_crc(&before.header.encode()) == batch.header.chain)
+    };
+    let Some(last) = batches.get(&newest).filter(|last| !last.is_cut) else { return Ok(None) };
+    // A log that ends before its checkpoint has lost an end of which there is no trace.
+    if !batches.iter().all(is_chained) || last.header.last().index < after.index {
+        return Ok(None);
+    }
+    let (hard_state, end) = (last.header.hard_state, last.header.last());
+    Ok(Some(assemble(batches.into_values().collect(), after, hard_state, end)))
+}
+
+fn batches_of(scan: Scan, bytes: &[u8], after: Index) -> Vec<(u64, Batch)> {
+    let is_cut = scan.len < scan.geometry.len;
+    let batch = |(number, found): (u64, super::recover::scan::Found)| {
+        let (header, is_whole) = (found.header, found.body == Body::Whole);
+        let mut entries = found.entries;
+        if !is_whole {
+            let body = bytes.get(header.offset as usize + HEADER..).unwrap_or_default();
+            entries = readable_records(&header, &body[..body.len().min(header.body_len as usize)]);
+            entries.retain(|entry| entry.at.index > after);
+        }
+        (number, Batch { header, is_whole, is_cut, entries })
+    };
+    scan.found.into_iter().map(batch).collect()
+}
+
+/// Laws 2 and 3.
+fn assemble(
+    mut batches: Vec<Batch>,
+    after: Position,
+    hard_state: HardState,
+    end: Position,
+) -> Salvage {
+    let mut fragments = Fragments::default();
+    for Batch { header, entries, .. } in &mut batches {
+        let mut before = Position { term: header.prev_term, index: Index(header.first.0 - 1) };
+        for entry in entries.drain(..) {
+            let follows = before.index.next() == entry.at.index;
+            let prev_term = if follows { before.term } else { entry.at.term };
+            before = entry.at;
+            fragments.add(Fragment { prev_term, entry });
+        }
+    }
+    fragments.forget_upto(after.index);
+    let reachable = fragments.reachable(after);
+    let is_known = |batch: &&Batch| reachable.contains(&batch.header.last());
+    let known = batches.iter().rev().find(is_known).map(|batch| &batch.header);
+    let mut entries = fragments.chain(after, known.map_or(after, Header::last));
+    let last = entries.last().map_or(after, |entry| entry.at);
+    let commit =
+        known.map_or(after.index, |header| header.hard_state.commit).clamp(after.index, last.index);
+    let hard_state = HardState { commit, ..hard_state };
+    if last == end {
+        return Salvage { hard_state, entries, tail: None, fragments: Fragments::default() };
+    }
+    entries.retain(|entry| entry.at.index <= commit);
+    fragments.forget_upto(commit);
+    Salvage { hard_state, entries, tail: Some(end), fragments }
+}
