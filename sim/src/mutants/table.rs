@@ -31,7 +31,7 @@ pub const MUTANTS: [Mutant; 131] = [
     // A follower answers from a state that is older than acknowledged writes.
     row(Bug::ReadBeforeApplied, "K1", 0, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
-    row(Bug::SnapshotFateNotReported, "V3", 296, "Raft is not told how a snapshot transfer ended"),
+    row(Bug::SnapshotFateNotReported, "V3", 325, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
     // off again while they install a snapshot.
     row(Bug::TicksWhileInstalling, "P0", 116, "a member handles ticks and messages while it installs a snapshot"),
@@ -115,7 +115,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 622, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
@@ -139,7 +139,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::SuperblockTooEarly, "D1", 0, "a superblock names files that are not durable"),
     // The reads of a paused or slow member are answered by a confirmation that is older than they
     // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
-    row(Bug::ReadJoinsEarlierRound, "K1", 52, "a read is served by a round of heartbeats that began before it"),
+    row(Bug::ReadJoinsEarlierRound, "K1", 120, "a read is served by a round of heartbeats that began before it"),
     // An operator adds a removed member with its old URLs.
     row(Bug::MemberIdReused, "R10", 22, "the id of a removed member is used again"),
     // The member that raised it refuses commands in the log, long after it has room again.
@@ -192,7 +192,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::PermissionsNotReloaded, "R5", 9, "permissions are not loaded again when a snapshot is installed"),
     // The next offer deletes them, and the member cannot start any more. It imitates
     // <https://github.com/etcd-io/etcd/issues/18055>.
-    row(Bug::SnapshotFilesLost, "R6", 99, "the receiver of a snapshot keeps its files on its own list after the installation"),
+    row(Bug::SnapshotFilesLost, "R6", 561, "the receiver of a snapshot keeps its files on its own list after the installation"),
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
@@ -252,13 +252,13 @@ pub const MUTANTS: [Mutant; 131] = [
     // A byte of a value changes in an object, and the restored value is wrong.
     row(Bug::ArchiveChecksumsIgnored, "B2", 57, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
-    row(Bug::ArchiveGivesUp, "B3", 3, "after a failure, nothing more is archived"),
+    row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
     row(Bug::ProposalTermIgnored, "R9", 73, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
-    row(Bug::ProposedAgainAfterSnapshot, "R9", 5, "a command is proposed again after a snapshot that may contain it"),
+    row(Bug::ProposedAgainAfterSnapshot, "R9", 10, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
@@ -269,7 +269,7 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::SegmentNotWitnessed, "D2", 11, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 178, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
     row(Bug::LostLogBegunAnew, "D2", 4, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
@@ -307,7 +307,7 @@ pub const MUTANTS: [Mutant; 131] = [
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
-    row(Bug::ArchiveSkipsOldLog, "B5", 3, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 12, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
