@@ -79,7 +79,8 @@ impl Damaged {
     }
 
     /// Returns whether the member has noticed the damage. A checkpoint may replace the file first.
-    async fn survives(&mut self, case: Case) -> bool {
+    /// `None` if the member has no file of this kind.
+    async fn survives(&mut self, case: Case) -> Option<bool> {
         let (kind, damage, leads, stops) = case;
         self.write().await;
         // A member must know that its last write is durable, and no torn one.
@@ -92,7 +93,7 @@ impl Damaged {
         let newest = self.expected.keys().nth_back(1).expect("are written");
         let Some((file, offset)) = place(&self.cluster.layout.member_dir(at), kind, newest) else {
             self.cluster.start_missing();
-            return false;
+            return None;
         };
         inflict(&file, offset, damage);
         self.cluster.start_missing();
@@ -132,7 +133,7 @@ impl Damaged {
         let said = self.cluster.layout.log_text(at).split_off(seen);
         let has_noticed = said.contains("found damage in a file");
         assert_eq!(said.contains("repaired damage"), has_noticed, "{case:?}: {said}");
-        has_noticed
+        Some(has_noticed)
     }
 }
 
@@ -196,12 +197,12 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         (".manifest", Damage::Zeroes, false, true),
     ];
     for case in sample {
-        assert!(damaged.survives(case).await, "{case:?} is not noticed");
+        assert_eq!(damaged.survives(case).await, Some(true), "{case:?} is not noticed");
     }
     if std::env::var_os("DAMAGE_MATRIX").is_none() {
         return;
     }
-    for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "witness"] {
+    for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end"] {
         // The loss of one of these files still needs an operator.
         let kinds = if kind.starts_with('.') && kind != ".seg" { 4 } else { 2 };
         for damage in
@@ -209,11 +210,12 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         {
             for (leads, stops) in [(true, true), (true, false), (false, true), (false, false)] {
                 let (case, began) = ((kind, damage, leads, stops), std::time::Instant::now());
-                println!(
-                    "{case:?}: noticed: {}, {:?}",
-                    damaged.survives(case).await,
-                    began.elapsed()
-                );
+                let outcome = match damaged.survives(case).await {
+                    Some(true) => "repaired",
+                    Some(false) => "survived unnoticed",
+                    None => "skipped, because there is no such file",
+                };
+                println!("{case:?}: {outcome}, {:?}", began.elapsed());
             }
         }
     }
