@@ -221,7 +221,7 @@ impl Engine {
         }
         self.retire(old.files());
         self.remains = None;
-        // A damaged file that the snapshot has, too, was received anew.
+        // The transfer has replaced each damaged file that is also part of the snapshot.
         self.repairs
             .saved(|file: &FileName| self.replaces_superblock || *file != Superblock::file());
         self.events.push(EngineEvent::Installed { meta, mark: manifest.mark });

@@ -30,10 +30,10 @@ use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
 
-/// The bytes that an entry counts for in an answer, beside its data.
+/// The overhead of one entry, which size limits add to the length of its data.
 const ENTRY_BYTES: usize = 32;
 
-/// The bytes that are added to the log at a time, because the queue of its writes is bounded.
+/// The most bytes that one step of a repair appends, because the log's write queue is bounded.
 const CONTINUED_BYTES: usize = 16 << 20;
 
 /// The entries and the answers that a member has gathered for its log.

@@ -50,7 +50,7 @@ pub struct Reading {
     pub(super) late: Rejection,
     /// When that happens. `None` until the read first waits for memory.
     pub(super) deadline: Option<Instant>,
-    /// The damaged place that the read has met last, and until when it waits for its repair.
+    /// The last damaged place that this read has met, and the deadline for its repair.
     pub(super) damage: Option<(String, Instant)>,
     pub(super) state: State,
     /// Set by the edge when the call is cancelled.

@@ -44,7 +44,7 @@ pub enum RecoveryNote {
     /// The folder has no batch, because the first start was not completed. This start begins with
     /// an empty log.
     Empty,
-    /// The file that names the end of the log is missing or damaged, and is made anew.
+    /// The witness file `wal/end` was missing or damaged. Recovery writes a new one.
     Unwitnessed,
     /// The log was damaged, and was made anew of what was left.
     Damaged {
