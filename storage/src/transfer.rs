@@ -16,8 +16,8 @@
 //!
 //! Files keep their names, because their ids are unique across members. So a file that the
 //! receiver already has is not sent, and a new offer continues with the files of an interrupted
-//! transfer. The files go directly to their final place. Until a superblock refers to them, a
-//! restart removes them.
+//! transfer. The files go directly to their final place, and a restart finds them again
+//! ([`arrived`]).
 //!
 //! Laws:
 //!  1. Whatever another member sends, the receiver writes only files that it created for this
@@ -37,10 +37,12 @@ use crate::event::EngineEvent;
 use crate::operation_queue::OperationQueue;
 use crate::values::sealed::Sealed;
 
+mod arrived;
 mod receive;
 mod send;
 mod verify;
 
+pub(crate) use arrived::Arrived;
 pub(crate) use receive::Receiver;
 pub(crate) use send::{FilePosition, Sender};
 pub(crate) use verify::Staged;

@@ -4,3 +4,4 @@ mod disk_driver;
 mod faults;
 mod member_folder;
 mod repair;
+mod transfer;

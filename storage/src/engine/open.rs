@@ -29,7 +29,7 @@ use crate::state_files::changes::Journal;
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::{MEMBERS_MAX, Pair, Superblock};
-use crate::transfer::{Receiver, Sender};
+use crate::transfer::{Arrived, Receiver, Sender};
 use crate::values::Values;
 use crate::values::gaps::Findings;
 use crate::values::sealed::{Sealed, Source};
@@ -87,7 +87,8 @@ impl Engine {
         Ok(Engine::assemble(disk, options, state, files, durable))
     }
 
-    /// Loads the last durable state, and removes files that do not belong to it.
+    /// Loads the last durable state, and removes files that do not belong to it. The files of a
+    /// snapshot that was arriving stay.
     pub fn open(
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
@@ -115,12 +116,16 @@ impl Engine {
         let before = refused.as_ref().map_or_else(Vec::new, |_| files_of(&*disk, pair.other()));
         let durable = Durable::new(superblock, pair, &manifest, state.values.sealed.clone(), &[]);
         let keep = [durable.files(), before.clone()].concat();
-        remove_leftovers(&*disk, &keep.iter().map(|file| file.name.clone()).collect())?;
+        let own = keep.iter().map(|file| file.name.clone()).collect();
+        let listed = list(&*disk, OPENING)?;
+        let arrived = Arrived::find(&*disk, &durable.superblock, &listed, &own);
+        remove_others(&*disk, listed, &(&own | &arrived.names()))?;
         let rng = name_rng(&options, identity, durable.superblock.sequence);
         let files = Files::new(rng, keep.iter().filter_map(|file| file.id()).collect());
         let engine = Engine::assemble(disk, options, state, files, durable);
         Ok(Engine {
             retained_files: before,
+            receiver: Receiver::continuing(arrived),
             is_confirmed: refused.is_none(),
             refused: refused.map(|order| (Purpose::Confirm, order)),
             ..engine
@@ -251,7 +256,16 @@ pub(super) fn first_superblock(
 
 /// Removes all data files except the superblock and the files in `keep`.
 pub(super) fn remove_leftovers(disk: &dyn Disk, keep: &BTreeSet<FileName>) -> Result<(), Fault> {
-    for (file, _) in list(disk, OPENING)? {
+    remove_others(disk, list(disk, OPENING)?, keep)
+}
+
+/// The same for the `listed` files.
+fn remove_others(
+    disk: &dyn Disk,
+    listed: Vec<(FileName, u64)>,
+    keep: &BTreeSet<FileName>,
+) -> Result<(), Fault> {
+    for (file, _) in listed {
         let name = file.name().strip_suffix(".new").unwrap_or(file.name());
         let ours = Kind::parse(name).is_some() || file == Superblock::file_unfinished();
         if ours && !keep.contains(&file) {

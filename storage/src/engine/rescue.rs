@@ -14,7 +14,6 @@
 //! Worked example: the page file fails its checksum. The engine opens with an empty store, and
 //! [`Engine::lacks_state`] holds.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_core::id::{Position, RevSub};
@@ -26,11 +25,12 @@ use super::open::{Loaded, check_identity, check_sizes, list, name_rng, read_mani
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::data_files::{DataFile, Files, Kind};
-use crate::disk::Disk;
+use crate::disk::{Disk, FileName};
 use crate::row;
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::state_files::superblock::{Pair, Superblock};
+use crate::transfer::{Arrived, Receiver};
 use crate::values::Values;
 use crate::values::damaged::successor;
 use crate::values::sealed::{Sealed, Source};
@@ -92,6 +92,13 @@ impl Engine {
         fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
+        let mut others = list(&*disk, OPENING)?;
+        // Without the manifest, every file with a final name may belong to the state.
+        let own = match &manifest {
+            Some(manifest) => manifest.files().map(|file| file.name).collect(),
+            None => others.iter().map(|(name, _)| name.clone()).filter(is_final).collect(),
+        };
+        let arrived = Arrived::find(&*disk, &superblock, &others, &own);
         let readable = manifest
             .and_then(|manifest| Some((open_values(&manifest, &source).ok()?, manifest.mark)));
         let (value_files, mark) = readable.unwrap_or((Vec::new(), Mark::EMPTY));
@@ -105,9 +112,9 @@ impl Engine {
             superblock,
             pair,
         };
-        let used: BTreeSet<_> = durable.files().iter().map(|file| file.name.clone()).collect();
-        let mut others = list(&*disk, OPENING)?;
-        others.retain(|(name, _)| Kind::parse(name.name()).is_some() && !used.contains(name));
+        let mut used = arrived.names();
+        used.extend(durable.files().iter().map(|file| file.name.clone()));
+        others.retain(|(name, _)| is_final(name) && !used.contains(name));
         let others: Vec<_> =
             others.into_iter().map(|(name, len)| Arc::new(DataFile { name, len })).collect();
         let ids = durable.files().iter().chain(&others).filter_map(|file| file.id()).collect();
@@ -116,10 +123,16 @@ impl Engine {
         let mut engine =
             Engine::assemble(disk, options, State::empty(source), Files::new(rng, ids), durable);
         (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark }));
+        engine.receiver = Receiver::continuing(arrived);
         // The manifest stands for the whole state, because it is in use until a snapshot has come.
         engine.repairs.note_file(lost, fault);
         Ok(engine)
     }
+}
+
+/// Whether a name is that of a sealed file.
+fn is_final(name: &FileName) -> bool {
+    Kind::parse(name.name()).is_some()
 }
 
 /// Loads the state of a manifest. Its value files may have gaps.

@@ -39,6 +39,12 @@ impl StateFile {
     }
 }
 
+/// Whether a block has the checksum of a page, and the number of the page at `offset`.
+pub(crate) fn is_page(block: &[u8], offset: u64) -> bool {
+    let number = ((offset / BLOCK as u64) as u32).to_le_bytes();
+    block[..4] == crc32fast::hash(&block[4..]).to_le_bytes() && block[4..8] == number
+}
+
 /// Where a reader takes bytes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -108,8 +114,7 @@ impl CheckedReader {
         let bytes = self.bytes(part.start, (part.end - part.start) as usize);
         let bytes = bytes.map_err(|error| self.unreadable(part.start, &error))?;
         for (offset, page) in part.clone().step_by(BLOCK).zip(bytes.chunks(BLOCK)) {
-            let number = ((offset / BLOCK as u64) as u32).to_le_bytes();
-            if page[..4] != crc32fast::hash(&page[4..]).to_le_bytes() || page[4..8] != number {
+            if !is_page(page, offset) {
                 return Err(self.damaged(offset, "the page's checksum or number does not match"));
             }
         }

@@ -4,8 +4,10 @@
 //!
 //! Laws:
 //!  1. At any time, one disk operation is running at most, and one chunk is requested at most.
-//!  2. `created` contains exactly the files that the receiver created and that the engine does not
-//!     use yet.
+//!  2. `created` contains exactly the files that the receiver created, in this run or an earlier one,
+//!     and that the engine does not use yet.
+//!  3. These are the files of one offer, and the manifest of at most one earlier offer. They are
+//!     removed when the log has overtaken their snapshot, or after [`ABANDONED_PERIODS`].
 //!
 //! Worked example: the leader fails while it sends file 3. Its successor offers the same files
 //! under another number. The first `Have` is for file 3.
@@ -15,11 +17,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::id::{MemberId, Position, Term};
+use holdfast_core::id::{Index, MemberId, Position, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::Fault;
 
-use super::verify::{Staged, Verification};
+use super::arrived::{Arrived, ArrivedFile, Check, resume_at, substitute};
+use super::verify::{PIECES_PER_STEP, Staged, Verification};
 use super::{Context, FILES_MAX, PIECE_BYTES_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName};
@@ -37,6 +40,10 @@ pub(crate) struct Receiver {
     incoming: Option<Incoming>,
     /// Files that this receiver created, and how much of each is written.
     created: BTreeMap<FileName, Partial>,
+    /// The complete manifests that name these files. A restart finds the files through them.
+    manifests: Vec<FileName>,
+    /// The last entry of the snapshot that the files belong to.
+    last_entry: Index,
     serial: u64,
     busy: Option<(u64, Order)>,
     /// The periods since the last message of a sender.
@@ -46,11 +53,15 @@ pub(crate) struct Receiver {
 /// The periods without a message after which a sender counts as gone.
 const QUIET_PERIODS: u32 = 4;
 
+/// The periods without a message after which the files of a snapshot are removed: one hour.
+const ABANDONED_PERIODS: u32 = 7_200;
+
 /// The running disk operation.
 enum Order {
     Create(FileName),
     Write(FileName, u64),
     Replace(FileName),
+    Check(FileName, Check),
     Verify,
     /// The result does not matter any more.
     Forgotten,
@@ -64,6 +75,8 @@ struct Partial {
     target: FileName,
     /// The file has its final name.
     is_in_place: bool,
+    /// An earlier run has left the file, and `written` is not known yet.
+    unchecked: Option<ArrivedFile>,
 }
 
 struct Incoming {
@@ -85,6 +98,17 @@ enum Phase {
 }
 
 impl Receiver {
+    /// A receiver that continues with the files of an earlier run.
+    pub(crate) fn continuing(Arrived { files, manifests, last_entry }: Arrived) -> Receiver {
+        let partial = |arrived: ArrivedFile| {
+            let (DataFile { name, len }, target) = (arrived.file.clone(), arrived.target.clone());
+            let is_in_place = target == name;
+            (name, Partial { len, written: 0, target, is_in_place, unchecked: Some(arrived) })
+        };
+        let created = files.into_iter().map(partial).collect();
+        Receiver { created, manifests, last_entry, ..Receiver::default() }
+    }
+
     /// Handles an offer of a snapshot, or a chunk of one.
     pub(crate) fn message(&mut self, from: MemberId, message: Transfer, context: &mut Context<'_>) {
         self.quiet = 0;
@@ -127,14 +151,14 @@ impl Receiver {
         self.incoming.take_if(receiving);
     }
 
-    /// Gives up a snapshot that this member's log has overtaken. Its sender may never end the
-    /// transfer.
+    /// Gives up a snapshot that this member's log has overtaken, or that nobody sends any more (law
+    /// 3). Its sender may never end the transfer.
     pub(crate) fn tend(&mut self, applied: Position, operations: &mut OperationQueue) {
         self.quiet = self.quiet.saturating_add(1);
-        let overtaken = |incoming: &mut Incoming| {
-            incoming.meta.at.index <= applied.index && matches!(incoming.phase, Phase::Receiving)
-        };
-        if self.incoming.take_if(overtaken).is_some() {
+        let is_complete =
+            self.incoming.as_ref().is_some_and(|one| !matches!(one.phase, Phase::Receiving));
+        if !is_complete && (self.last_entry <= applied.index || self.quiet >= ABANDONED_PERIODS) {
+            self.incoming = None;
             self.clear(&BTreeSet::new(), operations);
         }
     }
@@ -161,6 +185,13 @@ impl Receiver {
             (Order::Replace(file), Ok(_)) => {
                 self.created.entry(file).and_modify(|partial| partial.is_in_place = true);
             }
+            (Order::Check(file, check), Ok(_)) => match check.valid_bytes() {
+                Some(valid_bytes) => self.checked(&file, valid_bytes),
+                None => {
+                    let op = check.step();
+                    self.order(Order::Check(file, check), op, context);
+                }
+            },
             (Order::Write(file, len), Ok(_)) => {
                 if let Some(partial) = self.created.get_mut(&file) {
                     partial.written += len;
@@ -211,10 +242,12 @@ impl Receiver {
             }
             return context.stop(from, number);
         }
-        let names: BTreeSet<_> = offered.files.iter().map(|file| file.name.clone()).collect();
+        let mut names = offered.names();
         let held = self.incoming.take().map(|old| old.held).unwrap_or_default();
         offered.held = held.into_iter().filter(|held| names.contains(&held.name)).collect();
+        names.extend(self.manifests.iter().cloned());
         self.clear(&names, context.operations);
+        self.last_entry = at.index;
         for file in &offered.files {
             if self.created.get(&file.name).is_some_and(|partial| partial.len != file.len) {
                 self.remove(&file.name, context.operations);
@@ -272,12 +305,13 @@ impl Receiver {
         self.order(order, op, context);
     }
 
-    /// If all files have arrived and are being verified, tells that to a sender that repeats
-    /// itself.
+    /// While files are being read back, keeps a sender that repeats itself from giving up. A `Have`
+    /// at the end of a file requests no chunk.
     fn hold(&self, context: &mut Context<'_>) {
         let Some(incoming) = self.incoming.as_ref() else { return };
-        if let (Phase::Verifying(_), Some((last, before))) =
-            (&incoming.phase, incoming.files.split_last())
+        let is_checking = matches!(self.busy, Some((_, Order::Check(..))));
+        if let Some((last, before)) = incoming.files.split_last()
+            && (is_checking || matches!(incoming.phase, Phase::Verifying(_)))
         {
             let (number, file) = (incoming.number, before.len() as u32);
             let have = Transfer::Have { number, file, offset: last.len };
@@ -329,39 +363,63 @@ impl Receiver {
             incoming.next += 1;
             return false;
         }
+        // While the file that is replaced is held, no checkpoint removes the file of this name.
+        let replaced = context.damaged_file(file).cloned().or_else(|| context.known_file(file));
+        let is_substitute = replaced.is_some();
+        let unheld = replaced.filter(|replaced| !incoming.held.contains(replaced));
+        incoming.held.extend(unheld);
         match self.created.get(&file.name) {
+            Some(Partial { unchecked: Some(arrived), .. }) => {
+                match Check::new(context.disk, arrived, context.piece_bytes * PIECES_PER_STEP) {
+                    Some(check) => {
+                        let op = check.step();
+                        self.order(Order::Check(file.name.clone(), check), op, context);
+                    }
+                    None => self.checked(&file.name, file.len),
+                }
+            }
             Some(partial) if partial.written == file.len && !partial.is_in_place => {
                 let op = DiskOp::Rename { from: partial.target.clone(), to: file.name.clone() };
                 self.order(Order::Replace(file.name.clone()), op, context);
             }
-            Some(partial) if partial.written == file.len => incoming.next += 1,
+            Some(partial) if partial.written == file.len => {
+                incoming.next += 1;
+                if incoming.next == 1 {
+                    // The new manifest is complete, so the earlier one is not needed any more.
+                    let names = incoming.names();
+                    self.manifests = vec![file.name.clone()];
+                    self.clear(&names, context.operations);
+                }
+            }
             Some(partial) => {
                 let (number, offset) = (incoming.number, partial.written);
                 let have = Transfer::Have { number, file: incoming.next as u32, offset };
                 context.outbox.push((incoming.from, have));
                 return true;
             }
-            None => {
-                let mut target = file.name.clone();
-                if let Some(damaged) = context.damaged_file(file).cloned() {
-                    target = FileName::new(target.folder(), &format!("{}.new", target.name()));
-                    context
-                        .operations
-                        .push(Purpose::Remove, DiskOp::Remove { file: target.clone() });
-                    // While it is held, no checkpoint removes the file of this name.
-                    incoming.held.push(damaged);
-                }
-                let op = DiskOp::Create { file: target.clone(), len: 0 };
-                let is_in_place = target == file.name;
-                let order = Order::Create(file.name.clone());
-                self.created.insert(
-                    file.name.clone(),
-                    Partial { len: file.len, written: 0, target, is_in_place },
-                );
-                self.order(order, op, context);
-            }
+            None => self.create(file, is_substitute, context),
         }
         false
+    }
+
+    /// Creates the file that gets the bytes of `file`.
+    fn create(&mut self, file: &DataFile, is_substitute: bool, context: &mut Context<'_>) {
+        let target = if is_substitute { substitute(&file.name) } else { file.name.clone() };
+        if is_substitute {
+            context.operations.push(Purpose::Remove, DiskOp::Remove { file: target.clone() });
+        }
+        let op = DiskOp::Create { file: target.clone(), len: 0 };
+        let is_in_place = !is_substitute;
+        let partial = Partial { len: file.len, written: 0, target, is_in_place, unchecked: None };
+        self.created.insert(file.name.clone(), partial);
+        self.order(Order::Create(file.name.clone()), op, context);
+    }
+
+    /// Notes how much is valid of a file that an earlier run has left.
+    fn checked(&mut self, file: &FileName, valid_bytes: u64) {
+        if let Some(partial) = self.created.get_mut(file) {
+            (partial.written, partial.unchecked) = (resume_at(valid_bytes, partial.len), None);
+        }
     }
 
     fn start_verifying(&mut self, context: &mut Context<'_>) {
@@ -418,13 +476,20 @@ impl Receiver {
 impl Order {
     fn is_for(&self, file: &FileName) -> bool {
         match self {
-            Order::Create(name) | Order::Write(name, _) | Order::Replace(name) => name == file,
+            Order::Create(name)
+            | Order::Write(name, _)
+            | Order::Replace(name)
+            | Order::Check(name, _) => name == file,
             Order::Verify | Order::Forgotten => false,
         }
     }
 }
 
 impl Incoming {
+    fn names(&self) -> BTreeSet<FileName> {
+        self.files.iter().map(|file| file.name.clone()).collect()
+    }
+
     fn is_same(&self, other: &Incoming) -> bool {
         self.meta == other.meta && self.files == other.files
     }

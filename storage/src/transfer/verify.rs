@@ -68,7 +68,7 @@ struct Totals {
 const WHAT: &str = "a snapshot from a peer is not accepted";
 
 /// The pieces of work in one disk operation.
-const PIECES_PER_STEP: usize = 8;
+pub(super) const PIECES_PER_STEP: usize = 8;
 
 impl Verification {
     /// Begins to verify that `files` are the state that `meta` describes. `held` has those of them

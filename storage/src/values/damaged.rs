@@ -163,7 +163,11 @@ impl Sealed {
 }
 
 /// The block after those that `footer` lists, if it is whole.
-fn next_block(disk: &dyn Disk, file: &DataFile, footer: &Footer) -> Option<(BlockRef, Block)> {
+pub(crate) fn next_block(
+    disk: &dyn Disk,
+    file: &DataFile,
+    footer: &Footer,
+) -> Option<(BlockRef, Block)> {
     let (offset, mut header) = (footer.end_of_blocks(), [0; BLOCK_HEADER]);
     disk.read(&file.name, offset, &mut header).ok()?;
     let (len, first) = Block::announced(&header).filter(|(len, _)| *len <= BLOCK_BYTES_BELIEVED)?;

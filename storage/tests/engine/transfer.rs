@@ -11,6 +11,8 @@ use holdfast_storage::engine::EngineEvent;
 use super::rig::{Rig, meta};
 use super::twin::Twin;
 
+mod restarts;
+
 const SENDER: MemberId = MemberId(1);
 const RECEIVER: MemberId = MemberId(2);
 
@@ -21,6 +23,8 @@ struct Pair {
     /// The percentages of messages that are lost, and that are repeated.
     faults: (u64, u64),
     chunks: u64,
+    /// The bytes of these chunks.
+    bytes: usize,
     /// The chunk with this number, in the order of first arrival, is damaged whenever it arrives.
     victim: Option<usize>,
     places: Vec<(u32, u64)>,
@@ -39,6 +43,7 @@ impl Pair {
             link: Vec::new(),
             faults: (0, 0),
             chunks: 0,
+            bytes: 0,
             victim: None,
             places: Vec::new(),
             staged: None,
@@ -90,6 +95,7 @@ impl Pair {
     fn deliver(&mut self, to: MemberId, mut message: Transfer) {
         if let Transfer::Chunk { file, offset, data, .. } = &mut message {
             self.chunks += 1;
+            self.bytes += data.len();
             let place = (*file, *offset);
             let known = self.places.iter().position(|known| *known == place);
             let index = known.unwrap_or(self.places.len());
@@ -352,7 +358,9 @@ fn a_crash_at_any_moment_leaves_the_old_or_the_new_state() {
             for _ in 0..rng.below(300) {
                 pair.step(rng);
             }
-            pair.rigs[1].crash(rng);
+            pair.restart_receiver(true, rng);
+            pair.abandon();
+            pair.rigs[1].reopen(seed);
             outcomes[0] += 1;
             continue;
         }

@@ -1,0 +1,58 @@
+//! Tests that a snapshot transfer between real processes continues after a kill of the receiver.
+
+use std::time::Duration;
+
+use holdfast_core::support::rng::Rng;
+use pb::KvClient;
+
+use crate::proto::etcdserverpb as pb;
+use crate::rig::{Cluster, http_get, put, range};
+
+const VALUES: u64 = 45;
+const VALUE_BYTES: u64 = 1 << 19;
+
+/// The bytes of the files of a member's state.
+fn stored(cluster: &Cluster, at: usize) -> u64 {
+    let files = std::fs::read_dir(cluster.layout.member_dir(at).join("data")).expect("it exists");
+    files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum()
+}
+
+#[tokio::test]
+async fn a_killed_receiver_gets_only_the_rest_of_its_snapshot() {
+    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=1"];
+    let mut cluster = Cluster::with_flags("transfer", 3, &flags);
+    cluster.start_missing();
+    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    cluster.kill(2);
+    let mut rng = Rng::new(1);
+    for key in 0..VALUES + 10 {
+        // Random bytes cannot be compressed. The last values stay in the log, and are empty.
+        let words = if key < VALUES { VALUE_BYTES / 8 } else { 0 };
+        let value: Vec<u8> = (0..words).flat_map(|_| rng.next().to_le_bytes()).collect();
+        let put = pb::PutRequest { value: value.into(), ..put(&format!("key-{key}"), "") };
+        let mut failures = 0;
+        while let Err(status) = kv.put(put.clone()).await {
+            failures += 1;
+            assert!(failures < 5, "{status}");
+        }
+    }
+    cluster.says(cluster.leader().await.expect("one leads"), "saved snapshot").await;
+    cluster.start(2);
+    let total = VALUES * VALUE_BYTES;
+    for round in 0.. {
+        assert!(round < 40_000, "no snapshot arrives: {}", cluster.layout.last_lines(2, 30));
+        if stored(&cluster, 2) > total / 2 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    cluster.kill(2);
+    cluster.start(2);
+    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(2));
+    let keys = kv.range(pb::RangeRequest { count_only: true, ..range("key-", "key.") }).await;
+    assert_eq!(keys.expect("they are counted").into_inner().count as u64, VALUES + 10);
+    let page = http_get(cluster.layout.ports[2].0, "/metrics");
+    let lines = page.lines().filter(|line| line.starts_with("etcd_network_peer_received_bytes"));
+    let received: u64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
+    assert!((1..total * 3 / 4).contains(&received), "{received} of {total} bytes");
+}
