@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 mod buffer;
 mod conformance;
+mod descriptors;
 mod file;
 mod folders;
 mod memory;
@@ -251,6 +252,27 @@ pub trait Disk: Send + Sync {
     fn overwrites_need_room(&self) -> bool {
         false
     }
+
+    /// Fills the disk's reserve of file descriptors. Returns false if the process has too few left.
+    /// No new connection should keep one then.
+    #[doc(hidden)]
+    fn reserve_descriptors(&self) -> bool {
+        true
+    }
+
+    /// Frees one descriptor of a full reserve, so that a waiting connection can be accepted and
+    /// closed. Returns whether it has.
+    #[doc(hidden)]
+    fn lend_descriptor(&self) -> bool {
+        false
+    }
+}
+
+/// Whether an operation has failed because the process or the system has no file descriptor left.
+#[doc(hidden)]
+pub fn lacks_descriptors(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Whether the error of a read shows a bad medium or a bad file. A missing permission does not, nor

@@ -37,8 +37,6 @@ use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::WalOptions;
 use holdfast_tls::MemberTls;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::sync::Semaphore;
 use tokio::task::LocalSet;
 use tracing::{error, info, warn};
 
@@ -60,6 +58,7 @@ mod budget;
 mod connection;
 #[doc(hidden)]
 pub mod control;
+mod descriptors;
 mod facts;
 pub mod join;
 mod lock;
@@ -68,6 +67,7 @@ pub mod supervisor;
 pub mod takeover;
 
 use budget::Budget;
+use descriptors::Shares;
 
 /// How long an embedded member waits for the lock of its directory. A child process that another
 /// thread is starting holds copies of all descriptors for a moment, and with them the lock.
@@ -110,7 +110,7 @@ pub fn serve(config: &Config) -> Result<Ended, Fault> {
 /// The memory cannot be locked.
 #[doc(hidden)]
 pub fn prepare_process(config: &Config) -> Result<(), Fault> {
-    raise_descriptor_limit();
+    descriptors::raise_limit();
     if config.lock_memory { lock::lock() } else { Ok(()) }
 }
 
@@ -182,6 +182,8 @@ impl Opened {
     /// Opens the data directory. May wait for another process that uses it, and for answers of
     /// peers.
     fn new(config: &Config, hosting: Hosting, control: &Control) -> Result<Opened, Failure> {
+        // A limit that is too low is refused before anything is written.
+        Shares::current().clients(config)?;
         let patience = if hosting.owns_process { Duration::MAX } else { LOCK_PATIENCE };
         let (directory, disk) = open_disk(config, patience)?;
         let is_new = !Engine::exists(&*disk)?;
@@ -327,7 +329,7 @@ fn member_config(
         listen_clients: addresses(&config.listen_client),
         listen_peers: addresses(&config.listen_peer),
         connections: config.connections.clone(),
-        connections_max: connections_allowed(),
+        connections_max: Shares::current().clients(config)?,
         progress_interval: config.watch_progress_interval,
         quota: quota_shown,
         auto_compaction: config.auto_compaction,
@@ -361,28 +363,9 @@ fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, String> {
 /// Raises the limit of open files, and returns the maximum number of client connections at a time.
 #[doc(hidden)]
 pub fn connections_max() -> usize {
-    raise_descriptor_limit();
-    connections_allowed()
+    descriptors::raise_limit();
+    Shares::current().connections()
 }
-
-/// Many systems begin with a low limit that a process may raise.
-fn raise_descriptor_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    // If the system refuses this, the member accepts fewer connections.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-}
-
-/// Maximum number of client connections at a time: the file descriptors that the process may have,
-/// without those that it needs for its files and peers.
-fn connections_allowed() -> usize {
-    let current = getrlimit(Resource::Nofile).current;
-    let all = current.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
-    (all - OWN_DESCRIPTORS.min(all / 2)).min(Semaphore::MAX_PERMITS)
-}
-
-/// Descriptors that the process needs itself: two for each file that the disk keeps open,
-/// connections to peers, and some to spare.
-const OWN_DESCRIPTORS: usize = 1024;
 
 /// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
 /// of the file system to the log, to records that compaction has not removed yet, and to other

@@ -29,7 +29,7 @@ use crate::driver_loop::{DiskQueue, LogEnd, Worker};
 use crate::edge::{Edge, Helpers};
 use crate::further_edge::{EdgeMailboxes, EdgeSeed};
 use crate::peers::Peers;
-use crate::reception::{ClientPort, ConnectionAcceptor, Gate, Spread};
+use crate::reception::{ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, Spread};
 use crate::services::Sessions;
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
@@ -43,6 +43,10 @@ const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 /// first members have started.
 const VERSION_PATIENCE: Duration = Duration::from_secs(5);
 const VERSION_LOOK: Duration = Duration::from_millis(5);
+
+/// The pause after each connection at a peer URL while new ones displace older ones. It gives a
+/// member the time to identify itself.
+const CROWDED_PAUSE: Duration = Duration::from_millis(1);
 
 /// A running member.
 pub struct Member<R: Runtime> {
@@ -61,7 +65,7 @@ pub struct Member<R: Runtime> {
     pub stopped: Rc<Notify>,
     /// Becomes true when no more client connections are accepted.
     closed: watch::Sender<bool>,
-    /// One permit for each client connection. Further connections wait to be accepted.
+    /// One permit for each client connection. Further connections are closed.
     #[doc(hidden)]
     pub places: Arc<Semaphore>,
     /// The parts of the further edges, until [`Member::take_further`] is called.
@@ -71,6 +75,7 @@ pub struct Member<R: Runtime> {
     #[doc(hidden)]
     pub config: Rc<MemberConfig>,
     observer: Rc<dyn Observer>,
+    disk: Arc<dyn Disk>,
     /// Whether the data directory has a birth. One with superblock 1 has none.
     has_birth: bool,
     /// The member's archive, if it has one.
@@ -159,6 +164,7 @@ impl<R: Runtime> Member<R> {
             runtime,
             config: Rc::new(config),
             observer,
+            disk: disks.disk.clone(),
             has_birth: booted.engine.birth() != 0,
             archive: archive.map(|archive| Rc::new(RefCell::new(archive))),
             log_end: Rc::default(),
@@ -176,6 +182,12 @@ impl<R: Runtime> Member<R> {
     /// Takes the parts of the further edges. The caller runs these edges.
     pub fn take_further(&self) -> Vec<EdgeSeed> {
         self.seeds.take()
+    }
+
+    /// The limit for a listener of this member. Each connection takes one of `places`.
+    #[doc(hidden)]
+    pub fn limit(&self, kind: &'static str, places: Arc<Semaphore>) -> ConnectionLimit {
+        ConnectionLimit::new(kind, places, Some(self.disk.clone()))
     }
 
     fn run(&self, driver: Driver, disks: &Disks, further: Vec<Arc<EdgeMailboxes>>) {
@@ -203,19 +215,23 @@ impl<R: Runtime> Member<R> {
             let mut listener = self.listen(address_of(place), "--listen-peer-urls").await?;
             let (runtime, peers) = (self.runtime.clone(), self.peers.clone());
             let secure = is_secure(place);
+            // The peers limit their connections themselves.
+            let mut limit = self.limit("peer", Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
             self.runtime.spawn(async move {
+                // Each connection holds a copy until its task runs, and the peers count it.
+                let uncounted = Rc::new(());
                 loop {
-                    match runtime.accept(&mut listener).await {
-                        Ok(stream) => {
-                            let (peers, own) = (peers.clone(), runtime.clone());
-                            runtime.spawn(async move {
-                                match secure {
-                                    true => peers.listen_securely(&own, stream).await,
-                                    false => peers.listen_to(&own, stream).await,
-                                }
-                            });
+                    let (stream, _) = limit.accept(&runtime, &mut listener).await;
+                    let (served, own, copy) = (peers.clone(), runtime.clone(), uncounted.clone());
+                    runtime.spawn(async move {
+                        drop(copy);
+                        match secure {
+                            true => served.listen_securely(&own, stream).await,
+                            false => served.listen_to(&own, stream).await,
                         }
-                        Err(_) => runtime.sleep(Duration::from_millis(50)).await,
+                    });
+                    if peers.is_crowded(Rc::strong_count(&uncounted) - 1) {
+                        runtime.sleep(CROWDED_PAUSE).await;
                     }
                 }
             });
@@ -328,26 +344,16 @@ impl<R: Runtime> Member<R> {
         reception: Rc<ConnectionAcceptor<R>>,
     ) {
         let runtime = self.runtime.clone();
-        let (mut closed, places) = (self.closed.subscribe(), self.places.clone());
-        let door = Rc::new(door);
+        let mut closed = self.closed.subscribe();
+        let (door, mut limit) = (Rc::new(door), self.limit("client", self.places.clone()));
         self.runtime.spawn(async move {
             loop {
-                let next = async {
-                    let place = places.clone().acquire_owned().await.expect("nobody closes it");
-                    (runtime.accept(&mut listener).await, place)
-                };
-                let (accepted, place) = tokio::select! {
+                let (stream, place) = tokio::select! {
                     biased;
                     // New connections are refused from now on, so that clients go to another
                     // member.
                     _ = closed.wait_for(|closed| *closed) => return,
-                    next = next => next,
-                };
-                let Ok(stream) = accepted else {
-                    // The process has no free descriptors, or the client has left. The next
-                    // connection may succeed.
-                    runtime.sleep(Duration::from_millis(50)).await;
-                    continue;
+                    accepted = limit.accept(&runtime, &mut listener) => accepted,
                 };
                 let (reception, door) = (reception.clone(), door.clone());
                 runtime.spawn(async move { reception.receive(&door, stream, place).await });

@@ -15,6 +15,7 @@
 
 mod registry;
 mod secure;
+mod strangers;
 mod tally;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -41,6 +42,7 @@ use crate::identity::Hex;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
 use secure::Unreached;
+use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
 
 /// Maximum number of bytes in the queue for one peer. Further messages are dropped.
@@ -131,10 +133,9 @@ pub struct Peers {
     /// The members that the cluster began with, for members that join.
     genesis: RefCell<Vec<Member>>,
     inbox: RefCell<Vec<DriverInput>>,
-    /// Number of accepted connections of members, and of those whose other end has not identified
-    /// itself.
+    /// Number of accepted connections of members.
     accepted: Cell<usize>,
-    strangers: Cell<usize>,
+    strangers: Strangers,
     wake: Rc<dyn Fn()>,
     /// For URLs with `https`.
     credentials: OnceCell<Arc<Credentials>>,
@@ -161,7 +162,7 @@ impl Peers {
             genesis: genesis.into(),
             inbox: RefCell::new(Vec::new()),
             accepted: Cell::new(0),
-            strangers: Cell::new(0),
+            strangers: Strangers::new(STRANGERS_MAX),
             wake,
             credentials: OnceCell::new(),
             observer,
@@ -173,6 +174,17 @@ impl Peers {
     /// Changes the introduction that this member sends on new connections.
     pub fn set_hello(&self, hello: PeerHello) {
         self.local.borrow_mut().hello = hello;
+    }
+
+    /// Lowers the number of accepted connections whose other end has not identified itself.
+    #[doc(hidden)]
+    pub fn limit_strangers(&self, max: usize) {
+        self.strangers.max.set(max.min(STRANGERS_MAX));
+    }
+
+    /// Whether that number is reached with `more` connections.
+    pub(crate) fn is_crowded(&self, more: usize) -> bool {
+        self.strangers.get() + more >= self.strangers.max.get()
     }
 
     /// Queues a message. Drops it if the peer is unknown or not connected, or if its queue is full.
@@ -288,9 +300,7 @@ impl Peers {
         runtime: &R,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
     ) {
-        let Some(mut _place) = Place::take(&self.strangers, STRANGERS_MAX) else {
-            return self.complain_limited(runtime, None, ONE_TOO_MANY);
-        };
+        let (stranger, mut _place) = (self.strangers.enter(), None);
         // The peer, once the other end has identified itself.
         let mut known: Option<Heard> = None;
         let mut link = self.link(Role::Acceptor, None);
@@ -302,6 +312,9 @@ impl Peers {
             let read = tokio::select! {
                 biased;
                 read = stream.read(&mut buffer) => read,
+                () = stranger.displaced(), if known.is_none() => {
+                    return self.complain_limited(runtime, None, ONE_TOO_MANY);
+                }
                 () = &mut tick => {
                     if !std::mem::take(&mut heard) || known.is_none() {
                         known.iter().for_each(|heard| heard.0.tally.received_failures.add(1));
@@ -321,8 +334,9 @@ impl Peers {
                 // Members have a limit of their own, so that others cannot use it up.
                 let queue = self.queues.borrow().get(&peer).cloned().unwrap_or_default();
                 known = Some(Heard::new(queue));
+                stranger.leave();
                 match Place::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
-                    Some(of_member) => _place = of_member,
+                    Some(of_member) => _place = Some(of_member),
                     None => {
                         self.complain_limited(runtime, link.met(), ONE_TOO_MANY);
                         closed = true;

@@ -30,6 +30,11 @@ use holdfast_tls::accept::{Session, Speaks, accept};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::OwnedSemaphorePermit;
 
+mod limit;
+
+#[doc(hidden)]
+pub use limit::ConnectionLimit;
+
 /// A client connection that uses HTTP/2.
 pub struct Accepted<IO> {
     /// The connection.

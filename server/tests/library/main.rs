@@ -3,6 +3,7 @@
 
 mod calls;
 mod cluster;
+mod descriptors;
 mod locks;
 mod member;
 mod process;

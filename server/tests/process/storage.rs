@@ -1,5 +1,6 @@
 //! Tests of a member's data directory and of its disk.
 
+mod descriptors;
 mod disk_driver;
 mod faults;
 mod member_folder;

@@ -17,7 +17,8 @@
 //!  1. A directory belongs to one process. While it is open, the process holds an exclusive lock on
 //!     `<dir>/lock`. If `<dir>/wal` is a link, it also holds one on the directory that the link
 //!     leads to.
-//!  2. An interrupted or short system call is continued. Any other failure is reported unchanged.
+//!  2. An interrupted or short system call is continued, and so is one that finds no free descriptor
+//!     ([`Descriptors`]). Any other failure is reported unchanged.
 //!  3. A failed `Create` leaves no file behind.
 //!  4. A created, renamed or removed name is durable when the operation ends.
 //!
@@ -25,25 +26,21 @@
 //! one block in `d` and more in `b`, is a `pwrite` of `d` through the cache, which the kernel
 //! writes back at once, a `pwrite` of `b` with O_DIRECT, and one `fdatasync`.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustix::fs::{Advice, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
+use super::descriptors::{Descriptors, Handle};
 use super::folders::Folders;
 use super::pace::Pace;
 use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
-
-/// The largest number of open files. At this limit one is closed for each that is opened; reopening
-/// it takes microseconds.
-const OPEN_MAX: usize = 400;
 
 /// Bytes of zeros that `Create` writes at a time, and the number of such writes between syncs if
 /// they go through the cache. Without these syncs, a file of 64 MiB would cause one long flush
@@ -63,27 +60,12 @@ pub struct FileDisk {
     root: PathBuf,
     options: FileOptions,
     folders: Folders,
-    open: Mutex<BTreeMap<FileName, Arc<Handle>>>,
+    descriptors: Descriptors,
     notes: Mutex<Vec<String>>,
     pub(super) pace: Pace,
     /// Whether the log is on another file system than the other files.
     log_is_apart: bool,
     _locks: (File, Option<File>),
-}
-
-/// The descriptors of one file.
-pub(super) struct Handle {
-    pub buffered: OwnedFd,
-    /// The O_DIRECT descriptor, opened by the first write; `None` where the file system refuses it.
-    direct: OnceLock<Option<OwnedFd>>,
-}
-
-impl Handle {
-    /// The O_DIRECT descriptor, if the file has been written and the file system permits one.
-    #[cfg(target_os = "linux")]
-    pub(super) fn direct(&self) -> Option<&OwnedFd> {
-        self.direct.get().and_then(Option::as_ref)
-    }
 }
 
 impl FileDisk {
@@ -109,6 +91,8 @@ impl FileDisk {
         let log = dir.join("wal");
         let lock_of_log = if log.is_symlink() { Some(lock_folder(&log)?) } else { None };
         wait_for_writes(&log)?;
+        let descriptors = Descriptors::new(dir);
+        let descriptors = descriptors.map_err(|error| named("open the directory", dir, &error))?;
         let notes = match options.no_fsync {
             true => vec![String::from("nothing is synced: a power cut loses acknowledged writes")],
             false => Vec::new(),
@@ -117,7 +101,7 @@ impl FileDisk {
             root: dir.to_path_buf(),
             options,
             folders,
-            open: Mutex::new(BTreeMap::new()),
+            descriptors,
             notes: Mutex::new(notes),
             pace: Pace::new(),
             log_is_apart: lock_of_log.is_some() && device(&log)? != device(dir)?,
@@ -135,6 +119,12 @@ impl FileDisk {
         self.options
     }
 
+    /// Sets the number of files that stay open between operations.
+    #[doc(hidden)]
+    pub fn keep_open(&self, files_max: usize) {
+        self.descriptors.set_files_max(files_max);
+    }
+
     /// Tries to remove an empty folder.
     #[cfg(target_os = "linux")]
     pub(super) fn remove_folder(&self, folder: &str) {
@@ -146,33 +136,19 @@ impl FileDisk {
     }
 
     pub(super) fn handle(&self, file: &FileName) -> io::Result<Arc<Handle>> {
-        if let Some(handle) = held(&self.open).get(file) {
-            return Ok(handle.clone());
+        if let Some(handle) = self.descriptors.get(file) {
+            return Ok(handle);
         }
-        let path = self.path(file);
-        let buffered = match open_file(&path, OFlags::RDWR) {
-            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
-                // The descriptors of value files are only a cache.
-                held(&self.open).retain(|name, _| !name.name().ends_with(".values"));
-                open_file(&path, OFlags::RDWR)?
-            }
-            opened => opened?,
-        };
+        let buffered = self.open_path(&self.path(file), OFlags::RDWR)?;
         if file.folder() == "wal" {
             // Reads through the cache must not return pages of an earlier, failed flush.
             let _ = rustix::fs::fadvise(&buffered, 0, None, Advice::DontNeed);
         }
-        let handle = Arc::new(Handle { buffered, direct: OnceLock::new() });
-        let mut open = held(&self.open);
-        if open.len() >= OPEN_MAX {
-            // Data files have random names, so the neighbour of one is a random choice.
-            let mut names = open.range(file.clone()..).chain(&*open).map(|(name, _)| name);
-            let other = names.find(|name| name.folder() == file.folder()).or(open.keys().next());
-            let other = other.expect("it is not empty").clone();
-            open.remove(&other);
-        }
-        open.insert(file.clone(), handle.clone());
-        Ok(handle)
+        Ok(self.descriptors.keep(file, buffered))
+    }
+
+    fn open_path(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+        self.descriptors.obtain(|| open_file(path, flags))
     }
 
     /// The O_DIRECT descriptor, opened at the file's first write.
@@ -194,7 +170,7 @@ impl FileDisk {
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Option<OwnedFd>> {
-        match open_file(path, OFlags::RDWR | OFlags::DIRECT) {
+        match self.open_path(path, OFlags::RDWR | OFlags::DIRECT) {
             Ok(fd) => Ok(Some(fd)),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.note("the file system refuses O_DIRECT: files are written through the cache");
@@ -213,8 +189,13 @@ impl FileDisk {
 
     fn create(&self, file: &FileName, len: u64) -> io::Result<()> {
         let path = self.path(file);
-        self.folders.make(&self.root.join(file.folder()))?;
-        let fd = open_file(&path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        let folder = self.root.join(file.folder());
+        if !folder.is_dir() {
+            // A second attempt finds the folder, whose name may not be durable yet.
+            let make = || self.folders.make(&folder).and_then(|()| self.folders.sync(&self.root));
+            self.descriptors.obtain(make)?;
+        }
+        let fd = self.open_path(&path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
         let made = self.fits(file, len).and_then(|()| self.zero(&path, &fd, len));
         let made = made.and_then(|()| self.sync_folder(file));
         if made.is_err() {
@@ -342,23 +323,18 @@ impl FileDisk {
     }
 
     fn sync_folder(&self, file: &FileName) -> io::Result<()> {
-        self.folders.sync(&self.root.join(file.folder()))
+        self.descriptors.obtain(|| self.folders.sync(&self.root.join(file.folder())))
     }
 
     fn rename(&self, from: &FileName, to: &FileName) -> io::Result<()> {
         assert_eq!(from.folder(), to.folder(), "a file keeps its folder");
         fs::rename(self.path(from), self.path(to))?;
-        let mut open = held(&self.open);
-        open.remove(to);
-        if let Some(handle) = open.remove(from) {
-            open.insert(to.clone(), handle);
-        }
-        drop(open);
+        self.descriptors.renamed(from, to);
         self.sync_folder(to)
     }
 
     fn remove(&self, file: &FileName) -> io::Result<()> {
-        held(&self.open).remove(file);
+        self.descriptors.close(file);
         match fs::remove_file(self.path(file)) {
             // If the file is already gone, its folder still needs a sync: an earlier attempt may
             // have failed there.
@@ -378,7 +354,7 @@ impl FileDisk {
 
 impl Disk for FileDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<(FileName, u64)>> {
-        let entries = match fs::read_dir(self.root.join(folder)) {
+        let entries = match self.descriptors.obtain(|| fs::read_dir(self.root.join(folder))) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(error),
@@ -400,8 +376,8 @@ impl Disk for FileDisk {
     }
 
     fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        let fd = match open_file(&self.path(file), OFlags::RDONLY | OFlags::DIRECT) {
-            // The file system has no direct reads, or no descriptor is left.
+        let fd = match self.open_path(&self.path(file), OFlags::RDONLY | OFlags::DIRECT) {
+            // The file system has no direct reads.
             Err(error) if !super::shows_damage(&error) => return self.read_at(file, offset, into),
             fd => fd?,
         };
@@ -459,6 +435,14 @@ impl Disk for FileDisk {
             false => rustix::fs::statfs(&self.root),
         };
         !stat.is_ok_and(|stat| IN_PLACE.contains(&(stat.f_type as u32)))
+    }
+
+    fn reserve_descriptors(&self) -> bool {
+        self.descriptors.fill_reserve()
+    }
+
+    fn lend_descriptor(&self) -> bool {
+        self.descriptors.lend()
     }
 }
 
@@ -543,7 +527,13 @@ fn locked(file: OwnedFd, path: &Path, dir: &Path) -> io::Result<File> {
 /// writes when it kills a process, so they could overwrite newer data. Each of them holds its
 /// file's lock until it ends.
 fn wait_for_writes(folder: &Path) -> io::Result<()> {
-    let Ok(files) = fs::read_dir(folder) else { return Ok(()) };
+    let files = match fs::read_dir(folder) {
+        Ok(files) => files,
+        Err(error) if super::lacks_descriptors(&error) => {
+            return Err(named("list", folder, &error));
+        }
+        Err(_) => return Ok(()),
+    };
     for file in files {
         let path = file?.path();
         let file = open_file(&path, OFlags::RDONLY)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::store::Fault;
 use holdfast_member::member::Member;
-use holdfast_member::reception::Gate;
+use holdfast_member::reception::{ConnectionLimit, Gate};
 use holdfast_net::grpc::{GrpcOptions, Sleep};
 use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::address::{address_of, is_secure};
@@ -22,12 +22,11 @@ use holdfast_net::runtime::socket::{Listener, Socket, file_of};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::tls::MaybeTls;
 use holdfast_tls::Credentials;
-use tokio::sync::Semaphore;
 use tracing::info;
 
 use crate::config::{HttpFlags, MemberUrl};
 use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
-use crate::http::member_pages::{HttpGate, MemberProbe, accept, bind};
+use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
 
 /// Bytes of JSON for each byte of a message, at most. Base64 adds a third, and names and spaces add
 /// some more.
@@ -42,7 +41,7 @@ pub struct ClientHttp {
     /// The credentials are `None` for URLs with `http`.
     listeners: Vec<(MemberUrl, Listener, Option<Arc<Credentials>>)>,
     runtime: TokioRuntime,
-    places: Arc<Semaphore>,
+    limit: ConnectionLimit,
 }
 
 impl ClientHttp {
@@ -70,7 +69,12 @@ impl ClientHttp {
         let tls = member.config.tls.clients.as_ref();
         let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
         let gate = Rc::new(HttpGate::for_clients(probe, (&flags, gateway), names_users));
-        Ok(ClientHttp { gate, listeners, runtime, places: member.places.clone() })
+        Ok(ClientHttp {
+            gate,
+            listeners,
+            runtime,
+            limit: member.limit("http", member.places.clone()),
+        })
     }
 
     /// Serves the connections to `--listen-client-urls` that are not gRPC.
@@ -82,7 +86,12 @@ impl ClientHttp {
     pub fn start(self) {
         for (url, listener, credentials) in self.listeners {
             log_serving("http", url.as_str());
-            accept(self.runtime, (listener, credentials), self.gate.clone(), self.places.clone());
+            accept_within(
+                self.runtime,
+                (listener, credentials),
+                self.gate.clone(),
+                self.limit.clone(),
+            );
         }
     }
 }

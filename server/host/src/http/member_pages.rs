@@ -14,7 +14,7 @@ use holdfast_core::api::response::AlarmKind;
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
-use holdfast_member::reception::Gate;
+use holdfast_member::reception::{ConnectionLimit, Gate};
 use holdfast_member::services::Sessions;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::runtime::Runtime;
@@ -218,30 +218,35 @@ pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Li
 /// credentials, each connection begins with a TLS handshake.
 pub fn accept(
     runtime: TokioRuntime,
-    (mut listener, tls): (Listener, Option<Arc<Credentials>>),
+    listener: (Listener, Option<Arc<Credentials>>),
     gate: Rc<impl Gate<Socket> + 'static>,
     places: Arc<Semaphore>,
 ) {
+    accept_within(runtime, listener, gate, ConnectionLimit::new("http", places, None));
+}
+
+/// Like [`accept`], with the limit of a member.
+pub(crate) fn accept_within(
+    runtime: TokioRuntime,
+    (mut listener, tls): (Listener, Option<Arc<Credentials>>),
+    gate: Rc<impl Gate<Socket> + 'static>,
+    mut limit: ConnectionLimit,
+) {
     runtime.clone().spawn(async move {
         loop {
-            let place = places.clone().acquire_owned().await.expect("nobody closes it");
-            match runtime.accept(&mut listener).await {
-                Ok(mut stream) => {
-                    let (gate, tls) = (gate.clone(), tls.clone());
-                    runtime.spawn(async move {
-                        let stream = match &tls {
-                            None => MaybeTls::Plain(stream),
-                            Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
-                                Some(session) => MaybeTls::Tls(session.on(stream)),
-                                None => return,
-                            },
-                        };
-                        gate.serve(stream, Bytes::new()).await;
-                        drop(place);
-                    });
-                }
-                Err(_) => runtime.sleep(Duration::from_millis(50)).await,
-            }
+            let (mut stream, place) = limit.accept(&runtime, &mut listener).await;
+            let (gate, tls) = (gate.clone(), tls.clone());
+            runtime.spawn(async move {
+                let stream = match &tls {
+                    None => MaybeTls::Plain(stream),
+                    Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
+                        Some(session) => MaybeTls::Tls(session.on(stream)),
+                        None => return,
+                    },
+                };
+                gate.serve(stream, Bytes::new()).await;
+                drop(place);
+            });
         }
     });
 }

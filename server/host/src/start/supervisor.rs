@@ -29,6 +29,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tracing::info;
 
 use super::control::{Control, Failure, Request, Stop};
+use super::descriptors::Shares;
 use crate::archive::keys::PublicKeys;
 use crate::archive::location;
 use crate::archive::location::{ArchiveLocation, Kind};
@@ -37,7 +38,7 @@ use crate::config::{ArchiveFlags, HttpFlags};
 use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
 use crate::http::client_ports::ClientHttp;
-use crate::http::member_pages::{HttpGate, MemberProbe, accept, bind};
+use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
 use crate::metrics::{Metrics, Sources};
 
 /// How long a leader that stops waits for another to take over.
@@ -50,9 +51,6 @@ const DRAIN: Duration = Duration::from_secs(6);
 /// How long a member that stops waits for its checkpoint. Without one the next start replays the
 /// log.
 const SAVE: Duration = Duration::from_secs(5);
-
-/// Maximum number of connections to a metrics URL at a time.
-const SCRAPERS_MAX: usize = 256;
 
 /// How a process ended.
 #[derive(Debug)]
@@ -175,7 +173,8 @@ pub(super) async fn run_until_stopped(
     observer: Rc<dyn Observer>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
-    let metrics = config.metrics;
+    let (metrics, shares) = (config.metrics, Shares::current());
+    disk.keep_open(shares.files);
     let wake = Arc::new(Notify::new());
     let queue = config.disk_driver.start(disk.clone(), &wake)?;
     for note in disk.notes() {
@@ -195,6 +194,7 @@ pub(super) async fn run_until_stopped(
     let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
     let tls = config.member.tls.clients.clone();
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
+    member.peers.limit_strangers(shares.strangers);
     let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);
@@ -203,10 +203,11 @@ pub(super) async fn run_until_stopped(
     let probe = Rc::new(MemberProbe::new(member.sessions.clone(), threads.clone(), metrics));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()));
+    let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
     for place in &config.listen_metrics {
         let listener = bind(runtime, address_of(place), "--listen-metrics-urls").await?;
         let tls = tls.clone().filter(|_| is_secure(place));
-        accept(runtime, (listener, tls), scraped.clone(), Arc::new(Semaphore::new(SCRAPERS_MAX)));
+        accept_within(runtime, (listener, tls), scraped.clone(), scrapers.clone());
     }
     let web = ClientHttp::open(&member, probe, config.http).await?;
     tokio::select! {

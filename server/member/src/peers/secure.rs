@@ -20,7 +20,7 @@ use holdfast_tls::Credentials;
 use holdfast_tls::accept::accept;
 use holdfast_tls::dial::dial;
 
-use super::{ONE_TOO_MANY, Peers, Place, STRANGERS_MAX, within};
+use super::{ONE_TOO_MANY, Peers, within};
 
 impl Peers {
     /// Sets the certificates and keys for URLs with `https`.
@@ -36,11 +36,13 @@ impl Peers {
         mut stream: R::Stream,
     ) {
         let Some(credentials) = self.credentials.get() else { return };
-        let Some(place) = Place::take(&self.strangers, STRANGERS_MAX) else {
-            return self.complain_limited(runtime, None, ONE_TOO_MANY);
+        let stranger = self.strangers.enter();
+        let session = tokio::select! {
+            biased;
+            session = accept(runtime, credentials, &mut stream, &[]) => session,
+            () = stranger.displaced() => return self.complain_limited(runtime, None, ONE_TOO_MANY),
         };
-        let session = accept(runtime, credentials, &mut stream, &[]).await;
-        drop(place);
+        drop(stranger);
         if let Some(session) = session {
             self.listen_to(runtime, session.on(stream)).await;
         }

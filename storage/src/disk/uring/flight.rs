@@ -32,7 +32,8 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use crate::disk::file::{FileDisk, Handle};
+use crate::disk::descriptors::Handle;
+use crate::disk::file::FileDisk;
 use crate::disk::{Buffer, Completion, Done, FileName, NoRoom, Token, is_full};
 
 /// The most attempts for one part. A healthy kernel needs one. Each further attempt follows a

@@ -1,0 +1,191 @@
+//! The file descriptors of a [`FileDisk`](super::FileDisk): those of files that stay open, and a
+//! reserve for the time when the process has no other.
+//!
+//! Laws:
+//!  1. No operation of the disk fails for lack of descriptors. So that lack never stops a member, and
+//!     never looks like damage. The disk closes a file that no operation uses, or else a descriptor of
+//!     the reserve. If there is neither, it waits.
+//!  2. A file that an operation uses stays open.
+//!
+//! Price: the wait blocks its thread, which may be the driver's. It occurs only if other threads of
+//! the process take each descriptor that the disk frees.
+//!
+//! Worked example: a program that embeds a member has opened all the files that it may. The log needs
+//! a new segment. The disk closes a value file, and opens the segment.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use super::{FileName, lacks_descriptors};
+
+/// The default number of files that stay open. Opening one again takes microseconds.
+const OPEN_FILES: usize = 400;
+
+/// The size of the reserve. A write to the log needs two descriptors, the creation of a file two,
+/// and a read one.
+const RESERVE: usize = 6;
+
+/// The pause before the next attempt, when the disk has nothing to close.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The descriptors of one file.
+pub(super) struct Handle {
+    pub buffered: OwnedFd,
+    /// The O_DIRECT descriptor, opened by the first write; `None` where the file system refuses it.
+    pub direct: OnceLock<Option<OwnedFd>>,
+}
+
+impl Handle {
+    /// The O_DIRECT descriptor, if the file has been written and the file system permits one.
+    #[cfg(target_os = "linux")]
+    pub(super) fn direct(&self) -> Option<&OwnedFd> {
+        self.direct.get().and_then(Option::as_ref)
+    }
+}
+
+/// All descriptors that a disk keeps.
+pub(super) struct Descriptors {
+    /// The reserve consists of descriptors of this folder.
+    root: PathBuf,
+    kept: Mutex<Kept>,
+}
+
+struct Kept {
+    files: BTreeMap<FileName, Arc<Handle>>,
+    files_max: usize,
+    reserve: Vec<File>,
+}
+
+impl Descriptors {
+    /// No open files, and a full reserve.
+    pub fn new(root: &Path) -> io::Result<Descriptors> {
+        let reserve = (0..RESERVE).map(|_| File::open(root)).collect::<io::Result<_>>()?;
+        let kept = Kept { files: BTreeMap::new(), files_max: OPEN_FILES, reserve };
+        Ok(Descriptors { root: root.to_path_buf(), kept: Mutex::new(kept) })
+    }
+
+    /// Calls `open` until it does not fail for lack of descriptors (law 1).
+    pub fn obtain<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        loop {
+            match open() {
+                Err(error) if lacks_descriptors(&error) => {}
+                result => return result,
+            }
+            let mut kept = self.lock();
+            let has_closed = kept.close_one(None) || kept.reserve.pop().is_some();
+            drop(kept);
+            if !has_closed {
+                std::thread::sleep(PAUSE);
+            }
+        }
+    }
+
+    /// Fills the reserve as far as possible. Returns whether it is full.
+    pub fn fill_reserve(&self) -> bool {
+        let mut kept = self.lock();
+        while kept.reserve.len() < RESERVE {
+            match File::open(&self.root) {
+                Ok(descriptor) => kept.reserve.push(descriptor),
+                Err(error) => return !lacks_descriptors(&error),
+            }
+        }
+        true
+    }
+
+    /// Closes one descriptor of the reserve, if the reserve is full. Returns whether it has.
+    pub fn lend(&self) -> bool {
+        let mut kept = self.lock();
+        kept.reserve.len() == RESERVE && kept.reserve.pop().is_some()
+    }
+
+    /// Sets the number of files that stay open.
+    pub fn set_files_max(&self, files_max: usize) {
+        let mut kept = self.lock();
+        kept.files_max = files_max;
+        while kept.files.len() > files_max && kept.close_one(None) {}
+    }
+
+    /// The descriptors of a file, if it is open.
+    pub fn get(&self, file: &FileName) -> Option<Arc<Handle>> {
+        self.lock().files.get(file).cloned()
+    }
+
+    /// Keeps a file open, and closes another one if there are too many.
+    pub fn keep(&self, file: &FileName, buffered: OwnedFd) -> Arc<Handle> {
+        let handle = Arc::new(Handle { buffered, direct: OnceLock::new() });
+        let mut kept = self.lock();
+        while kept.files.len() >= kept.files_max && kept.close_one(Some(file)) {}
+        kept.files.insert(file.clone(), handle.clone());
+        handle
+    }
+
+    /// Follows the renaming of a file.
+    pub fn renamed(&self, from: &FileName, to: &FileName) {
+        let files = &mut self.lock().files;
+        files.remove(to);
+        if let Some(handle) = files.remove(from) {
+            files.insert(to.clone(), handle);
+        }
+    }
+
+    /// Closes a file, as soon as no operation uses it.
+    pub fn close(&self, file: &FileName) {
+        self.lock().files.remove(file);
+    }
+
+    /// A panic cannot leave the collections half changed.
+    fn lock(&self) -> MutexGuard<'_, Kept> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Kept {
+    /// Closes a file that no operation uses: a neighbour of `beside` in its folder, or else the first
+    /// one. `data` comes before `wal`. Returns whether there was such a file.
+    fn close_one(&mut self, beside: Option<&FileName>) -> bool {
+        let is_idle = |(_, handle): &(&FileName, &Arc<Handle>)| Arc::strong_count(handle) == 1;
+        // Data files have random names, so the neighbour of one is a random choice.
+        let neighbour = beside.and_then(|file| {
+            let mut idle = self.files.range(file.clone()..).chain(&self.files).filter(is_idle);
+            idle.find(|(name, _)| name.folder() == file.folder())
+        });
+        let name = neighbour.or_else(|| self.files.iter().find(is_idle)).map(|(name, _)| name);
+        name.cloned().is_some_and(|name| self.files.remove(&name).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn a_lack_of_descriptors_closes_idle_files_then_the_reserve_and_then_waits() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let descriptors = Descriptors::new(scratch.path()).expect("it opens");
+        let keep = |name| {
+            let opened = File::open(scratch.path()).expect("it opens");
+            descriptors.keep(&FileName::new("data", name), opened.into())
+        };
+        let _in_use = keep("a");
+        keep("b");
+        let mut seen = Vec::new();
+        let opened = descriptors.obtain(|| {
+            let kept = descriptors.lock();
+            seen.push((kept.files.len(), kept.reserve.len()));
+            let error = [Errno::MFILE, Errno::NFILE][seen.len() % 2];
+            if seen.len() < 10 { Err(error.into()) } else { Ok(()) }
+        });
+        opened.expect("the tenth attempt succeeds");
+        assert_eq!(seen[..3], [(2, 6), (1, 6), (1, 5)]);
+        assert_eq!(seen[7..], [(1, 0); 3]);
+        assert!(!descriptors.lend() && descriptors.fill_reserve() && descriptors.lend());
+        descriptors.obtain::<()>(|| Err(Errno::IO.into())).expect_err("other errors are final");
+    }
+}
