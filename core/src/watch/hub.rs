@@ -224,6 +224,15 @@ impl Hub {
         state.enqueue(&mut self.ready);
     }
 
+    /// Ends the watcher whose history the last [`Hub::poll`] of a stream could not read. The client
+    /// gets the reason.
+    #[doc(hidden)]
+    pub fn cancel_stuck(&mut self, stream: WatchStreamId, reason: &str) {
+        let Some(state) = self.streams.get_mut(&stream) else { return };
+        state.cancel_stuck(reason, self.published, &mut self.routes);
+        state.enqueue(&mut self.ready);
+    }
+
     /// Whether a stream has so many unsent answers that the session should read no more requests of
     /// its client until the stream was polled.
     pub fn is_congested(&self, stream: WatchStreamId) -> bool {
@@ -378,6 +387,10 @@ impl Hub {
     /// there are more, `next_ready` names the stream again. `view` must be at least as new as the
     /// last publication. With a spent budget only answers to the client's requests are sent. The
     /// last revision is sent whole, even if that overspends the budget.
+    ///
+    /// # Errors
+    /// A record cannot be read. The messages in `out` are valid, and no watcher has lost an event.
+    /// After [`Hub::resume`] the next poll tries again.
     pub fn poll(
         &mut self,
         stream: WatchStreamId,
@@ -400,11 +413,13 @@ impl Hub {
             full: out.len() + self.options.stream_responses_max,
             out,
         };
-        state.poll(&mut turn)?;
-        turn.budget.spend(1, 0);
+        let polled = state.poll(&mut turn);
+        // A failed poll may have read a whole page.
+        turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
         if state.is_held() {
             self.held.insert(stream);
         }
+        polled?;
         if state.has_more(self.announced.revision) {
             state.enqueue(&mut self.ready);
         }

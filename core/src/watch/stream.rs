@@ -208,6 +208,15 @@ impl Stream {
         self.control.push_back(canceled);
     }
 
+    /// Ends the watcher whose history the last poll could not read, and tells the client the reason.
+    pub fn cancel_stuck(&mut self, reason: &str, mark: Mark, routes: &mut KeyIndex<Target>) {
+        let Some(id) = self.unsynced.first_reading() else { return };
+        self.cancel(id, mark, routes);
+        if let Some(canceled) = self.control.back_mut() {
+            reason.clone_into(&mut canceled.cancel_reason);
+        }
+    }
+
     /// Takes the client's request for progress.
     pub fn request_progress(&mut self, revision: Revision) {
         if self.progress.request(&self.watchers, revision) {
@@ -344,8 +353,10 @@ impl Stream {
         if !self.control.is_empty() || turn.budget.is_spent() {
             return Ok(());
         }
-        self.unsynced.poll(&mut self.watchers, turn)?;
-        self.synced.poll(&mut self.watchers, &mut self.unsynced, turn)?;
+        // History that cannot be read does not delay the watchers that are up to date.
+        let history = self.unsynced.poll(&mut self.watchers, turn);
+        let queued = self.synced.poll(&mut self.watchers, &mut self.unsynced, turn);
+        history.and(queued)?;
         let has_events = self.synced.has_listed() || self.unsynced.large.has_unsent();
         if !has_events && self.unsynced.is_empty() {
             self.progress.answer(&self.watchers, turn);

@@ -20,12 +20,16 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
+use holdfast_core::time::Instant;
 use holdfast_net::proto::etcdserverpb::SnapshotResponse;
+use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::thread::OwnedThread;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_storage::snapshot::Snapshot;
 use prost::Message as _;
@@ -89,20 +93,42 @@ impl Backup {
     /// # Errors
     /// The state does not fit into the format.
     pub fn new(snapshot: Snapshot, wake: Option<ThreadWake>) -> Result<Backup, Rejection> {
+        Backup::with_patience(snapshot, wake, Duration::ZERO)
+    }
+
+    /// Like [`Backup::new`], but waits this long for the repair of each damaged place.
+    pub(crate) fn with_patience(
+        snapshot: Snapshot,
+        wake: Option<ThreadWake>,
+        patience: Duration,
+    ) -> Result<Backup, Rejection> {
+        let making = move || Ok(Making::new(snapshot.clone())?.with_patience(patience));
         match wake.zip(Place::take()) {
-            Some((wake, place)) => Beside::start(snapshot, wake, place),
-            None => Backup::here(snapshot),
+            Some((wake, place)) => Beside::start(making, wake, place),
+            None => Ok(Backup::OnEdge(Box::new(making()?))),
         }
     }
 
-    fn here(snapshot: Snapshot) -> Result<Backup, Rejection> {
-        Ok(Backup::OnEdge(Box::new(Making::new(snapshot)?)))
+    /// Advances the edge's time to `now`.
+    pub(crate) fn tick(&mut self, now: Instant) {
+        if let Backup::OnEdge(making) = self {
+            making.tick(now);
+        }
+    }
+
+    /// When [`Backup::next`] has work, unless a thread wakes the edge before.
+    pub(crate) fn deadline(&self) -> Instant {
+        match self {
+            Backup::OnEdge(making) => making.deadline(),
+            Backup::OnThread(_) if self.is_ready() => Instant(0),
+            Backup::OnThread(_) => Instant::NEVER,
+        }
     }
 
     /// Whether [`Backup::next`] has work.
     pub fn is_ready(&self) -> bool {
         match self {
-            Backup::OnEdge(_) => true,
+            Backup::OnEdge(making) => making.pause().is_zero(),
             Backup::OnThread(beside) => beside.shared.waiting.load(Ordering::Acquire) > 0,
         }
     }
@@ -136,15 +162,19 @@ thread_local! {
 }
 
 impl Beside {
-    fn start(snapshot: Snapshot, wake: ThreadWake, place: Place) -> Result<Backup, Rejection> {
+    fn start(
+        making: impl Fn() -> Result<Making, Rejection> + Clone + Send + 'static,
+        wake: ThreadWake,
+        place: Place,
+    ) -> Result<Backup, Rejection> {
         let (give, pieces) = sync_channel(PIECES_MAX);
         let shared = Arc::new(Shared::default());
-        let (told, of) = (shared.clone(), snapshot.clone());
+        let (told, begin) = (shared.clone(), making.clone());
         let started = OwnedThread::spawn("snapshot", move || {
             let _place = place;
             // If the system refuses this, the priority stays equal.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
-            make(of, &give, &told, &wake);
+            make(begin(), &give, &told, &wake);
         });
         match started {
             Ok(thread) => {
@@ -156,7 +186,7 @@ impl Beside {
             }
             Err(error) => {
                 warn!(%error, "no thread for a snapshot: it is made beside other calls");
-                Backup::here(snapshot)
+                Ok(Backup::OnEdge(Box::new(making()?)))
             }
         }
     }
@@ -170,15 +200,17 @@ impl Drop for Beside {
 
 /// Makes pieces until all are sent, or the client has gone.
 fn make(
-    snapshot: Snapshot,
+    mut making: Result<Making, Rejection>,
     give: &SyncSender<Result<Message, Rejection>>,
     shared: &Shared,
     wake: &ThreadWake,
 ) {
-    let mut making = Making::new(snapshot);
+    let clock = TokioRuntime::new();
     while !shared.is_unwanted.load(Ordering::Relaxed) {
         let piece = match &mut making {
             Ok(making) => {
+                std::thread::sleep(making.pause());
+                making.tick(clock.now());
                 let piece = making.next(&mut Budget::new(STEP.0, STEP.1)).transpose();
                 piece.map(|piece| piece.map(message))
             }

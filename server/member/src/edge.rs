@@ -49,12 +49,15 @@ mod maintenance;
 mod pace;
 mod readers;
 mod reads;
+mod repair_wait;
 mod slice;
 mod state;
 #[cfg(test)]
 mod tests;
 mod watches;
 mod work;
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
@@ -82,6 +85,7 @@ pub use inspection::HashChecks;
 use inspection::Inspection;
 use maintenance::compaction::AutoCompactor;
 pub use readers::{InlineReaders, Readers, Reading, ThreadReaders};
+pub(crate) use repair_wait::{REPAIR_RETRY, RepairWait};
 use state::MemberState;
 use watches::Watches;
 
@@ -113,7 +117,7 @@ impl Edge {
     pub fn new(config: EdgeConfig, snapshot: Snapshot, helpers: Helpers) -> Edge {
         let Helpers { vault, readers, wake } = helpers;
         Edge {
-            watches: Watches::new(config.hub.clone(), &snapshot),
+            watches: Watches::new(config.hub.clone(), &snapshot, repair_patience(&config)),
             access: Access::new(&config.auth, &snapshot, vault),
             calls: Calls::new(&config, readers),
             compactor: AutoCompactor::new(config.auto_compaction),
@@ -198,6 +202,7 @@ impl Edge {
     /// [`Edge::turned`] and before watches are polled.
     pub fn take_answers(&mut self, now: Instant, out: &mut Vec<(StreamId, Answered)>) {
         self.tick(now);
+        self.watches.retry_damaged(now);
         self.continuation().take_answers(now, out);
         self.inspection.compute_hashes(now, &self.state, &mut self.calls.requests);
     }
@@ -207,7 +212,7 @@ impl Edge {
     pub fn deadline(&self) -> Instant {
         let calls = self.calls.deadline().min(self.access.vault.deadline());
         let own = self.compactor.deadline().min(self.inspection.deadline());
-        calls.min(own).min(self.watches.hub.deadline())
+        calls.min(own).min(self.watches.deadline())
     }
 
     fn tick(&mut self, now: Instant) {
@@ -273,13 +278,13 @@ impl Edge {
     /// Appends the next responses of a watch stream to `out`, within this turn's budget.
     ///
     /// # Errors
-    /// This member cannot read its own state.
+    /// This member cannot read its own state, and no repair can help.
     pub fn poll_watch(
         &mut self,
         stream: WatchStreamId,
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
-        self.watches.hub.poll(stream, self.state.snapshot(), self.calls.stream_budget(), out)
+        self.watches.poll(stream, &self.state, self.calls.stream_budget(), out)
     }
 
     /// The connection of a stream has room again, so [`Edge::next_watch`] may name the stream.
@@ -289,7 +294,7 @@ impl Edge {
 
     /// Closes a watch stream, with all its watchers.
     pub(crate) fn close_watch(&mut self, stream: WatchStreamId) {
-        self.watches.hub.close(stream);
+        self.watches.close(stream);
     }
 
     /// The rest of this turn's budget for watches and for other long streams.
@@ -341,6 +346,11 @@ impl Edge {
         self.config.quota
     }
 
+    /// How long a call waits for the repair of a damaged value.
+    pub(crate) fn repair_patience(&self) -> Duration {
+        repair_patience(&self.config)
+    }
+
     /// The name of the caller. Empty if it has none, or while authentication is off.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
@@ -377,6 +387,11 @@ impl Edge {
     pub fn counts(&self) -> EdgeCounts {
         EdgeCounts { watched: self.watches.hub.counts(), indexes: self.calls.requests.indexes() }
     }
+}
+
+/// Half the time of a request, so that a client with the usual deadline still gets the error.
+fn repair_patience(config: &EdgeConfig) -> Duration {
+    config.limits.request_timeout / 2
 }
 
 /// Counters of an edge, for metrics.

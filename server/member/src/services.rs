@@ -185,16 +185,17 @@ impl Sessions {
         self.deliver_answers(now);
         self.own.poll_initial_check(&mut self.context.edge);
         self.deliver_watches(now);
-        self.backups.send(&mut self.context);
+        self.backups.send(now, &mut self.context);
         self.end_leaderless(now);
     }
 
     /// When [`Sessions::deliver`] has work without a turn of the driver.
     pub fn deadline(&self) -> Instant {
-        if self.backups.is_ready(&self.context.calls) {
-            return Instant(0);
-        }
-        self.view().deadline().min(self.context.calls.require_leader.deadline())
+        let calls = &self.context.calls;
+        self.view()
+            .deadline()
+            .min(self.backups.deadline(calls))
+            .min(calls.require_leader.deadline())
     }
 
     fn begin(&mut self, call: Call) {

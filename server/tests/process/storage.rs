@@ -2,6 +2,7 @@
 
 mod descriptors;
 mod disk_driver;
+mod during_repair;
 mod faults;
 mod member_folder;
 mod repair;

@@ -99,7 +99,9 @@ impl Synced {
             self.held.push(id);
             return Ok(0);
         }
-        let (events, newest, taken) = take_front(&mut queue, watcher, bytes, turn)?;
+        // After a fault the queue has lost events, so the watcher reads them from the history.
+        let (events, newest, taken) = take_front(&mut queue, watcher, bytes, turn)
+            .inspect_err(|_| unsynced.add(id, watcher, main, turn.routes))?;
         if !queue.is_empty() {
             self.list(id, watcher);
         }

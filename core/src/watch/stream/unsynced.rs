@@ -64,6 +64,11 @@ impl Unsynced {
         self.reading.first().into_iter().chain(self.waiting.first()).map(|(next, _)| *next).min()
     }
 
+    /// The watcher that the next page is read for.
+    pub fn first_reading(&self) -> Option<i64> {
+        self.reading.first().map(|(_, id)| *id)
+    }
+
     /// Adds a new watcher that starts in the past, at `next`.
     pub fn insert(&mut self, id: i64, next: Revision) {
         self.waiting.insert((next, id));

@@ -26,7 +26,9 @@ use holdfast_core::mvcc::Budget;
 use holdfast_member::archive::ArchiveStore;
 use holdfast_member::backup::making::Making;
 use holdfast_member::edge::ThreadWake;
+use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::thread::OwnedThread;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::snapshot::Snapshot;
 use object_store::buffered::BufWriter;
 use tokio::io::AsyncWriteExt;
@@ -38,6 +40,10 @@ use super::location::Folder;
 
 /// The pause between two attempts to open the archive.
 const RETRY: Duration = Duration::from_secs(10);
+
+/// How long a snapshot waits for the repair of a damaged value. A failed one is made again from its
+/// beginning.
+const REPAIR_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long the thread waits at its end for file operations and name lookups. A name server that
 /// does not answer must not hold up the end of the process.
@@ -240,13 +246,17 @@ impl Work {
     /// Writes the snapshot while it is made.
     async fn make(&self, state: Snapshot, writer: &mut BufWriter) -> Result<u64, String> {
         let unreadable = |_| "this member cannot read its own data".to_owned();
-        let mut making = Making::new(state).map_err(unreadable)?;
+        let mut making = Making::new(state).map_err(unreadable)?.with_patience(REPAIR_PATIENCE);
         let mut sealing = Sealing::begin(self.keys.as_ref());
-        let mut bytes = 0;
+        let (mut bytes, clock) = (0, TokioRuntime::new());
         loop {
+            making.tick(clock.now());
             let made = making.next(&mut Budget::new(STEP.0, STEP.1)).map_err(unreadable)?;
             let Some(piece) = made else {
-                tokio::task::yield_now().await;
+                match making.pause() {
+                    Duration::ZERO => tokio::task::yield_now().await,
+                    pause => tokio::time::sleep(pause).await,
+                }
                 continue;
             };
             bytes += self.store(writer, sealing.add(piece.blob)).await?;

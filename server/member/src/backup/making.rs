@@ -8,6 +8,7 @@
 //!     byte, because a first pass over the records counts what the second one writes.
 //!  2. The checksum comes in a piece of its own, and only after the whole file. So a snapshot that
 //!     was cut off never looks whole.
+//!  3. At a damaged value a snapshot with patience waits for the repair, and continues there.
 //!
 //! Price: every record is read twice.
 //!
@@ -15,18 +16,21 @@
 //! with none, and one of 32 bytes.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
-use holdfast_core::store::{Record, View};
+use holdfast_core::store::{Fault, Record, View};
+use holdfast_core::time::Instant;
 use holdfast_etcdfile::{Plan, RecordKey, Writer};
 use holdfast_storage::snapshot::Snapshot;
 use sha2::{Digest, Sha256};
 use tracing::error;
 
 use super::state;
+use crate::edge::{REPAIR_RETRY, RepairWait};
 
 /// Maximum number of bytes in a piece (etcd's number).
 const PIECE_BYTES: usize = 32 << 10;
@@ -49,6 +53,12 @@ pub struct Making {
     /// Bytes of the whole file. 0 until they are known.
     total: u64,
     sent: u64,
+    /// How long to wait for the repair of a damaged place.
+    patience: Duration,
+    wait: RepairWait,
+    now: Instant,
+    /// Nothing is read before this time.
+    retry_at: Instant,
 }
 
 enum Stage {
@@ -67,15 +77,51 @@ impl Making {
     pub fn new(snapshot: Snapshot) -> Result<Making, Rejection> {
         let plan = Plan::new(&state::of(&snapshot)).map_err(impossible)?;
         let stage = Stage::Planning(all(&snapshot), plan);
-        Ok(Making { snapshot, stage, hash: Sha256::new(), total: 0, sent: 0 })
+        Ok(Making {
+            snapshot,
+            stage,
+            hash: Sha256::new(),
+            total: 0,
+            sent: 0,
+            patience: Duration::ZERO,
+            wait: RepairWait::default(),
+            now: Instant(0),
+            retry_at: Instant(0),
+        })
     }
 
-    /// The next piece. `None` if the budget was spent before one was complete.
+    /// Lets the snapshot wait this long for the repair of each damaged place. Call
+    /// [`Making::tick`] before each [`Making::next`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_patience(self, patience: Duration) -> Making {
+        Making { patience, ..self }
+    }
+
+    /// Advances the time to `now`, on any monotonic clock.
+    #[doc(hidden)]
+    pub fn tick(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    /// How long [`Making::next`] has nothing to do, because it waits for a repair.
+    #[doc(hidden)]
+    pub fn pause(&self) -> Duration {
+        self.retry_at.max(self.now).since(self.now)
+    }
+
+    /// When [`Making::next`] has work.
+    pub(super) fn deadline(&self) -> Instant {
+        self.retry_at
+    }
+
+    /// The next piece. `None` if the budget was spent before one was complete, and while the
+    /// snapshot waits for a repair.
     ///
     /// # Errors
     /// This member cannot read its own state.
     pub fn next(&mut self, budget: &mut Budget) -> Result<Option<Piece>, Rejection> {
-        loop {
+        while self.retry_at <= self.now {
             let stage = std::mem::replace(&mut self.stage, Stage::Failed);
             self.stage = match stage {
                 Stage::Planning(kept, plan) => self.plan(kept, plan, budget)?,
@@ -100,8 +146,20 @@ impl Making {
                 Stage::Failed => return Err(Rejection::Corrupt),
             };
             if budget.is_spent() {
-                return Ok(None);
+                break;
             }
+        }
+        Ok(None)
+    }
+
+    /// Whether all records were visited. Plans another attempt if a repair may help (law 3).
+    fn is_done(&mut self, visited: Result<bool, Fault>) -> Result<bool, Rejection> {
+        match visited {
+            Err(fault) if self.wait.goes_on(&fault, self.now, self.patience) => {
+                self.retry_at = self.now + REPAIR_RETRY;
+                Ok(false)
+            }
+            visited => visited.map_err(unreadable),
         }
     }
 
@@ -117,7 +175,7 @@ impl Making {
             flow(planned.is_ok())
         });
         planned.map_err(impossible)?;
-        if !done.map_err(unreadable)? {
+        if !self.is_done(done)? {
             return Ok(Stage::Planning(kept, plan));
         }
         let layout = plan.finish().map_err(impossible)?;
@@ -127,7 +185,7 @@ impl Making {
     }
 
     fn write(
-        &self,
+        &mut self,
         mut kept: Kept,
         mut writer: Writer<Vec<u8>>,
         budget: &mut Budget,
@@ -138,7 +196,7 @@ impl Making {
             flow(written.is_ok() && writer.sink_mut().len() < PIECE_BYTES)
         });
         written.map_err(impossible)?;
-        match done.map_err(unreadable)? {
+        match self.is_done(done)? {
             true => Ok(Stage::Written(writer.finish().map_err(impossible)?)),
             false => Ok(Stage::Writing(kept, writer)),
         }
@@ -173,7 +231,7 @@ fn impossible(cause: holdfast_bolt::WriteError) -> Rejection {
     Rejection::Corrupt
 }
 
-fn unreadable(cause: holdfast_core::store::Fault) -> Rejection {
+fn unreadable(cause: Fault) -> Rejection {
     error!(%cause, "cannot read this member's data for a snapshot");
     Rejection::Corrupt
 }

@@ -1,6 +1,9 @@
 //! The watch streams of an edge: creates their watchers, and passes each publication to the [`Hub`].
 //!
-//! Law: a new watcher needs the permission to read its keys.
+//! Laws:
+//!  1. A new watcher needs the permission to read its keys.
+//!  2. A watcher that meets a damaged value waits for the repair as long as a range does. Then it is
+//!     cancelled with a reason. It never gets an event from behind the damage.
 //!
 //! Leaves out which watcher gets which event (the hub), and requests that wait for their token
 //! ([`super::calls`]).
@@ -8,28 +11,86 @@
 //! Worked example: bob may read `a`, and asks to watch `a` and `b`. The hub creates the first
 //! watcher. The second is answered as created and cancelled, with the text of the refusal.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::response::Event;
 use holdfast_core::machine::guard::Act;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::preload::Preload;
-use holdfast_core::store::View;
-use holdfast_core::watch::{Hub, HubOptions, WatchRequest, WatchStreamId};
+use holdfast_core::store::{Fault, View};
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{Hub, HubOptions, WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_net::wire;
 use holdfast_storage::snapshot::Snapshot;
 
 use super::access::Access;
+use super::repair_wait::{REPAIR_RETRY, RepairWait};
 use super::state::MemberState;
 use crate::auth::Credential;
 
 /// The hub of an edge, with the rules that tie it to permissions and snapshots.
 pub(super) struct Watches {
     pub hub: Hub,
+    /// The streams whose last poll has met damage.
+    damaged: BTreeMap<WatchStreamId, RepairWait>,
+    /// When they are polled again.
+    retry_at: Instant,
+    patience: Duration,
 }
 
 impl Watches {
-    pub fn new(options: HubOptions, snapshot: &Snapshot) -> Watches {
-        Watches { hub: Hub::new(options, snapshot.mark()) }
+    /// `patience` is the longest wait for the repair of a value.
+    pub fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
+        let hub = Hub::new(options, snapshot.mark());
+        Watches { hub, damaged: BTreeMap::new(), retry_at: Instant::NEVER, patience }
+    }
+
+    /// Appends the next responses of a stream to `out` (law 2).
+    ///
+    /// # Errors
+    /// The state cannot be read, and no repair can help.
+    pub fn poll(
+        &mut self,
+        stream: WatchStreamId,
+        state: &MemberState,
+        budget: &mut Budget,
+        out: &mut Vec<WatchResponse>,
+    ) -> Result<(), Fault> {
+        match self.hub.poll(stream, state.snapshot(), budget, out) {
+            Err(fault) if fault.is_damage() => {
+                let wait = self.damaged.entry(stream).or_default();
+                if wait.goes_on(&fault, state.now(), self.patience) {
+                    self.retry_at = self.retry_at.min(state.now() + REPAIR_RETRY);
+                } else {
+                    self.hub.cancel_stuck(stream, DAMAGED);
+                }
+                Ok(())
+            }
+            polled => {
+                self.damaged.remove(&stream);
+                polled
+            }
+        }
+    }
+
+    /// Lets the streams that wait for a repair try again, if that is due.
+    pub fn retry_damaged(&mut self, now: Instant) {
+        if self.retry_at <= now {
+            self.retry_at = Instant::NEVER;
+            self.damaged.keys().for_each(|stream| self.hub.resume(*stream));
+        }
+    }
+
+    /// When there is work without a turn of the driver.
+    pub fn deadline(&self) -> Instant {
+        self.hub.deadline().min(self.retry_at)
+    }
+
+    pub fn close(&mut self, stream: WatchStreamId) {
+        self.damaged.remove(&stream);
+        self.hub.close(stream);
     }
 
     /// Takes a request whose caller can be identified. As in etcd, a negative start revision is
@@ -92,6 +153,11 @@ impl Watches {
         self.hub.next_ready()
     }
 }
+
+/// The reason that a watcher gets if a value stays damaged.
+const DAMAGED: &str = "rpc error: code = DataLoss desc = etcdserver: this watch needs a value that is \
+                       damaged on the member's disk, and not repaired yet: watch on another member, \
+                       or from a later revision";
 
 /// A status as gRPC for Go prints it: the text that etcd sends to a watcher.
 fn cancel_reason(rejection: Rejection) -> String {

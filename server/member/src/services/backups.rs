@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::time::Instant;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::grpc::Taken;
 use holdfast_net::proto::etcdserverpb::SnapshotRequest;
@@ -57,7 +58,9 @@ impl Backups {
         let Some(stream) = self.owners.remove(&call) else { return Some(answered) };
         self.checks.remove(&stream);
         let edge = &context.edge;
-        match answered.and_then(|_| Backup::new(edge.snapshot().clone(), edge.thread_wake())) {
+        let (wake, patience) = (edge.thread_wake(), edge.repair_patience());
+        match answered.and_then(|_| Backup::with_patience(edge.snapshot().clone(), wake, patience))
+        {
             Ok(backup) => {
                 self.sending.insert(stream, backup);
                 context.wake();
@@ -72,8 +75,15 @@ impl Backups {
         self.sending.iter().any(|(stream, backup)| backup.is_ready() && !calls.is_full(*stream))
     }
 
+    /// When a piece can be made or sent without a turn of the driver.
+    pub fn deadline(&self, calls: &OpenCalls) -> Instant {
+        let with_room = self.sending.iter().filter(|(stream, _)| !calls.is_full(**stream));
+        with_room.map(|(_, backup)| backup.deadline()).min().unwrap_or(Instant::NEVER)
+    }
+
     /// Sends this turn's pieces of all backups.
-    pub fn send(&mut self, context: &mut CallContext) {
+    pub fn send(&mut self, now: Instant, context: &mut CallContext) {
+        self.sending.values_mut().for_each(|backup| backup.tick(now));
         self.sending.retain(|stream, backup| send_pieces(*stream, backup, context));
     }
 

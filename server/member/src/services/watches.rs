@@ -59,11 +59,8 @@ impl WatchStreams {
     /// Sends the next responses of a stream.
     pub fn poll(&mut self, stream: StreamId, context: &mut CallContext) {
         let term = context.edge.status().term;
-        if let Err(fault) = context.edge.poll_watch(WatchStreamId(stream.0), &mut self.responses) {
-            // Clients resume a watch that has ended as unavailable. The damage is repaired by then, or
-            // they get to another member.
-            let rejection = if fault.is_damage() { Rejection::Timeout } else { Rejection::Corrupt };
-            context.end(stream, wire::status_of(rejection));
+        if context.edge.poll_watch(WatchStreamId(stream.0), &mut self.responses).is_err() {
+            context.end(stream, wire::status_of(Rejection::Corrupt));
         }
         for response in self.responses.drain(..) {
             let events = response.events.len();

@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb as pb;
 use crate::rig::{Cluster, Server, has_all, http_get, put, range};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Damage {
+pub(super) enum Damage {
     Bit,
     Zeroes,
     Cut,
@@ -138,7 +138,7 @@ impl Damaged {
 }
 
 /// A file of a kind, and a byte in it that is in use. In the log, that is a byte of `key`.
-fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
+pub(super) fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
     let folders =
         ["data", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
     let files = folders.into_iter().flatten().map(|entry| entry.expect("is listed").path());
@@ -156,7 +156,7 @@ fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
     })
 }
 
-fn inflict(path: &Path, offset: usize, damage: Damage) {
+pub(super) fn inflict(path: &Path, offset: usize, damage: Damage) {
     let file = File::options().read(true).write(true).open(path).expect("is opened");
     let (offset, mut byte) = (offset as u64, [0]);
     file.read_exact_at(&mut byte, offset).expect("is read");

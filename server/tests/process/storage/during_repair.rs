@@ -1,0 +1,134 @@
+//! Tests of what clients get from a member whose damage is not repaired yet.
+
+use holdfast_jepsen::harness::Signal;
+use pb::watch_request::RequestUnion;
+use pb::{KvClient, MaintenanceClient, WatchClient};
+use tonic::codegen::tokio_stream::{self, StreamExt};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::repair::{Damage, inflict, place};
+use crate::proto::etcdserverpb as pb;
+use crate::proto::stub::Streaming;
+use crate::rig::{Cluster, has_all, put};
+
+/// The first put has the revision 2.
+const KEYS: i64 = 60;
+
+/// A cluster whose first member has just started with a damaged block of values.
+async fn with_damaged_value(name: &str, size: usize) -> Cluster {
+    let mut cluster = Cluster::prepare(name, size);
+    // One checkpoint has most keys, in one file.
+    cluster.layout.flags.push("--snapshot-count=50".into());
+    cluster.start_missing();
+    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    for number in 0..KEYS {
+        let key = format!("key-{number}");
+        kv.put(put(&key, &key.repeat(200))).await.expect("it is put");
+    }
+    cluster.says(0, "saved snapshot").await;
+    cluster.kill(0);
+    let (file, _) = place(&cluster.layout.member_dir(0), ".values", b"").expect("it has values");
+    inflict(&file, 100, Damage::Bit);
+    cluster.start(0);
+    cluster.wait_until_ready().await.expect("it starts");
+    cluster
+}
+
+/// One stream with these watchers of all keys, by their start revisions and whether they want
+/// previous values. Their ids count from 0.
+async fn watch(channel: Channel, watchers: &[(i64, bool)]) -> Streaming<pb::WatchResponse> {
+    let create = |&(start_revision, prev_kv): &(i64, bool)| {
+        let (key, range_end) = ("key-".into(), "key.".into());
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv,
+            ..Default::default()
+        };
+        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    };
+    let requests: Vec<_> = watchers.iter().map(create).collect();
+    let requests = tokio_stream::iter(requests).chain(tokio_stream::pending());
+    let opened = WatchClient::new(channel).watch(requests).await;
+    let mut responses = opened.expect("it opens").into_inner();
+    for _ in watchers {
+        assert!(next(&mut responses).await.created);
+    }
+    responses
+}
+
+async fn next(responses: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse {
+    responses.message().await.expect("the stream goes on").expect("it has no end")
+}
+
+/// The bytes of a snapshot.
+async fn save(channel: Channel) -> Result<Vec<u8>, Status> {
+    let pieces = MaintenanceClient::new(channel).snapshot(pb::SnapshotRequest::default()).await?;
+    let (mut pieces, mut file) = (pieces.into_inner(), Vec::new());
+    while let Some(piece) = pieces.message().await? {
+        file.extend_from_slice(&piece.blob);
+    }
+    Ok(file)
+}
+
+#[tokio::test]
+async fn backups_hashes_and_watches_wait_for_the_repair() {
+    let cluster = with_damaged_value("wait-repair", 2).await;
+    let channel = cluster.channel(0).await;
+    let hash_kv = async |channel| {
+        let hashed = MaintenanceClient::new(channel).hash_kv(pb::HashKvRequest::default()).await;
+        hashed.expect("it waits").into_inner().hash
+    };
+    let wanted = hash_kv(cluster.channel(1).await).await;
+    // The only good copy is out of reach until the damage is found.
+    cluster.signal(1, Signal::STOP).expect("it runs");
+    let mut responses = watch(channel.clone(), &[(2, false)]).await;
+    // One backup more than there are threads for them.
+    let backups = [(); 5].map(|()| tokio::spawn(save(channel.clone())));
+    let mut maintenance = MaintenanceClient::new(channel.clone());
+    let (hash, hash_of_all, ()) =
+        tokio::join!(hash_kv(channel), maintenance.hash(pb::HashRequest::default()), async {
+            cluster.says(0, "found damage in a file").await;
+            cluster.signal(1, Signal::CONT).expect("it runs");
+        });
+    assert_eq!(hash, wanted);
+    hash_of_all.expect("it waits");
+    for backup in backups {
+        let file = backup.await.expect("it does not panic").expect("it waits");
+        let value = "key-0".repeat(200);
+        assert!(file.windows(value.len()).any(|window| window == value.as_bytes()));
+    }
+    let mut revisions = Vec::new();
+    while revisions.len() < KEYS as usize {
+        let response = next(&mut responses).await;
+        assert!(!response.canceled, "{response:?}");
+        revisions
+            .extend(response.events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision));
+    }
+    assert!(revisions.into_iter().eq(2..KEYS + 2));
+}
+
+#[tokio::test]
+async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
+    let cluster = with_damaged_value("stays-damaged", 1).await;
+    let channel = cluster.channel(0).await;
+    let backup = tokio::spawn(save(channel.clone()));
+    // Watcher 1 needs the damaged value as history, and watcher 2 as a previous value.
+    let mut responses = watch(channel.clone(), &[(0, false), (2, false), (0, true)]).await;
+    let mut kv = KvClient::new(channel);
+    kv.put(put("key-0", "new")).await.expect("it is put");
+    let first = next(&mut responses).await;
+    assert_eq!((first.watch_id, first.events.len()), (0, 1));
+    for id in [1, 2] {
+        let response = next(&mut responses).await;
+        assert_eq!((response.watch_id, response.canceled), (id, true), "{response:?}");
+        has_all(&response.cancel_reason, &["DataLoss", "damaged", "another member"]);
+    }
+    kv.put(put("key-1", "new")).await.expect("it is put");
+    let last = next(&mut responses).await;
+    assert_eq!((last.watch_id, last.events.len()), (0, 1));
+    let refused = backup.await.expect("it does not panic").expect_err("it lacks a value");
+    assert_eq!(refused.code(), Code::DataLoss);
+}
