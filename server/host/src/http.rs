@@ -12,6 +12,7 @@
 //!  2. The head of a request has at most [`HEAD_BYTES_MAX`]. A connection without a whole request
 //!     is closed after the time in its [`HttpOptions`].
 //!  3. Metrics URLs serve only metrics and health. They check neither host nor origin, as in etcd.
+//!  4. Calls of the gateway wait until the member is ready. All other paths answer from the start.
 //!
 //! Worked example: on a learner, `GET /readyz?verbose` has the status 503, and one of its lines is
 //! `[-]non_learner failed: not supported for learner`. `GET /readyz?exclude=non_learner` can still
@@ -68,6 +69,9 @@ pub trait Probe {
     /// # Errors
     /// The text of the error.
     async fn range(&self, serializable: bool) -> Result<(), String>;
+
+    /// Returns when the member serves the calls of clients.
+    async fn until_ready(&self) {}
 
     /// Whether a leader is known.
     fn has_leader(&self) -> bool;
@@ -199,7 +203,9 @@ where
             let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
             async move {
                 let _busy = Busy::new(&activity);
-                let response = match refusal(&request, &*probe, &options, (is_secure, is_named)) {
+                let gone = await_start(request.uri().path(), &*probe, &options, &line).await;
+                let refused = || refusal(&request, &*probe, &options, (is_secure, is_named));
+                let response = match gone.or_else(refused) {
                     Some(refusal) => refusal,
                     None => answer(request, &*probe, &options, (line, &upgraded)).await,
                 };
@@ -227,6 +233,41 @@ where
     }
 }
 
+/// Lets a request wait if its answer needs a member that is ready (law 4). Returns an error if the
+/// client stops sending meanwhile, so that a client that has gone does not keep a place.
+async fn await_start(
+    path: &str,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    line: &HangUp,
+) -> Option<Reply> {
+    if is_call(path) && options.gateway.is_some() {
+        tokio::select! {
+            biased;
+            () = probe.until_ready() => {}
+            () = line.wait() => return Some(error(StatusCode::SERVICE_UNAVAILABLE, UNREADY)),
+        }
+    } else if path == "/version" && probe.versions().cluster.is_none() {
+        tokio::select! {
+            biased;
+            () = probe.until_ready() => {}
+            () = (options.sleep)(VERSION_PATIENCE) => {}
+        }
+    }
+    None
+}
+
+const UNREADY: &str = "this member does not serve clients yet";
+
+/// How long `/version` waits for a starting member to learn the cluster's version. Some clients ask
+/// only once, and cannot work without it.
+const VERSION_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Whether a path belongs to the JSON gateway.
+fn is_call(path: &str) -> bool {
+    path.starts_with("/v3/") || path.starts_with("/v3beta/")
+}
+
 /// Refuses a request that has no host or several ones (RFC 9112, 3.2), or whose host is not
 /// allowed. Also refuses a request to the gateway whose client expects to be the user in its
 /// certificate.
@@ -252,8 +293,7 @@ fn refusal<B>(
         // certificate, which is for another name.
         return options.access.refusal(request);
     }
-    let path = request.uri().path();
-    let is_call = path.starts_with("/v3/") || path.starts_with("/v3beta/");
+    let is_call = is_call(request.uri().path());
     let is_refused = is_named && is_call && options.gateway.is_some() && probe.is_auth_enabled();
     is_refused.then(|| error(StatusCode::BAD_REQUEST, NAMED))
 }

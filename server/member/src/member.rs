@@ -63,6 +63,8 @@ pub struct Member<R: Runtime> {
     pub fault: Rc<Cell<Option<Fault>>>,
     /// Notified when the member has stopped.
     pub stopped: Rc<Notify>,
+    /// Becomes true when calls of clients are served.
+    ready: watch::Sender<bool>,
     /// Becomes true when no more client connections are accepted.
     closed: watch::Sender<bool>,
     /// One permit for each client connection. Further connections are closed.
@@ -158,6 +160,7 @@ impl<R: Runtime> Member<R> {
             peers,
             fault: Rc::new(Cell::new(None)),
             stopped: Rc::new(Notify::new()),
+            ready: watch::Sender::new(false),
             closed: watch::Sender::new(false),
             places: Arc::new(Semaphore::new(config.connections_max)),
             seeds: Cell::new(seeds),
@@ -172,9 +175,7 @@ impl<R: Runtime> Member<R> {
         };
         member.listen_to_peers().await?;
         let driver = Driver::new(booted, member.runtime.now());
-        member.peers.set_hello(driver.hello());
-        member.peers.update(&member.runtime, machine::membership(&state));
-        member.peers.introduce(&member.runtime, &member.config.reported_members);
+        member.dial_peers(driver.hello(), &state);
         member.run(driver, &disks, further);
         Ok(member)
     }
@@ -210,6 +211,12 @@ impl<R: Runtime> Member<R> {
         });
     }
 
+    fn dial_peers(&self, hello: PeerHello, state: &dyn View) {
+        self.peers.set_hello(hello);
+        self.peers.update(&self.runtime, machine::membership(state));
+        self.peers.introduce(&self.runtime, &self.config.reported_members);
+    }
+
     async fn listen_to_peers(&self) -> Result<(), Fault> {
         for place in &self.config.listen_peers {
             let mut listener = self.listen(address_of(place), "--listen-peer-urls").await?;
@@ -239,10 +246,10 @@ impl<R: Runtime> Member<R> {
         Ok(())
     }
 
-    /// Listens for clients, and accepts them when this member has applied a log entry with its own
+    /// Listens for clients, and serves gRPC when this member has applied a log entry with its own
     /// attributes. That needs a quorum. So even the first client sees everything that was committed
-    /// before the start. `gate` serves connections that are not gRPC, and `spread` gives some of
-    /// the others to further edges.
+    /// before the start. `gate` serves connections that are not gRPC from the beginning, so that
+    /// probes get an answer. `spread` gives some of the gRPC connections to further edges.
     ///
     /// # Errors
     /// The member cannot listen on an address, or the initial check finds data that differ from the
@@ -256,11 +263,6 @@ impl<R: Runtime> Member<R> {
         for door in ClientPort::all(&self.config.listen_clients) {
             listeners.push((self.listen(&door.address, "--listen-client-urls").await?, door));
         }
-        if self.config.initial_corrupt_check {
-            self.compare_with_peers().await?;
-        }
-        self.publish().await;
-        self.await_start_records().await;
         let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(self.runtime.clone())));
         *options = self.config.connections.clone();
         let reception = Rc::new(ConnectionAcceptor {
@@ -271,12 +273,25 @@ impl<R: Runtime> Member<R> {
             gate,
             spread,
             credentials: self.config.tls.clients.clone(),
+            ready: self.readiness(),
         });
         for (listener, door) in listeners {
             self.accept_clients(listener, door, reception.clone());
         }
+        if self.config.initial_corrupt_check {
+            self.compare_with_peers().await?;
+        }
+        self.publish().await;
+        self.await_start_records().await;
+        self.ready.send_replace(true);
         self.observer.ready(&self.config.listen_clients);
         Ok(())
+    }
+
+    /// Becomes true when the member serves the calls of clients.
+    #[doc(hidden)]
+    pub fn readiness(&self) -> watch::Receiver<bool> {
+        self.ready.subscribe()
     }
 
     /// Stops accepting client connections.

@@ -9,7 +9,8 @@
 //! Laws: (1) a port serves the schemes of its URLs, `http`, `https` or both. If a client without
 //! TLS connects to a port for TLS only, the log says so, and a client of HTTP/1 gets an error that
 //! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
-//! connections nothing.
+//! connections nothing; (4) a gRPC connection gets no byte before the member is ready, as in etcd.
+//! So clients with several endpoints do not choose this member, and other clients wait.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -28,7 +29,7 @@ use holdfast_net::tls::MaybeTls;
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{Session, Speaks, accept};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 mod limit;
 
@@ -63,6 +64,10 @@ pub trait Gate<IO> {
 
 /// The longest wait for the first bytes of a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// No more is read from a gRPC connection before the member is ready. HTTP/2 lets a client send 64 KiB
+/// of messages without an answer.
+const EARLY_BYTES_MAX: usize = 128 << 10;
 
 /// The answer of Go's server to HTTP on a port for HTTPS.
 const WANTS_TLS: &[u8] =
@@ -108,6 +113,8 @@ pub struct ConnectionAcceptor<R: Runtime> {
     pub gate: Rc<dyn Gate<R::Stream>>,
     pub spread: Rc<dyn Spread<R::Stream>>,
     pub credentials: Option<Arc<Credentials>>,
+    /// Becomes true when gRPC may be served.
+    pub ready: watch::Receiver<bool>,
 }
 
 impl<R: Runtime> ConnectionAcceptor<R> {
@@ -129,7 +136,10 @@ impl<R: Runtime> ConnectionAcceptor<R> {
                 }
             }
             (Sniffed::Garbage, _) => {}
-            (Sniffed::Http2, _) => self.hand_over(Accepted { io, tls: None, first, place }).await,
+            (Sniffed::Http2, _) => {
+                let Some(first) = self.await_ready(&mut io, first).await else { return };
+                self.hand_over(Accepted { io, tls: None, first, place }).await;
+            }
             _ => {
                 self.gate.serve(MaybeTls::Plain(io), first).await;
                 drop(place);
@@ -146,19 +156,17 @@ impl<R: Runtime> ConnectionAcceptor<R> {
     ) {
         let session = accept(&self.runtime, credentials, &mut io, &first).await;
         let Some(Session { connection, speaks, user }) = session else { return };
-        if speaks == Some(Speaks::Http2) {
-            let tls = Some(Session { connection, speaks, user });
-            return self.hand_over(Accepted { io, tls, first: Bytes::new(), place }).await;
-        }
         let stream = Session { connection, speaks, user: None }.on(io);
-        if speaks == Some(Speaks::Http1) {
-            self.gate.serve(MaybeTls::Tls(stream), Bytes::new()).await;
-            return drop(place);
-        }
-        // Without ALPN the first bytes tell the protocol.
-        let Some((stream, first, kind)) = identify(stream, &self.runtime).await else { return };
+        let identified = match speaks {
+            Some(Speaks::Http2) => Some((stream, Bytes::new(), Sniffed::Http2)),
+            Some(Speaks::Http1) => Some((stream, Bytes::new(), Sniffed::Http1)),
+            // Without ALPN the first bytes tell the protocol.
+            None => identify(stream, &self.runtime).await,
+        };
+        let Some((mut stream, first, kind)) = identified else { return };
         match kind {
             Sniffed::Http2 => {
+                let Some(first) = self.await_ready(&mut stream, first).await else { return };
                 let (io, connection) = stream.into_parts();
                 let tls = Some(Session { connection, speaks, user });
                 self.hand_over(Accepted { io, tls, first, place }).await;
@@ -167,6 +175,24 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             _ => {
                 self.gate.serve(MaybeTls::Tls(stream), first).await;
                 drop(place);
+            }
+        }
+    }
+
+    /// Waits until gRPC may be served (law 4). Returns `first` and the bytes that have arrived
+    /// meanwhile. `None` if the client has gone, so that its connection does not keep a place.
+    async fn await_ready(&self, io: &mut (impl AsyncRead + Unpin), first: Bytes) -> Option<Bytes> {
+        if *self.ready.borrow() {
+            return Some(first);
+        }
+        let (mut ready, mut bytes) = (self.ready.clone(), BytesMut::from(first));
+        loop {
+            tokio::select! {
+                biased;
+                ready = ready.wait_for(|ready| *ready) => return ready.ok().map(|_| bytes.freeze()),
+                read = io.read_buf(&mut bytes), if bytes.len() < EARLY_BYTES_MAX => {
+                    read.ok().filter(|read| *read > 0)?;
+                }
             }
         }
     }

@@ -178,6 +178,7 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
         gate: pages(options.profiles),
         spread: Rc::new(ThisThread),
         credentials,
+        ready: tokio::sync::watch::channel(true).1,
     };
     info!(address = options.address, endpoints = urls.join(","), "started gRPC proxy");
     if let Err(error) = tell_service_manager() {

@@ -38,8 +38,9 @@ const ROOM_SHARE: usize = 4;
 /// The HTTP listeners of a member.
 pub struct ClientHttp {
     gate: Rc<HttpGate>,
-    /// The credentials are `None` for URLs with `http`.
-    listeners: Vec<(MemberUrl, Listener, Option<Arc<Credentials>>)>,
+    urls: Vec<MemberUrl>,
+    /// Those that accept no connections yet. The credentials are `None` for URLs with `http`.
+    listeners: Vec<(Listener, Option<Arc<Credentials>>)>,
     runtime: TokioRuntime,
     limit: ConnectionLimit,
 }
@@ -64,12 +65,14 @@ impl ClientHttp {
                 return Err(Fault::new("serving HTTPS", url.as_str(), cause));
             }
             let listener = bind(runtime, url.address(), "--listen-client-http-urls").await?;
-            listeners.push((url.clone(), listener, credentials));
+            listeners.push((listener, credentials));
         }
         let tls = member.config.tls.clients.as_ref();
         let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
         let gate = Rc::new(HttpGate::for_clients(probe, (&flags, gateway), names_users));
+        let urls = flags.listen;
         Ok(ClientHttp {
+            urls,
             gate,
             listeners,
             runtime,
@@ -79,20 +82,20 @@ impl ClientHttp {
 
     /// Serves the connections to `--listen-client-urls` that are not gRPC.
     pub fn beside_grpc(&self) -> Rc<dyn Gate<Socket>> {
-        if self.listeners.is_empty() { self.gate.clone() } else { Rc::new(Closed) }
+        if self.urls.is_empty() { self.gate.clone() } else { Rc::new(Closed) }
     }
 
-    /// Begins to accept connections.
-    pub fn start(self) {
-        for (url, listener, credentials) in self.listeners {
-            log_serving("http", url.as_str());
-            accept_within(
-                self.runtime,
-                (listener, credentials),
-                self.gate.clone(),
-                self.limit.clone(),
-            );
+    /// Begins to accept connections, before the member is ready.
+    pub(crate) fn accept(&mut self) {
+        for listener in self.listeners.drain(..) {
+            accept_within(self.runtime, listener, self.gate.clone(), self.limit.clone());
         }
+    }
+
+    /// Accepts connections, and logs that the member serves them.
+    pub fn start(mut self) {
+        self.accept();
+        self.urls.iter().for_each(|url| log_serving("http", url.as_str()));
     }
 }
 

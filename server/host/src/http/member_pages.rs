@@ -24,7 +24,7 @@ use holdfast_net::tls::MaybeTls;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{accept as handshake, common_name};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tracing::warn;
 
 use crate::config::HttpFlags;
@@ -40,6 +40,8 @@ pub struct MemberProbe {
     metrics: Rc<Metrics>,
     /// When to search for the largest prefixes again.
     parts_due: Cell<Option<Instant>>,
+    /// Becomes true when the member serves the calls of clients.
+    ready: watch::Receiver<bool>,
 }
 
 /// The period of this search. Each takes some milliseconds on another thread.
@@ -52,7 +54,24 @@ impl MemberProbe {
         threads: Rc<EdgeThreads>,
         metrics: Rc<Metrics>,
     ) -> MemberProbe {
-        MemberProbe { sessions, threads, metrics, parts_due: Cell::default() }
+        let ready = watch::channel(true).1;
+        MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready }
+    }
+
+    /// The same probe for a member that serves calls only when `ready` has become true.
+    pub(crate) fn with_readiness(self, ready: watch::Receiver<bool>) -> MemberProbe {
+        MemberProbe { ready, ..self }
+    }
+
+    /// Why the member does not serve calls yet.
+    fn why_unready(&self) -> &'static str {
+        if self.lacks_data() {
+            "it waits for the repair of its files"
+        } else if self.has_leader() {
+            "it is catching up with the leader"
+        } else {
+            "it has no leader"
+        }
     }
 
     /// Does the slow work for a page on another thread: writes most of the page, and searches for
@@ -82,11 +101,22 @@ impl MemberProbe {
 
 impl Probe for MemberProbe {
     async fn range(&self, serializable: bool) -> Result<(), String> {
+        if !serializable && !*self.ready.borrow() {
+            return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
+        }
+        // A count needs no value. So a liveness probe does not end a member that repairs this key.
         let keys = KeyRange::single(Bytes::from_static(b"a"));
-        let query = Query::Range(Range { serializable, limit: 1, ..Range::of(keys) });
+        let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
         let answer = self.sessions.borrow_mut().query(query);
         let answered: Answered = answer.await.unwrap_or(Err(Rejection::Stopped));
         answered.map(drop).map_err(|rejection| rejection.to_string())
+    }
+
+    async fn until_ready(&self) {
+        if self.ready.clone().wait_for(|ready| *ready).await.is_err() {
+            // The member has ended before it was ready, and this task ends with it.
+            std::future::pending::<()>().await;
+        }
     }
 
     fn has_leader(&self) -> bool {

@@ -200,7 +200,8 @@ pub(super) async fn run_until_stopped(
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let probe = Rc::new(MemberProbe::new(member.sessions.clone(), threads.clone(), metrics));
+    let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
+    let probe = Rc::new(probe.with_readiness(member.readiness()));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
@@ -209,7 +210,8 @@ pub(super) async fn run_until_stopped(
         let tls = tls.clone().filter(|_| is_secure(place));
         accept_within(runtime, (listener, tls), scraped.clone(), scrapers.clone());
     }
-    let web = ClientHttp::open(&member, probe, config.http).await?;
+    let mut web = ClientHttp::open(&member, probe, config.http).await?;
+    web.accept();
     tokio::select! {
         biased;
         () = control.stopping() => return Ok(()),

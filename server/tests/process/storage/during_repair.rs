@@ -1,5 +1,8 @@
 //! Tests of what clients get from a member whose damage is not repaired yet.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use holdfast_jepsen::harness::Signal;
 use pb::watch_request::RequestUnion;
 use pb::{KvClient, MaintenanceClient, WatchClient};
@@ -10,7 +13,7 @@ use tonic::{Code, Status};
 use super::repair::{Damage, inflict, place};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::stub::Streaming;
-use crate::rig::{Cluster, has_all, put};
+use crate::rig::{Cluster, get, has_all, http_get, put};
 
 /// The first put has the revision 2.
 const KEYS: i64 = 60;
@@ -131,4 +134,48 @@ async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
     assert_eq!((last.watch_id, last.events.len()), (0, 1));
     let refused = backup.await.expect("it does not panic").expect_err("it lacks a value");
     assert_eq!(refused.code(), Code::DataLoss);
+}
+
+#[tokio::test]
+async fn a_member_without_its_key_index_answers_probes_and_lets_calls_wait() {
+    let mut cluster = Cluster::with_flags("probes", 3, &["--snapshot-count=5"]);
+    cluster.start(0);
+    let port = cluster.layout.ports[0].0;
+    let probes = |reason: &str| {
+        has_all(&http_get(port, "/livez"), &["200 OK"]);
+        has_all(&http_get(port, "/metrics"), &["200 OK", "etcd_server_has_leader 0"]);
+        has_all(&http_get(port, "/version"), &["200 OK", "etcdserver"]);
+        has_all(&http_get(port, "/readyz"), &["503", "does not serve clients yet", reason]);
+        has_all(&http_get(port, "/health"), &["503", "RAFT NO LEADER"]);
+    };
+    cluster.channel(0).await;
+    probes("it has no leader");
+    cluster.start_missing();
+    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    for _ in 0..20 {
+        kv.put(put("key", "value")).await.expect("it is put");
+    }
+    cluster.says(0, "saved snapshot").await;
+    cluster.kill_together(&[0, 1, 2]);
+    while let Some((file, _)) = place(&cluster.layout.member_dir(0), ".pages", b"") {
+        inflict(&file, 0, Damage::Deleted);
+    }
+    cluster.start(0);
+    // Without its state the member would answer these reads with no key.
+    let mut kv = KvClient::new(cluster.channel(0).await);
+    let local = pb::RangeRequest { serializable: true, ..get("key") };
+    let read = tokio::spawn(async move { kv.range(local).await });
+    let mut gateway = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    let body = r#"{"key":"a2V5","serializable":true}"#;
+    let head = "POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length";
+    write!(gateway, "{head}: {}\r\n\r\n{body}", body.len()).expect("it reads");
+    cluster.says(0, "found damage in a file").await;
+    probes("it waits for the repair of its files");
+    cluster.start_missing();
+    let read = read.await.expect("it does not panic").expect("it is answered");
+    assert_eq!(read.into_inner().kvs[0].value, "value");
+    let mut answer = String::new();
+    gateway.read_to_string(&mut answer).expect("it answers and closes");
+    has_all(&answer, &["200 OK", "dmFsdWU="]);
+    has_all(&http_get(port, "/readyz"), &["200 OK"]);
 }
