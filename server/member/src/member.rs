@@ -29,7 +29,7 @@ use crate::driver_loop::{DiskQueue, LogEnd, Worker};
 use crate::edge::{Edge, Helpers};
 use crate::further_edge::{EdgeMailboxes, EdgeSeed};
 use crate::peers::Peers;
-use crate::reception::{ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, Spread};
+use crate::reception::{ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, Readiness, Spread};
 use crate::services::Sessions;
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
@@ -63,8 +63,7 @@ pub struct Member<R: Runtime> {
     pub fault: Rc<Cell<Option<Fault>>>,
     /// Notified when the member has stopped.
     pub stopped: Rc<Notify>,
-    /// Becomes true when calls of clients are served.
-    ready: watch::Sender<bool>,
+    ready: Readiness,
     /// Becomes true when no more client connections are accepted.
     closed: watch::Sender<bool>,
     /// One permit for each client connection. Further connections are closed.
@@ -160,7 +159,7 @@ impl<R: Runtime> Member<R> {
             peers,
             fault: Rc::new(Cell::new(None)),
             stopped: Rc::new(Notify::new()),
-            ready: watch::Sender::new(false),
+            ready: Readiness::default(),
             closed: watch::Sender::new(false),
             places: Arc::new(Semaphore::new(config.connections_max)),
             seeds: Cell::new(seeds),
@@ -283,15 +282,15 @@ impl<R: Runtime> Member<R> {
         }
         self.publish().await;
         self.await_start_records().await;
-        self.ready.send_replace(true);
+        self.ready.set_ready();
         self.observer.ready(&self.config.listen_clients);
         Ok(())
     }
 
-    /// Becomes true when the member serves the calls of clients.
+    /// Whether the member serves the calls of clients.
     #[doc(hidden)]
-    pub fn readiness(&self) -> watch::Receiver<bool> {
-        self.ready.subscribe()
+    pub fn readiness(&self) -> Readiness {
+        self.ready.clone()
     }
 
     /// Stops accepting client connections.

@@ -29,12 +29,15 @@ use holdfast_net::tls::MaybeTls;
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{Session, Speaks, accept};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::OwnedSemaphorePermit;
 
 mod limit;
+mod readiness;
 
 #[doc(hidden)]
 pub use limit::ConnectionLimit;
+#[doc(hidden)]
+pub use readiness::Readiness;
 
 /// A client connection that uses HTTP/2.
 pub struct Accepted<IO> {
@@ -113,8 +116,8 @@ pub struct ConnectionAcceptor<R: Runtime> {
     pub gate: Rc<dyn Gate<R::Stream>>,
     pub spread: Rc<dyn Spread<R::Stream>>,
     pub credentials: Option<Arc<Credentials>>,
-    /// Becomes true when gRPC may be served.
-    pub ready: watch::Receiver<bool>,
+    /// Whether gRPC may be served.
+    pub ready: Readiness,
 }
 
 impl<R: Runtime> ConnectionAcceptor<R> {
@@ -182,14 +185,14 @@ impl<R: Runtime> ConnectionAcceptor<R> {
     /// Waits until gRPC may be served (law 4). Returns `first` and the bytes that have arrived
     /// meanwhile. `None` if the client has gone, so that its connection does not keep a place.
     async fn await_ready(&self, io: &mut (impl AsyncRead + Unpin), first: Bytes) -> Option<Bytes> {
-        if *self.ready.borrow() {
+        if self.ready.is_ready() {
             return Some(first);
         }
-        let (mut ready, mut bytes) = (self.ready.clone(), BytesMut::from(first));
+        let mut bytes = BytesMut::from(first);
         loop {
             tokio::select! {
                 biased;
-                ready = ready.wait_for(|ready| *ready) => return ready.ok().map(|_| bytes.freeze()),
+                () = self.ready.wait() => return Some(bytes.freeze()),
                 read = io.read_buf(&mut bytes), if bytes.len() < EARLY_BYTES_MAX => {
                     read.ok().filter(|read| *read > 0)?;
                 }

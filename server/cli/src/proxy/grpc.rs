@@ -38,7 +38,7 @@ use holdfast_host::http::member_pages::{accept, bind};
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_member::config::STREAM_BYTES_MAX;
-use holdfast_member::reception::{Accepted, ClientPort, ConnectionAcceptor, Spread};
+use holdfast_member::reception::{Accepted, ClientPort, ConnectionAcceptor, Readiness, Spread};
 use holdfast_net::grpc::{GrpcOptions, Streams};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -178,7 +178,7 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
         gate: pages(options.profiles),
         spread: Rc::new(ThisThread),
         credentials,
-        ready: tokio::sync::watch::channel(true).1,
+        ready: Readiness::at_once(),
     };
     info!(address = options.address, endpoints = urls.join(","), "started gRPC proxy");
     if let Err(error) = tell_service_manager() {

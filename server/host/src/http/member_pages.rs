@@ -14,7 +14,7 @@ use holdfast_core::api::response::AlarmKind;
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
-use holdfast_member::reception::{ConnectionLimit, Gate};
+use holdfast_member::reception::{ConnectionLimit, Gate, Readiness};
 use holdfast_member::services::Sessions;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::runtime::Runtime;
@@ -24,7 +24,7 @@ use holdfast_net::tls::MaybeTls;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{accept as handshake, common_name};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::config::HttpFlags;
@@ -40,8 +40,7 @@ pub struct MemberProbe {
     metrics: Rc<Metrics>,
     /// When to search for the largest prefixes again.
     parts_due: Cell<Option<Instant>>,
-    /// Becomes true when the member serves the calls of clients.
-    ready: watch::Receiver<bool>,
+    ready: Readiness,
 }
 
 /// The period of this search. Each takes some milliseconds on another thread.
@@ -54,12 +53,12 @@ impl MemberProbe {
         threads: Rc<EdgeThreads>,
         metrics: Rc<Metrics>,
     ) -> MemberProbe {
-        let ready = watch::channel(true).1;
+        let ready = Readiness::at_once();
         MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready }
     }
 
-    /// The same probe for a member that serves calls only when `ready` has become true.
-    pub(crate) fn with_readiness(self, ready: watch::Receiver<bool>) -> MemberProbe {
+    /// The same probe for a member that serves calls only when `ready` says so.
+    pub(crate) fn with_readiness(self, ready: Readiness) -> MemberProbe {
         MemberProbe { ready, ..self }
     }
 
@@ -101,7 +100,7 @@ impl MemberProbe {
 
 impl Probe for MemberProbe {
     async fn range(&self, serializable: bool) -> Result<(), String> {
-        if !serializable && !*self.ready.borrow() {
+        if !serializable && !self.ready.is_ready() {
             return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
         }
         // A count needs no value. So a liveness probe does not end a member that repairs this key.
@@ -113,10 +112,7 @@ impl Probe for MemberProbe {
     }
 
     async fn until_ready(&self) {
-        if self.ready.clone().wait_for(|ready| *ready).await.is_err() {
-            // The member has ended before it was ready, and this task ends with it.
-            std::future::pending::<()>().await;
-        }
+        self.ready.wait().await;
     }
 
     fn has_leader(&self) -> bool {
