@@ -125,6 +125,18 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
 }
 
+/// Whether a start was refused because the member has lost its term and vote, or its birth. It can
+/// return only under a new id.
+#[doc(hidden)]
+pub fn has_lost_identity(fault: &Fault) -> bool {
+    let causes = [
+        "there is a log, but data/superblock is missing",
+        "no copy of the superblock is valid",
+        "the log is missing",
+    ];
+    causes.iter().any(|cause| fault.cause.starts_with(cause))
+}
+
 /// The log of a member without a superblock: a new one, or that of an interrupted first start. If
 /// the log was used, the member has lost its superblock, and a new one would make the log useless.
 fn first_log(
