@@ -23,6 +23,8 @@ use crate::api::membership::Membership;
 use crate::id::{Incarnation, MemberId, Revision};
 
 mod admission;
+#[doc(hidden)]
+pub mod newcomer;
 
 pub(crate) use admission::OwnView;
 pub use admission::{Admission, LogFacts};

@@ -112,6 +112,12 @@ pub struct Limits {
     pub strict_reconfig_check: bool,
     /// Learners at the same time (`--max-learners`).
     pub learners_max: u64,
+    /// Whether a member that has lost its data returns by itself (`--experimental-auto-replace`).
+    pub auto_replace: bool,
+    /// The difference between the ids of such a member and of its successor. All members must use
+    /// the same one. Only the simulator changes it, because it numbers its members.
+    #[doc(hidden)]
+    pub successor_id_step: u64,
 }
 
 impl Default for Limits {
@@ -157,6 +163,8 @@ impl Default for Limits {
             list_piece_bytes: 16 << 10,
             strict_reconfig_check: true,
             learners_max: 1,
+            auto_replace: false,
+            successor_id_step: 0x9e37_79b9_7f4a_7c15,
         }
     }
 }

@@ -20,6 +20,7 @@
 //! | [`Leases`] | when leases expire, and how renewals are answered |
 //! | [`Members`] | when a membership change is proposed or refused |
 //! | [`Disputes`] | when the word of its peers stops a member |
+//! | [`Replacements`] | when the leader replaces a member that has lost its data |
 //! | [`Requests`] | which requests still need an answer |
 //! | [`Appends`] | up to where the log is durable |
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
@@ -45,7 +46,8 @@ use crate::api::membership::Started;
 use crate::api::response::{Body, Response};
 use crate::api::status::{Role, Status};
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history::LogFacts;
+use crate::history::newcomer::Claim;
+use crate::history::{Introduction, LogFacts};
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
@@ -87,6 +89,9 @@ use leases::{Leases, WaitingQuestion};
 use members::Members;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
+#[doc(hidden)]
+pub use members::replacements::Replacement;
+use members::replacements::Replacements;
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
@@ -153,6 +158,7 @@ pub struct Node {
     leases: Leases,
     members: Members,
     disputes: Disputes,
+    replacements: Replacements,
     appends: Appends,
     checkpoints: Checkpoints,
     unsaved: Unsaved,
@@ -215,6 +221,7 @@ impl Node {
             leases: Leases::new(&config),
             members: Members::load(&config, store, forced, last_seq.next()),
             disputes,
+            replacements: Replacements::default(),
             appends,
             checkpoints,
             unsaved: Unsaved::new(&config.limits),
@@ -238,7 +245,7 @@ impl Node {
             Input::Wake => {}
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
-            Input::Met(intro) => self.disputes.met(now, intro),
+            Input::Met(intro) => self.met(now, intro),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Ended { peer } => {
@@ -307,6 +314,18 @@ impl Node {
     /// it into the entries that it appends. Without a reading, entries have no time.
     pub fn set_wall_clock(&mut self, now: u64) {
         self.proposer.dater.set(now);
+    }
+
+    /// Takes the request of a process without data to replace a member, before a turn.
+    #[doc(hidden)]
+    pub fn claimed(&mut self, now: Instant, claim: Claim, store: &impl Store) {
+        self.replacements.claimed(&NodeContext::new(now, &self.config, &self.raft), claim, store);
+    }
+
+    /// Takes the events of replacements since the last call.
+    #[doc(hidden)]
+    pub fn take_replacements(&mut self) -> Vec<Replacement> {
+        self.replacements.take_reports()
     }
 
     /// The latest time for the next turn. While the maximum number of log batches is in flight,
@@ -424,6 +443,11 @@ impl Node {
         self.publication.is_due = true;
     }
 
+    fn met(&mut self, now: Instant, intro: Introduction) {
+        self.replacements.heard(intro.peer);
+        self.disputes.met(now, intro);
+    }
+
     fn connected(&mut self, now: Instant, peer: MemberId, hello: &PeerHello, out: &mut Output) {
         let node = NodeContext::new(now, &self.config, &self.raft);
         if self.members.connect(peer, now, hello, self.raft.term()) {
@@ -435,6 +459,7 @@ impl Node {
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
+        self.replacements.heard(from);
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
         let is_fenced =

@@ -23,9 +23,11 @@
 
 use std::collections::BTreeMap;
 
+use super::newcomer::Listing;
 use super::{History, Introduction, ListedMember, Standing};
 use crate::api::membership::{Membership, PeerRefusal};
-use crate::id::MemberId;
+use crate::api::response::Member;
+use crate::id::{ClusterId, MemberId};
 
 /// What a member's log shows beyond its applied state. A member meets its peers while it still
 /// applies its log after a start.
@@ -153,6 +155,21 @@ impl Admission {
         Standing { history: self.own.history(), members: members.collect() }
     }
 
+    /// What this member tells a process without data. A joining member begins with the first
+    /// members of the cluster, which look unused. So it names no members until it finds itself.
+    #[doc(hidden)]
+    pub fn listing(&self, cluster: ClusterId, genesis: Vec<Member>) -> Listing {
+        let OwnView { member, known, log, .. } = &self.own;
+        let members = known.members.values().filter(|_| self.own.lists(*member));
+        Listing {
+            cluster,
+            members: members.cloned().collect(),
+            genesis,
+            born: known.births.keys().chain(log.births.keys()).copied().collect(),
+            removed: known.removed.iter().copied().collect(),
+        }
+    }
+
     /// The reason to refuse a peer, if there is one. [`PeerRefusal::Unknown`] means "not yet".
     pub fn objection(&mut self, intro: &Introduction) -> Option<PeerRefusal> {
         let own = &self.own;
@@ -195,7 +212,6 @@ impl Admission {
 mod tests {
     use super::super::{force_marker, restore_marker};
     use super::*;
-    use crate::api::response::Member;
     use crate::id::{Incarnation, Revision};
 
     /// Member `id` with the birth `id + era`. It knows no births.

@@ -59,6 +59,7 @@ use crate::time::Instant;
 
 mod checks;
 pub(super) mod disputes;
+pub(super) mod replacements;
 
 use checks::{ChangeError, Reconfiguration};
 
@@ -577,7 +578,7 @@ pub fn reborn(member: MemberId) -> Fault {
         REBORN,
         member.to_string(),
         "what it had promised is lost with its data: remove the member from the cluster and add a \
-         new one, with an empty data directory",
+         new one, with an empty data directory. `ctl member replace NAME` does both",
     )
 }
 

@@ -207,7 +207,8 @@ impl Node {
     }
 
     /// Does what is due once per heartbeat: raft's clock, deadlines of requests, alarms, leases, a
-    /// slow leader's offer to hand over, and the publication of this member's birth and version.
+    /// slow leader's offer to hand over, replacements of members, and the publication of this
+    /// member's birth and version.
     ///
     /// # Errors
     /// See [`Members::publish_start`](super::members::Members::publish_start).
@@ -234,6 +235,7 @@ impl Node {
         if self.lacks_state() {
             return Ok(());
         }
+        self.replacements.tend(&node, (&self.members, store), &mut self.proposer, &mut self.raft);
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 

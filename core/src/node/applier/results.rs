@@ -184,6 +184,7 @@ impl Node {
             self.raft.apply_change(change);
             self.members.save_commit();
             self.members_changed(*now, entry.at, *store);
+            self.replacements.applied(change);
             let (at, change) = (entry.at, change.clone());
             out.facts.push(Fact::MembersChanged { at, change });
         }

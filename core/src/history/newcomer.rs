@@ -1,0 +1,170 @@
+//! Decides what a process without data does, if it runs with `--experimental-auto-replace`. The
+//! server and the simulator both ask this code.
+//!
+//! The process asks all peers that it knows, again and again. Meanwhile it listens at its peer URLs,
+//! and notes which member the peers try to reach there.
+//!
+//! Leaves out what the leader does with a claim (`node/members/replacements.rs`).
+//!
+//! Laws:
+//!  1. A cluster is founded only if every other initial member answers that it is empty, and nobody
+//!     else shows that a cluster exists.
+//!  2. The process takes an id only if no answer shows that the id was used or removed.
+//!  3. It claims the place of a member only if the peers dial this process for that member. So a
+//!     second process with the same flags claims nothing while the peer URLs lead to the first.
+//!  4. It claims no removed member.
+//!
+//! Worked example: b has lost its disk. a lists b as n2 and knows its birth, and a dials b's URL for
+//! n2. So b claims n2. Later a lists the unused learner n7 at b's URL, and b starts as n7.
+
+use crate::api::response::Member;
+use crate::id::{ClusterId, MemberId};
+
+/// A process without data asks to replace a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The member that has lost its data.
+    pub member: MemberId,
+    /// Whether the process has shown a peer certificate that was verified.
+    pub has_certificate: bool,
+}
+
+/// What a member that has data knows of its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// The id of the cluster.
+    pub cluster: ClusterId,
+    /// The members in its state. Empty if that state does not list the member itself.
+    pub members: Vec<Member>,
+    /// The members that the cluster began with.
+    pub genesis: Vec<Member>,
+    /// The members whose births it knows. Empty before peer protocol 7.
+    pub born: Vec<MemberId>,
+    /// The removed members. Empty before peer protocol 7.
+    pub removed: Vec<MemberId>,
+}
+
+/// What a process has found out in one round of questions.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The answers of the peers that have data.
+    pub listings: Vec<Listing>,
+    /// Whether every other initial member has answered that it is empty.
+    pub are_all_empty: bool,
+    /// The members for which peers have dialled this process lately.
+    pub dialled: Vec<(ClusterId, MemberId)>,
+}
+
+/// A process without usable data.
+#[derive(Clone, Copy, Debug)]
+pub struct Newcomer {
+    /// Its disk is empty, and its flags say that the cluster is new.
+    pub may_found: bool,
+    /// Its files show that it has run before. It may have voted under an id that looks unused.
+    pub has_run: bool,
+}
+
+/// What the process does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next<'a> {
+    /// It founds the cluster of its flags.
+    Found,
+    /// It starts as this member.
+    Join(MemberId, &'a Listing),
+    /// It claims the place of this member in its next questions.
+    Claim(ClusterId, MemberId),
+    /// It asks again. The text is the reason, for the log.
+    Wait(&'static str),
+}
+
+impl Newcomer {
+    /// Applies the laws. `is_own` tells whether a member has the name and the peer URLs of this
+    /// process.
+    pub fn next<'a>(&self, survey: &'a Survey, is_own: impl Fn(&Member) -> bool) -> Next<'a> {
+        let Survey { listings, are_all_empty, dialled } = survey;
+        if listings.is_empty() {
+            return match self.may_found {
+                true if *are_all_empty && dialled.is_empty() => Next::Found,
+                true => Next::Wait(NOT_ALL_EMPTY),
+                false => Next::Wait(NO_CLUSTER),
+            };
+        }
+        let is_removed = |id| listings.iter().any(|listing| listing.removed.contains(&id));
+        let mut next = Next::Wait(NOT_LISTED);
+        for listing in listings {
+            for own in listing.members.iter().filter(|one| !is_removed(one.id) && is_own(one)) {
+                let is_unused = !listings.iter().any(|listing| listing.shows_use_of(own.id));
+                if is_unused && (own.is_learner || !self.has_run) && !listing.genesis.is_empty() {
+                    return Next::Join(own.id, listing);
+                } else if dialled.contains(&(listing.cluster, own.id)) {
+                    next = Next::Claim(listing.cluster, own.id);
+                } else if next == Next::Wait(NOT_LISTED) {
+                    next = Next::Wait(NOT_DIALLED);
+                }
+            }
+        }
+        next
+    }
+}
+
+impl Listing {
+    /// A member publishes its birth and its client URLs when it has started.
+    fn shows_use_of(&self, id: MemberId) -> bool {
+        self.born.contains(&id)
+            || self.members.iter().any(|member| member.id == id && !member.client_urls.is_empty())
+    }
+}
+
+const NOT_ALL_EMPTY: &str = "a new cluster is created only when every member of --initial-cluster \
+                             answers that it is empty: start all of them";
+const NO_CLUSTER: &str = "no member of the cluster answers";
+const NOT_LISTED: &str = "the cluster has no member with this name and these peer URLs: if this \
+                          member was removed, add it again with `ctl member add`";
+const NOT_DIALLED: &str = "the peers do not reach this process at its peer URLs: check that no \
+                           other process runs as this member";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EMPTY: Newcomer = Newcomer { may_found: true, has_run: false };
+
+    /// A cluster that lists this process as `id`, without client URLs.
+    fn listing(id: u64, is_learner: bool) -> Listing {
+        let members = vec![Member { id: MemberId(id), is_learner, ..Member::default() }];
+        Listing { genesis: members.clone(), members, ..Listing::default() }
+    }
+
+    #[test]
+    fn any_sign_of_a_cluster_prevents_a_new_one() {
+        let empty = Survey { are_all_empty: true, ..Survey::default() };
+        assert_eq!(EMPTY.next(&empty, |_| true), Next::Found);
+        let dialled = Survey { dialled: vec![Default::default()], ..empty.clone() };
+        let without_state = Survey { listings: vec![Listing::default()], ..empty };
+        for survey in [Survey::default(), dialled, without_state] {
+            assert!(matches!(EMPTY.next(&survey, |_| true), Next::Wait(_)), "{survey:?}");
+        }
+    }
+
+    #[test]
+    fn one_answer_with_a_birth_or_a_removal_outweighs_a_stale_one() {
+        let (stale, id) = (listing(2, false), MemberId(2));
+        let mut survey = Survey { listings: vec![stale.clone()], ..Survey::default() };
+        assert_eq!(EMPTY.next(&survey, |_| true), Next::Join(id, &stale));
+        survey.listings.push(Listing { born: vec![id], ..stale });
+        assert_eq!(EMPTY.next(&survey, |_| true), Next::Wait(NOT_DIALLED));
+        survey.dialled.push((ClusterId::default(), id));
+        assert_eq!(EMPTY.next(&survey, |_| true), Next::Claim(ClusterId::default(), id));
+        survey.listings.push(Listing { removed: vec![id], ..Listing::default() });
+        assert_eq!(EMPTY.next(&survey, |_| true), Next::Wait(NOT_LISTED));
+    }
+
+    #[test]
+    fn a_process_that_has_run_starts_only_as_a_learner() {
+        let lost = Newcomer { may_found: false, has_run: true };
+        for is_learner in [false, true] {
+            let survey = Survey { listings: vec![listing(2, is_learner)], ..Survey::default() };
+            assert_eq!(matches!(lost.next(&survey, |_| true), Next::Join(..)), is_learner);
+        }
+    }
+}
