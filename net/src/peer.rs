@@ -27,6 +27,8 @@
 pub mod codec;
 pub mod frame;
 pub mod link;
+#[doc(hidden)]
+pub mod newcomer;
 pub mod roster;
 mod standing;
 
@@ -42,8 +44,9 @@ pub use roster::{MemberList, MemberListRequest};
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
 /// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
-/// sender's history. Protocol 6 adds the messages of repairs.
-pub const PROTOCOLS: (u16, u16) = (1, 6);
+/// sender's history. Protocol 6 adds the messages of repairs. Since protocol 7, a process without data
+/// can ask to replace a member.
+pub const PROTOCOLS: (u16, u16) = (1, 7);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -79,8 +82,10 @@ pub fn fuzz_peer_frame(data: &[u8]) {
         let closings = events.iter().filter(|event| matches!(event, LinkEvent::Closed(_))).count();
         assert!(closings <= 1, "a link closes once");
     }
-    let mut inquiry = MemberListRequest::default();
+    let (mut inquiry, mut first) =
+        (MemberListRequest::default(), newcomer::FirstFrame::of_answer());
     for chunk in bytes.chunks(size) {
+        drop(first.receive(chunk));
         if let Ok(Some(roster)) = inquiry.receive(chunk) {
             let mut again = BytesMut::new();
             roster.write(&mut again);

@@ -20,11 +20,13 @@ use std::fmt;
 
 use bytes::{BufMut, BytesMut};
 use holdfast_core::history::Standing;
+use holdfast_core::history::newcomer::Listing;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 
 use super::codec::{self, Fields};
 use super::frame::{Frame, FrameError, FrameReader, HEADER, Kind, Seen, write_frame};
+use super::newcomer::{Question, put_listing};
 use super::roster::{MemberList, put_texts, take_texts};
 use super::{FRAME_BYTES_MAX, PROTOCOLS, standing};
 
@@ -202,7 +204,7 @@ pub enum SendError {
 }
 
 /// The largest frame that is accepted before the handshake is complete.
-const GREETING_BYTES_MAX: usize = 4096;
+pub(super) const GREETING_BYTES_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -229,6 +231,7 @@ pub struct Link {
     protocol: u16,
     own_standing: Standing,
     peer_standing: Option<Standing>,
+    question: Option<Question>,
 }
 
 impl Link {
@@ -279,6 +282,7 @@ impl Link {
             protocol: PROTOCOLS.0,
             own_standing,
             peer_standing: None,
+            question: None,
         };
         if role == Role::Dialer {
             link.greet(expect.unwrap_or_default());
@@ -374,6 +378,19 @@ impl Link {
         roster.write(&mut self.output);
     }
 
+    /// After [`LinkEvent::Inquired`]: the fields that protocol 7 adds to the question, if it has them.
+    #[doc(hidden)]
+    pub fn question(&self) -> Option<Question> {
+        self.question
+    }
+
+    /// Answers a [`Link::question`], and ends the link.
+    #[doc(hidden)]
+    pub fn tell_listing(&mut self, listing: &Listing) {
+        self.phase = Phase::Closed;
+        put_listing(listing, &mut self.output);
+    }
+
     fn greet(&mut self, to: MemberId) {
         let local = &self.local;
         write_frame(Kind::Hello, &mut self.output, |out| {
@@ -396,6 +413,7 @@ impl Link {
             (Kind::Refuse, _) => Err(LinkError::RefusedBy(take_refusal(frame)?)),
             (Kind::Hello, Phase::Greeting) => self.meet(Greeting::read(frame)?),
             (Kind::Inquire, Phase::Greeting) if self.role == Role::Acceptor => {
+                self.question = Question::read(frame);
                 Ok(LinkEvent::Inquired)
             }
             (Kind::Ping | Kind::Pong, Phase::Open(_)) => self.alive(frame),
@@ -509,20 +527,20 @@ impl From<FrameError> for LinkError {
 }
 
 /// The fields of a Hello.
-struct Greeting {
+pub(super) struct Greeting {
     oldest: u16,
     newest: u16,
-    cluster: ClusterId,
+    pub cluster: ClusterId,
     from: MemberId,
-    to: MemberId,
+    pub to: MemberId,
     hello: PeerHello,
-    urls: Vec<String>,
+    pub urls: Vec<String>,
     standing: Option<Standing>,
 }
 
 impl Greeting {
     /// Reads a Hello. Later protocols may append fields, so further bytes are not an error.
-    fn read(frame: &Frame) -> Result<Greeting, FrameError> {
+    pub fn read(frame: &Frame) -> Result<Greeting, FrameError> {
         let mut fields = Fields::of(frame);
         let (oldest, newest) = (fields.u16()?, fields.u16()?);
         Ok(Greeting {

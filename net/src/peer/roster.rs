@@ -20,7 +20,7 @@ use super::codec::{Fields, put_bytes, put_len};
 use super::frame::{FrameError, FrameReader, Kind, write_frame};
 
 /// The largest answer, enough for four hundred members with long URLs.
-const ROSTER_BYTES_MAX: usize = 1 << 20;
+pub(super) const ROSTER_BYTES_MAX: usize = 1 << 20;
 
 /// The smallest encoded member: id, flag, name, and two lists.
 const MEMBER_BYTES: usize = 8 + 1 + 4 + 4 + 4;
@@ -90,7 +90,7 @@ impl MemberListRequest {
     }
 }
 
-fn put_members(members: &[Member], out: &mut BytesMut) {
+pub(super) fn put_members(members: &[Member], out: &mut BytesMut) {
     put_len(members.len(), out);
     for member in members {
         out.put_u64_le(member.id.0);
@@ -101,7 +101,7 @@ fn put_members(members: &[Member], out: &mut BytesMut) {
     }
 }
 
-fn take_members(fields: &mut Fields) -> Result<Vec<Member>, FrameError> {
+pub(super) fn take_members(fields: &mut Fields) -> Result<Vec<Member>, FrameError> {
     let count = fields.count(MEMBER_BYTES)?;
     (0..count).map(|_| take_member(fields)).collect()
 }

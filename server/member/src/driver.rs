@@ -26,13 +26,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::membership::PeerRefusal;
+use holdfast_core::history::newcomer::Claim;
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::machine;
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
-use holdfast_core::node::{self, Node};
+use holdfast_core::node::{self, Node, Replacement};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
@@ -171,6 +172,18 @@ impl Driver {
     /// Passes a reading of the wall clock to the core ([`Node::set_wall_clock`]).
     pub fn set_wall_clock(&mut self, now: holdfast_archive::time::Time) {
         self.node.set_wall_clock(now.0);
+    }
+
+    /// Passes a claim to the core ([`Node::claimed`]).
+    #[doc(hidden)]
+    pub fn claimed(&mut self, now: Instant, claim: Claim) {
+        self.node.claimed(now, claim, &self.engine);
+    }
+
+    /// See [`Node::take_replacements`].
+    #[doc(hidden)]
+    pub fn take_replacements(&mut self) -> Vec<Replacement> {
+        self.node.take_replacements()
     }
 
     /// Notes the end of the log in the next turn, without waiting for its period. Returns the batch

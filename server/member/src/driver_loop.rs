@@ -161,6 +161,7 @@ impl<R: Runtime> Worker<R> {
             let asked = inbox.iter().any(is_command);
             let began = self.runtime.now();
             driver.set_wall_clock(crate::archive::wall_clock());
+            self.peers.take_claims().into_iter().for_each(|claim| driver.claimed(began, claim));
             let turned = driver.turn(began, &mut inbox);
             if let Err(fault) = turned {
                 self.carry_out(&mut driver.output.orders, &mut writes);
@@ -171,6 +172,7 @@ impl<R: Runtime> Worker<R> {
             let times = TurnTimes { began, ended: began, asked, durable, published };
             let mut around = WorkerTurn { worker: self, writes: &mut writes, times };
             end_turn(&mut driver, &mut router, &mut around);
+            driver.take_replacements().iter().for_each(|event| self.observer.replacing(event));
             log_end.set(log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;

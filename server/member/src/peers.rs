@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use holdfast_core::api::response::Member;
 use holdfast_core::history::Admission;
+use holdfast_core::history::newcomer::Claim;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, PeerHello, Transfer};
 use holdfast_core::time::Instant;
@@ -133,6 +134,8 @@ pub struct Peers {
     /// The members that the cluster began with, for members that join.
     genesis: RefCell<Vec<Member>>,
     inbox: RefCell<Vec<DriverInput>>,
+    /// The requests of processes without data, until the next turn.
+    claims: RefCell<Vec<Claim>>,
     /// Number of accepted connections of members.
     accepted: Cell<usize>,
     strangers: Strangers,
@@ -161,6 +164,7 @@ impl Peers {
             queues: RefCell::default(),
             genesis: genesis.into(),
             inbox: RefCell::new(Vec::new()),
+            claims: RefCell::default(),
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
             wake,
@@ -298,7 +302,17 @@ impl Peers {
     pub async fn listen_to<R: Runtime>(
         self: &Rc<Peers>,
         runtime: &R,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+    ) {
+        self.serve(runtime, stream, false).await;
+    }
+
+    /// `has_certificate` tells whether the other end has shown a peer certificate.
+    async fn serve<R: Runtime>(
+        self: &Rc<Peers>,
+        runtime: &R,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        has_certificate: bool,
     ) {
         let (stranger, mut _place) = (self.strangers.enter(), None);
         // The peer, once the other end has identified itself.
@@ -327,7 +341,7 @@ impl Peers {
             let Ok(read @ 1..) = read else { return };
             heard = true;
             link.receive(&buffer[..read], &mut events);
-            let mut closed = self.heard_from(runtime, &mut link, &mut events);
+            let mut closed = self.heard_from(runtime, &mut link, &mut events, has_certificate);
             if known.is_none()
                 && let Some(peer) = link.peer()
             {
@@ -365,6 +379,7 @@ impl Peers {
         runtime: &R,
         link: &mut Link,
         events: &mut Vec<LinkEvent>,
+        has_certificate: bool,
     ) -> bool {
         let mut closed = false;
         for event in events.drain(..) {
@@ -377,7 +392,7 @@ impl Peers {
                     }
                 }
                 LinkEvent::Inquired => {
-                    link.tell_roster(&self.roster());
+                    self.answer_inquiry(link, has_certificate);
                     closed = true;
                 }
                 LinkEvent::Alive => {}

@@ -136,8 +136,8 @@ fn an_owner_refuses_a_stranger() {
 fn another_protocol_is_refused_with_what_is_spoken() {
     let mut hello = BytesMut::new();
     write_frame(Kind::Hello, &mut hello, |out| {
-        out.put_u16_le(7);
-        out.put_u16_le(9);
+        out.put_u16_le(PROTOCOLS.1 + 1);
+        out.put_u16_le(PROTOCOLS.1 + 3);
         out.put_bytes(0, 60);
     });
     let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);

@@ -17,6 +17,7 @@ use std::rc::Rc;
 
 use holdfast_core::api::membership::{Membership, PeerRefusal};
 use holdfast_core::api::response::Member;
+use holdfast_core::history::newcomer::Claim;
 use holdfast_core::history::{Introduction, LogFacts};
 use holdfast_core::id::MemberId;
 use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
@@ -28,6 +29,9 @@ use crate::driver::DriverInput;
 
 /// Maximum number of connected peers that the state does not list.
 const REMOTES_MAX: usize = 16;
+
+/// Maximum number of claims that wait for a turn. A process repeats its claim.
+const CLAIMS_MAX: usize = 16;
 
 impl Peers {
     /// Connects to these members from now on, but not to removed ones.
@@ -124,8 +128,23 @@ impl Peers {
         None
     }
 
+    /// Answers a process that has no data, and keeps its claim if it makes one.
+    pub(super) fn answer_inquiry(&self, link: &mut Link, has_certificate: bool) {
+        let Some(question) = link.question() else { return link.tell_roster(&self.roster()) };
+        let (cluster, mut claims) = (self.local.borrow().cluster, self.claims.borrow_mut());
+        if question.cluster == cluster && claims.len() < CLAIMS_MAX {
+            claims.push(Claim { member: question.member, has_certificate });
+        }
+        link.tell_listing(&self.admission.borrow().listing(cluster, self.genesis.borrow().clone()));
+    }
+
+    /// Takes the claims that have arrived since the last call.
+    pub(crate) fn take_claims(&self) -> Vec<Claim> {
+        self.claims.take()
+    }
+
     /// The answer to a member that wants to join.
-    pub(super) fn roster(&self) -> MemberList {
+    fn roster(&self) -> MemberList {
         MemberList {
             cluster: self.local.borrow().cluster,
             members: self.admission.borrow().membership().members.values().cloned().collect(),

@@ -44,7 +44,8 @@ impl Peers {
         };
         drop(stranger);
         if let Some(session) = session {
-            self.listen_to(runtime, session.on(stream)).await;
+            let has_certificate = session.connection.peer_certificates().is_some();
+            self.serve(runtime, session.on(stream), has_certificate).await;
         }
     }
 
