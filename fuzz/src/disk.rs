@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
-use holdfast_core::id::RevSub;
+use holdfast_core::id::{Incarnation, Index, RevSub};
 use holdfast_core::store::View;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
-use holdfast_storage::wal::fuzz_recover;
+use holdfast_storage::engine::{Engine, EngineOptions, Inspection, ValueCache};
+use holdfast_storage::wal::{LogInspection, WalIdentity, fuzz_recover};
 
 use crate::patch::patched;
 use crate::seeds;
@@ -26,6 +26,12 @@ pub fn wal_replay(data: &[u8]) {
     let mut files: Vec<Vec<u8>> = seeds::log(*base).values().cloned().collect();
     patched(&mut files, rest);
     fuzz_recover(&files);
+    let disk = MemoryDisk::from_image(seeds::log(*base).keys().cloned().zip(files).collect());
+    if let Some((cluster, member)) = LogInspection::owner(&disk) {
+        let identity = WalIdentity { cluster, member, incarnation: Incarnation(1), boot: 1 };
+        // An error is allowed here, a panic is not.
+        let _ = LogInspection::new(&disk, &identity, Index(1)..=Index(u64::MAX));
+    }
 }
 
 /// Opens a valid checkpoint after damaging its files, including the superblock. An accepted
@@ -40,6 +46,9 @@ pub fn checkpoint(data: &[u8]) {
     let disk = Arc::new(MemoryDisk::from_image(image));
     let options =
         EngineOptions { cache: Arc::new(ValueCache::new(64 << 10)), ..EngineOptions::default() };
+    if let Ok(readable) = Inspection::new(disk.clone(), &options) {
+        read_all(&readable);
+    }
     let Ok(engine) = Engine::open(disk.clone(), seeds::IDENTITY, options.clone()) else { return };
     read_all(&engine);
     let mark = engine.mark();

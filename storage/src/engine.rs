@@ -55,15 +55,19 @@ use warm::Warming;
 mod commit;
 mod confirm;
 mod import;
+mod inspect;
 mod install;
 mod open;
 mod repair;
 mod rescue;
 mod state;
+mod supply;
 pub(crate) mod warm;
 
 pub use confirm::files_behind;
 pub use import::Import;
+#[doc(hidden)]
+pub use inspect::{Findings, Inspection, Summary};
 use state::{State, forward_lookups};
 
 /// Settings of the engine.

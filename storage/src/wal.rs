@@ -45,6 +45,7 @@ use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
 
 mod batch;
 mod files;
+mod inspect;
 mod pending;
 mod pipeline;
 mod read;
@@ -62,6 +63,8 @@ mod tests;
 mod witness;
 
 use batch::{HEADER, Header};
+#[doc(hidden)]
+pub use inspect::LogInspection;
 use pending::{Pending, bytes_of};
 pub use read::LogRead;
 pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};

@@ -166,6 +166,31 @@ impl Block {
         }
     }
 
+    /// The records of a damaged block that pass their own checksums, in order. `None` stands for one
+    /// or more that do not. A whole block from another place has no records that count.
+    pub(crate) fn remains(bytes: &[u8]) -> Vec<Option<Record>> {
+        let is_whole = || bytes[..4] == crc32fast::hash(&bytes[4..]).to_le_bytes();
+        let Some((.., expanded)) = read_header(bytes).filter(|_| !is_whole()) else {
+            return vec![None];
+        };
+        let (stored, mut plain) = (&bytes[BLOCK_HEADER..], Vec::new());
+        let is_short = expanded > 0 && compress::expand(stored, expanded, &mut plain).is_err();
+        let (mut reader, mut found) =
+            (Reader::new(if expanded > 0 { &plain } else { stored }), vec![]);
+        while !reader.is_empty() {
+            let raw = decode(&mut reader);
+            let record = raw.as_ref().filter(|raw| raw.verify().is_ok()).map(RawRecord::copy);
+            if record.is_some() || !matches!(found.last(), Some(None)) {
+                found.push(record);
+            }
+            if raw.is_none() {
+                break;
+            }
+        }
+        found.extend(is_short.then_some(None));
+        found
+    }
+
     /// The length and the first revision in a header that is not verified yet.
     pub(crate) fn announced(header: &[u8]) -> Option<(u32, RevSub)> {
         read_header(header).map(|(len, address, _)| (len, address.first))

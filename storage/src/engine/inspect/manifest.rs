@@ -1,0 +1,124 @@
+//! Finds a manifest without a superblock, and makes a lost manifest again.
+//!
+//! A manifest only lists files, and the superblock has its checksum. So a list that is made from the
+//! files in the folder is the lost one if it has this checksum.
+//!
+//! Worked example: the folder has two value files, a page file and two change files. The revisions in
+//! them give their order. The encoded list has the superblock's checksum, so nothing is lost.
+
+use holdfast_core::id::{Position, RevSub};
+
+use super::index::{newest_row, page_file};
+use crate::data_files::{DataFile, Kind};
+use crate::disk::{Disk, FileName};
+use crate::state_files::changes::{self, FILE_BYTES_MAX, FILES_MAX};
+use crate::state_files::load::load_manifest;
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::state_files::superblock::Superblock;
+use crate::tree::Tree;
+use crate::values::sealed::Sealed;
+
+/// The most orders of change files that are tried. A wrong one has the right checksum with a chance
+/// of 1 in 2^32.
+const ATTEMPTS_MAX: u32 = 50_000;
+
+/// The files of one kind.
+pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<Item = DataFile> {
+    let is_wanted = move |name: &FileName| Kind::parse(name.name()).is_some_and(|of| of.0 == kind);
+    let wanted = files.iter().filter(move |(name, _)| is_wanted(name));
+    wanted.map(|(name, len)| DataFile { name: name.clone(), len: *len })
+}
+
+/// The newest whole manifest that includes the entry `least`, and whose page file exists. A transfer
+/// writes the page file last, so an interrupted transfer does not count.
+pub(super) fn newest(
+    disk: &dyn Disk,
+    files: &[(FileName, u64)],
+    least: Position,
+) -> Option<Manifest> {
+    let whole = files_of(files, Kind::Manifest).filter_map(|file| {
+        load_manifest(disk, &file).ok().filter(|(manifest, _)| Some(manifest.id) == file.id())
+    });
+    let has_pages = |manifest: &Manifest| {
+        let DataFile { name, len } = manifest.index.pages.file(Kind::Pages);
+        files.contains(&(name, len))
+    };
+    let usable = whole.map(|(manifest, _)| manifest).filter(has_pages);
+    usable.filter(|one| one.mark.applied >= least).max_by_key(|one| one.mark.applied)
+}
+
+/// The manifest that `superblock` names, made from the other files.
+pub(super) fn rebuilt(
+    disk: &dyn Disk,
+    files: &[(FileName, u64)],
+    superblock: &Superblock,
+) -> Option<Manifest> {
+    let open = |file: DataFile| Sealed::open(disk, file.into()).ok();
+    let mut values: Vec<Sealed> = files_of(files, Kind::Values).filter_map(open).collect();
+    values.retain(|file| file.last().main <= superblock.mark.revision);
+    values.sort_by_key(Sealed::first);
+    let pages = page_file(disk, files, superblock.root)?;
+    let pages = FileRef { id: pages.id()?, len: pages.len, crc: checksum(disk, &pages)? };
+    let mut manifest = Manifest {
+        id: superblock.manifest.id,
+        cluster: superblock.identity.cluster,
+        mark: superblock.mark,
+        index: IndexFiles { root: superblock.root, pages, changes: Vec::new() },
+        value_files: values.iter().map(FileRef::of).collect(),
+    };
+    let changes = files_of(files, Kind::Changes).take(2 * FILES_MAX);
+    let mut changes = changes.filter_map(|file| change_file(disk, &file)).collect();
+    let mut attempts = ATTEMPTS_MAX;
+    arrange(&mut manifest, &mut changes, superblock.manifest, &mut attempts).then_some(manifest)
+}
+
+/// A change file, and the revision of its newest row of a key.
+type ChangeFile = (FileRef, Option<RevSub>);
+
+fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
+    let mut bytes = (file.len <= FILE_BYTES_MAX).then(|| vec![0; file.len as usize])?;
+    disk.read(&file.name, 0, &mut bytes).ok()?;
+    let mut tree = Tree::new();
+    changes::apply(&bytes, &mut tree).ok()?;
+    let reference = FileRef { id: file.id()?, len: file.len, crc: crc32fast::hash(&bytes) };
+    Some((reference, newest_row(&tree)))
+}
+
+/// Appends files from `left` to the manifest until it is the `wanted` one. Returns whether it is. A
+/// file without rows of keys can have any place in the order.
+fn arrange(
+    manifest: &mut Manifest,
+    left: &mut Vec<ChangeFile>,
+    wanted: ManifestRef,
+    attempts: &mut u32,
+) -> bool {
+    if manifest.encode().1 == wanted {
+        return true;
+    }
+    let oldest = left.iter().filter_map(|(_, newest)| *newest).min();
+    for nth in 0..left.len() {
+        if *attempts == 0 || left[nth].1.is_some_and(|newest| Some(newest) != oldest) {
+            continue;
+        }
+        *attempts -= 1;
+        let next = left.remove(nth);
+        manifest.index.changes.push(next.0);
+        if arrange(manifest, left, wanted, attempts) {
+            return true;
+        }
+        manifest.index.changes.pop();
+        left.insert(nth, next);
+    }
+    false
+}
+
+fn checksum(disk: &dyn Disk, file: &DataFile) -> Option<u32> {
+    const PIECE_BYTES: usize = 1 << 20;
+    let (mut crc, mut bytes) = (crc32fast::Hasher::new(), vec![0; PIECE_BYTES]);
+    for offset in (0..file.len).step_by(PIECE_BYTES) {
+        let piece = &mut bytes[..(file.len - offset).min(PIECE_BYTES as u64) as usize];
+        disk.read(&file.name, offset, piece).ok()?;
+        crc.update(piece);
+    }
+    Some(crc.finalize())
+}

@@ -1,0 +1,286 @@
+//! Verifies every batch of a log, names each damaged place, and collects the readable entries.
+//!
+//! Recovery stops at the first damage, and [`salvage`](super::salvage) needs the member's vote. This
+//! module needs neither, because no member starts from its result.
+//!
+//! Laws:
+//!  1. Nothing is written to the disk.
+//!  2. The log ends where recovery would end it. An interrupted write is no finding.
+//!  3. An entry of the result has passed its checksum, and no later batch has replaced it.
+//!
+//! Worked example: the batches have 5@1, 6@1 and 7@1, and a bit of 6@1 has flipped. The result has one
+//! finding, the entries 5 and 7, and the bytes of 6 as unverified.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use holdfast_core::entry::Entry;
+use holdfast_core::id::{ClusterId, Index, MemberId};
+use holdfast_core::store::Fault;
+
+use super::WalIdentity;
+use super::batch::{HEADER, Header, RECORD, RESTART, VOID, header_crc, readable_records};
+use super::recover::classify::{Body, Descriptor};
+use super::recover::scan::{Found, Scan, scan_damaged};
+use super::segment::{FOLDER, SegmentHeader, file_name, sequence_of};
+use super::witness::{Reached, Witness};
+use crate::disk::{BLOCK, Disk, FileName, MemoryDisk};
+use crate::numbers::Reader;
+
+const CHECKING: &str = "check the log";
+
+/// The content of a log, for a range of wanted entries.
+#[derive(Debug, Default)]
+pub struct LogInspection {
+    /// The damaged places that cost no wanted entry.
+    pub redundant: Vec<Fault>,
+    /// The other damaged places.
+    pub damaged: Vec<Fault>,
+    /// The wanted entries that can be read.
+    pub entries: BTreeMap<Index, Entry>,
+    /// The data of wanted entries that are damaged or may have been replaced. Any byte may be wrong.
+    pub unverified: BTreeMap<Index, Bytes>,
+    /// The last entry that the log is known to have had.
+    pub last: Index,
+    /// Whether the log has certainly had no later entry.
+    pub has_end: bool,
+}
+
+/// A batch whose header is known.
+struct Batch {
+    header: Header,
+    file: FileName,
+    is_whole: bool,
+    /// Its file is shorter than it should be.
+    is_cut: bool,
+    entries: Vec<Entry>,
+    unverified: Vec<(Index, Bytes)>,
+}
+
+impl LogInspection {
+    /// The cluster and the member that a segment of the log names.
+    pub fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId)> {
+        let files = disk.list(FOLDER).ok()?;
+        let segments = files.iter().filter(|(file, _)| sequence_of(file).is_some());
+        let mut copies = segments.flat_map(|(file, _)| [(file, 0), (file, BLOCK as u64)]);
+        copies.find_map(|(file, offset)| {
+            let mut bytes = [0; BLOCK];
+            disk.read(file, offset, &mut bytes).ok()?;
+            SegmentHeader::decode(&bytes).ok().map(|head| (head.cluster, head.member))
+        })
+    }
+
+    /// Reads all files of the log.
+    ///
+    /// # Errors
+    /// The files are of another member or of a newer release, or cannot be listed.
+    pub fn new(
+        disk: &dyn Disk,
+        identity: &WalIdentity,
+        wanted: RangeInclusive<Index>,
+    ) -> Result<LogInspection, Fault> {
+        let files = disk.list(FOLDER).map_err(|error| Fault::new(CHECKING, FOLDER, error))?;
+        let witnessed = Witness::read(disk, &files, identity)?.1;
+        let (mut log, mut batches) = (LogInspection::default(), BTreeMap::new());
+        let (mut proven, mut has_witness) = (witnessed.map_or(0, |one| one.number), false);
+        let (skipped, mut bytes) = (Index(wanted.start().0.saturating_sub(1)), Vec::new());
+        for file in files.iter().filter(|(file, _)| sequence_of(file).is_some()) {
+            let mut scan = scan_damaged(disk, file.clone(), identity, skipped, &mut bytes)?;
+            proven = scan.found.values().map(|found| found.header.watermark).fold(proven, u64::max);
+            let Some(head) = &scan.head else { continue };
+            has_witness |= head.has_witness;
+            log.check_segment(&scan, &bytes);
+            for (number, found) in std::mem::take(&mut scan.found) {
+                batches.insert(number, Batch::new(found, &scan, &bytes, &wanted));
+            }
+        }
+        if has_witness || witnessed.is_some() {
+            log.check_witness(disk, identity, witnessed.is_some());
+        }
+        let is_whole = |number: &u64| batches.get(number).is_some_and(|one: &Batch| one.is_whole);
+        let newest = (proven + 1..).take_while(is_whole).last().unwrap_or(proven);
+        batches.split_off(&(newest + 1));
+        log.has_end = witnessed.is_some() && batches.get(&newest).is_some_and(|last| !last.is_cut);
+        let end = batches.last_key_value().map(|(_, last)| (last.header.number, last.end()));
+        log.replay(batches, *wanted.start());
+        log.check_end(end, newest, witnessed);
+        Ok(log)
+    }
+
+    /// Checks the length, the two headers and the directory of a segment.
+    fn check_segment(&mut self, scan: &Scan, bytes: &[u8]) {
+        for offset in
+            [0, BLOCK].into_iter().filter(|at| SegmentHeader::decode(&bytes[*at..]).is_err())
+        {
+            let cause = "one of the two headers of the file is damaged";
+            self.redundant.push(damage(&scan.file, offset as u64, cause));
+        }
+        if scan.len < scan.geometry.len {
+            let cause =
+                format!("the file is cut here, and should have {} bytes", scan.geometry.len);
+            self.damaged.push(damage(&scan.file, scan.len, cause));
+        }
+        let mut undescribed = scan.found.iter().filter(|(number, found)| {
+            found.descriptor != Descriptor::Same && scan.has_described(**number)
+        });
+        if let Some(((number, _), head)) = undescribed.next().zip(scan.head.as_ref()) {
+            let offset = 2 * BLOCK + scan.slot(number - head.first_number);
+            let cause = format!("damaged descriptors of batches: {}", 1 + undescribed.count());
+            self.redundant.push(damage(&scan.file, offset as u64, cause));
+        }
+    }
+
+    fn check_witness(&mut self, disk: &dyn Disk, identity: &WalIdentity, is_readable: bool) {
+        let file = Witness::file();
+        if !is_readable {
+            let cause = "it is missing or damaged, so the end of the log cannot be checked";
+            return self.damaged.push(Fault::new(CHECKING, file.to_string(), cause));
+        }
+        for offset in [0, BLOCK as u64] {
+            let mut copy = vec![0; BLOCK];
+            let is_read = disk.read(&file, offset, &mut copy).is_ok();
+            let alone = MemoryDisk::from_image([(file.clone(), copy)].into());
+            let read = Witness::read(&alone, &[(file.clone(), BLOCK as u64)], identity);
+            if !is_read || !read.is_ok_and(|(_, reached)| reached.is_some()) {
+                self.redundant.push(damage(&file, offset, "one of its two copies is damaged"));
+            }
+        }
+    }
+
+    /// Takes the batches in their order. `first` is the first wanted entry.
+    fn replay(&mut self, batches: BTreeMap<u64, Batch>, first: Index) {
+        let (mut batches, mut before) = (batches.into_values().peekable(), None::<Batch>);
+        while let Some(mut batch) = batches.next() {
+            self.check_batch(&batch, before.as_ref(), first);
+            let header = &batch.header;
+            let is_void = batches.peek().is_some_and(|next| next.header.flags & VOID != 0);
+            let is_restart = header.flags & RESTART != 0;
+            if !is_restart || !is_void && header.first <= first {
+                self.entries.split_off(&header.first);
+                self.unverified.split_off(&header.first);
+                self.last = header.last().index;
+            }
+            self.entries.extend(batch.entries.drain(..).map(|entry| (entry.at.index, entry)));
+            self.unverified.extend(batch.unverified.drain(..));
+            before = Some(batch);
+        }
+    }
+
+    fn check_batch(&mut self, batch: &Batch, before: Option<&Batch>, first: Index) {
+        let header = &batch.header;
+        let (number, last) = (header.number, header.last().index);
+        match before.map(|before| (before, &before.header)) {
+            Some((before, old)) if old.number + 1 < number => {
+                let cause = format!("the batches {} to {} are missing", old.number + 1, number - 1);
+                self.note(
+                    before.end(),
+                    cause,
+                    old.last().index.next()..=Index(header.first.0 - 1),
+                    first,
+                );
+                // A missing batch of another term may have replaced entries that were not committed.
+                if old.last_term != header.prev_term {
+                    let unsure = self.entries.split_off(&old.hard_state.commit.next());
+                    self.unverified.extend(unsure.into_iter().map(|(at, entry)| (at, entry.data)));
+                }
+            }
+            Some((_, old)) if header_crc(&old.encode()) != header.chain => {
+                let cause = format!("batch {number} does not follow the batch before it");
+                self.damaged.push(damage(&batch.file, header.offset, cause));
+            }
+            None if header.first > first && first > Index(0) => {
+                let cause = "the batches before this one are missing".to_owned();
+                self.note(batch.start(), cause, first..=Index(header.first.0 - 1), first);
+            }
+            _ => {}
+        }
+        if !batch.is_whole {
+            self.note(
+                batch.start(),
+                format!("batch {number} is damaged"),
+                header.first..=last,
+                first,
+            );
+        }
+    }
+
+    /// Notes damage that concerns some entries.
+    fn note(&mut self, place: String, cause: String, entries: RangeInclusive<Index>, first: Index) {
+        let (from, to) = (entries.start().0, entries.end().0);
+        let content = match from.cmp(&to) {
+            Ordering::Less => format!("the entries {from} to {to}"),
+            Ordering::Equal => format!("the entry {from}"),
+            Ordering::Greater => "no entries".to_owned(),
+        };
+        let is_needed = from <= to && to >= first.0;
+        let list = if is_needed { &mut self.damaged } else { &mut self.redundant };
+        list.push(Fault::new(CHECKING, place, format!("{cause}, with {content}")));
+    }
+
+    /// `end` is the number of the last known batch, and the place after it.
+    fn check_end(&mut self, end: Option<(u64, String)>, newest: u64, witnessed: Option<Reached>) {
+        let known = end.as_ref().map(|(number, _)| *number);
+        if known == Some(newest) {
+            return;
+        }
+        let later = witnessed.filter(|reached| Some(reached.number) > known);
+        self.last = later.map_or(self.last, |reached| reached.last);
+        let named = later.map(|reached| file_name(reached.sequence).to_string());
+        let place = end.map(|(_, place)| place).or(named).unwrap_or_else(|| FOLDER.into());
+        let cause = match self.last {
+            Index(0) => "the log is missing".to_owned(),
+            last => {
+                format!("the end of the log is missing; it went at least up to entry {}", last.0)
+            }
+        };
+        self.damaged.push(Fault::new(CHECKING, place, cause));
+    }
+}
+
+impl Batch {
+    fn new(found: Found, scan: &Scan, bytes: &[u8], wanted: &RangeInclusive<Index>) -> Batch {
+        let Found { header, mut entries, .. } = found;
+        let (is_whole, mut unverified) = (found.body == Body::Whole, Vec::new());
+        if !is_whole {
+            let body = bytes.get(header.offset as usize + HEADER..).unwrap_or_default();
+            let body = &body[..body.len().min(header.body_len as usize)];
+            entries = readable_records(&header, body);
+            let is_read = |at: &Index| entries.binary_search_by_key(at, |one| one.at.index).is_ok();
+            let records = (header.first.0..).map(Index).zip(record_data(body));
+            let damaged = records.take(header.count as usize).filter(|(at, _)| !is_read(at));
+            unverified.extend(damaged.map(|(at, data)| (at, Bytes::copy_from_slice(data))));
+        }
+        entries.retain(|entry| wanted.contains(&entry.at.index));
+        unverified.retain(|(index, _)| wanted.contains(index));
+        let (file, is_cut) = (scan.file.clone(), scan.len < scan.geometry.len);
+        Batch { header, file, is_whole, is_cut, entries, unverified }
+    }
+
+    fn start(&self) -> String {
+        place(&self.file, self.header.offset)
+    }
+
+    fn end(&self) -> String {
+        place(&self.file, self.header.offset + self.header.extent())
+    }
+}
+
+/// The data of the records in a batch, by their unverified lengths.
+fn record_data(mut body: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let end = RECORD + Reader::new(body.get(4..)?).u32()? as usize;
+        let data = body.get(RECORD..end)?;
+        body = body.get(end.next_multiple_of(8)..).unwrap_or_default();
+        Some(data)
+    })
+}
+
+fn place(file: &FileName, offset: u64) -> String {
+    format!("{file} at offset {offset}")
+}
+
+fn damage(file: &FileName, offset: u64, cause: impl std::fmt::Display) -> Fault {
+    Fault::new(CHECKING, place(file, offset), cause)
+}
