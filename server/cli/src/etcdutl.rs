@@ -1,7 +1,7 @@
 //! The command `holdfast util`: etcdutl's commands, which work on files and need no running server.
 //!
 //! The commands read snapshots, and make data directories from them. They never write files of
-//! etcd.
+//! etcd. `check` and `salvage` are Holdfast's own.
 //!
 //! Laws: (1) a failed command has an exit code above 0; (2) names, flags, output formats and exit
 //! codes are those of etcdutl.
@@ -21,6 +21,7 @@ use command::{Command, Line, Snapshot};
 
 mod archive;
 mod command;
+mod damage;
 mod hash;
 mod print;
 mod restore;
@@ -46,6 +47,7 @@ pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     code: i32,
+    /// Empty if the command has printed a report that gives the reason.
     sentence: String,
 }
 
@@ -69,6 +71,7 @@ const BAD_ARGUMENTS: i32 = 128;
 pub fn main(args: &[OsString]) -> i32 {
     match answer(args) {
         Ok(text) => i32::from(std::io::stdout().write_all(&text).is_err()),
+        Err(Failure { code, sentence }) if sentence.is_empty() => code,
         Err(Failure { code, sentence }) => {
             eprintln!("Error: {}", holdfast_tls::secrets::hidden(&sentence));
             code
@@ -87,6 +90,16 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     let text = match line.command {
         None => return Ok(command::help().into_bytes()),
         Some(Command::Completion { shell }) => return script(shell.as_deref()),
+        Some(Command::Check { data_dir }) => {
+            return damage::check(Path::new(&one("check", data_dir)?), form);
+        }
+        Some(Command::Salvage(flags)) => {
+            return damage::salvage(
+                Path::new(&one("salvage", flags.data_dir.clone())?),
+                &flags,
+                form,
+            );
+        }
         Some(Command::Version) => version(),
         Some(Command::Defrag { data_dir }) => storage::defrag(&data_dir)?,
         Some(Command::Migrate(migrate)) => storage::migrate(&migrate)?,

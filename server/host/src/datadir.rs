@@ -348,7 +348,7 @@ fn exclusive(file: io::Result<File>, folder: &Path) -> Result<File, Obstacle> {
 
 /// Refuses data that is marked as unusable. The folder must be locked, because the process before
 /// may write the mark when it ends.
-fn refuse_disowned(folder: &Path) -> Result<(), String> {
+pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), String> {
     let note = folder.join(DISOWNED);
     match fs::read_to_string(&note) {
         Ok(why) if why != FENCE => {

@@ -7,7 +7,8 @@
 //! into them (`import.rs`), and makes the state durable. [`holdfast_member::restore`] has the parts
 //! that the simulator runs, too.
 //!
-//! [`crate::start::takeover`] uses the same parts for a member that stays in its old cluster.
+//! [`crate::start::takeover`] uses the same parts for a member that stays in its old cluster. So do the
+//! tools for a damaged member: `check.rs`, `salvage.rs`, and `repair.rs` for repairs from the archive.
 //!
 //! Laws:
 //!  1. The members of a new cluster that restore the same snapshot begin with the same state, at
@@ -44,11 +45,18 @@ use import::{Imported, Importer};
 use source::OpenSource;
 
 pub mod archived;
+mod check;
 mod import;
 pub mod log;
+pub(crate) mod repair;
+mod salvage;
 mod source;
 mod stopped;
 
+#[doc(hidden)]
+pub use check::{Verdict, check_member};
+#[doc(hidden)]
+pub use salvage::{Salvaged, salvage_member};
 #[doc(hidden)]
 pub use source::open_snapshot;
 

@@ -54,6 +54,7 @@ use control::{Control, Failure};
 use join::MemberIdentity;
 use supervisor::{Ended, ProcessConfig};
 
+mod archived_values;
 mod budget;
 mod connection;
 #[doc(hidden)]
@@ -63,6 +64,7 @@ mod facts;
 pub mod join;
 mod lock;
 mod memory;
+mod refusals;
 pub mod supervisor;
 pub mod takeover;
 
@@ -121,6 +123,15 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 /// The member cannot start, or a fault has halted it.
 #[doc(hidden)]
 pub async fn run(config: &Config, hosting: Hosting, control: &Arc<Control>) -> Result<(), Failure> {
+    let member = async || run_once(config, hosting, control).await;
+    refusals::run_with_help(config, (hosting, control), member).await
+}
+
+async fn run_once(
+    config: &Config,
+    hosting: Hosting,
+    control: &Arc<Control>,
+) -> Result<(), Failure> {
     let Some(opened) = Opened::unless_stopped(config, hosting, control).await? else {
         return Ok(());
     };

@@ -6,4 +6,5 @@ mod during_repair;
 mod faults;
 mod member_folder;
 mod repair;
+mod salvage;
 mod transfer;

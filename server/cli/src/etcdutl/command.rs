@@ -23,10 +23,17 @@ pub struct Line {
     pub command: Option<Command>,
 }
 
-/// What to do.
+/// What to do. The aliases keep the abbreviations working that etcdutl has.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Verifies all files of a stopped Holdfast, and says what to do about damage. Changes no file
+    #[command(after_help = CHECK_CODES)]
+    Check {
+        /// The data directory
+        data_dir: Vec<OsString>,
+    },
     /// Writes a script with which a shell completes commands
+    #[command(alias = "c")]
     Completion {
         /// bash, zsh, fish or powershell
         shell: Option<String>,
@@ -47,11 +54,38 @@ pub enum Command {
     },
     /// Checks that a data directory can be used by a version
     Migrate(Migrate),
+    /// Writes a snapshot of all that can be read from a damaged Holdfast, and lists what is lost
+    #[command(after_help = SALVAGE_CODES)]
+    Salvage(Salvage),
     /// Looks at snapshots, and restores them
-    #[command(subcommand)]
+    #[command(subcommand, alias = "s")]
     Snapshot(Snapshot),
     /// Shows the version of etcdutl that this stands for
     Version,
+}
+
+const CHECK_CODES: &str = "Exit codes:
+  0  no damage
+  1  the files could not be checked
+  2  damage, but the member starts with all its data
+  3  the member lacks data, or refuses to start";
+
+const SALVAGE_CODES: &str = "Exit codes:
+  0  the snapshot has everything
+  1  no snapshot was written, or the report could not be printed
+  3  the snapshot was written, and something is lost";
+
+/// `salvage`
+#[derive(Debug, Args)]
+pub struct Salvage {
+    /// The data directory of a stopped member. No file in it is changed
+    pub data_dir: Vec<OsString>,
+    /// The snapshot, a new file outside of the data directory
+    #[arg(short, long, value_name = "FILE", default_value = "salvaged.db")]
+    pub output: PathBuf,
+    /// Also keeps the keys whose last readable value may be outdated or deleted. They are still listed
+    #[arg(long)]
+    pub keep_doubtful: bool,
 }
 
 /// `snapshot`

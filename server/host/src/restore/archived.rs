@@ -51,9 +51,7 @@ impl Archived {
     /// There is no archive, or there are archives of several clusters. The text says what to do.
     pub fn open(url: &str, keys: Option<&Path>) -> Result<Archived, String> {
         let keys = keys.map(SecretKeys::read).transpose()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start an event loop: {error}"))?;
-        let place = ArchiveLocation::open(url)?;
+        let (runtime, place) = (event_loop()?, ArchiveLocation::open(url)?);
         let mut clusters = runtime.block_on(place.clusters())?;
         let Some((cluster, folder)) = clusters.pop() else {
             return Err(format!(
@@ -71,6 +69,20 @@ impl Archived {
                 urls.join(" or ")
             ));
         }
+        Archived::list(runtime, keys, cluster, folder)
+    }
+
+    /// Lists the unencrypted archive that the members of `cluster` write to a URL.
+    pub(super) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
+        Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
+    }
+
+    fn list(
+        runtime: Runtime,
+        keys: Option<SecretKeys>,
+        cluster: ClusterId,
+        folder: Folder,
+    ) -> Result<Archived, String> {
         let contents = runtime.block_on(folder.list(None))?;
         let catalog = Catalog::new(contents.listing());
         let found = RefCell::new(contents.found);
@@ -287,6 +299,11 @@ impl Archived {
         let opened = keys.open(content);
         Ok(Box::new(opened.map_err(|error| format!("{}: {error}", object.name))?))
     }
+}
+
+fn event_loop() -> Result<Runtime, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start an event loop: {error}"))
 }
 
 /// The number that etcd's documentation recommends to users of Kubernetes for `--bump-revision`.

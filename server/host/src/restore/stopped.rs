@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_archive::time::Time;
+use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, Index};
 use holdfast_core::limits::Limits;
@@ -28,10 +29,12 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::store::{Fault, Store, View};
 use holdfast_member::backup::making::Making;
 use holdfast_member::identity;
-use holdfast_storage::disk::Disk;
-use holdfast_storage::engine::{Engine, EngineOptions, ValueCache};
+use holdfast_storage::disk::{Disk, shows_damage};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
 use holdfast_storage::snapshot::Snapshot;
-use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions};
+use holdfast_storage::wal::{
+    LogInspection, RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions,
+};
 
 use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
 use crate::datadir::log::check_id;
@@ -59,12 +62,12 @@ impl Stopped {
     /// The member runs, or its data is damaged. With `may_skip_log`, a log that cannot be read is
     /// no error.
     pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, String> {
-        let Some(folder) = folder_of(path)? else { return Ok(None) };
-        let locks = [folder.join("lock"), folder.join("wal")];
-        let locks = locks.iter().filter_map(|file| lock(file, &folder).transpose());
-        let _locks = locks.collect::<Result<_, _>>()?;
+        let Some(folder) = folder_of(path, has_superblock)? else { return Ok(None) };
+        let _locks = locks(&folder)?;
         let state = read(&folder, may_skip_log);
-        let (state, time) = state.map_err(|why| format!("{}: {why}", folder.display()))?;
+        let advice = "`holdfast util salvage` saves all that can be read";
+        let (state, time) =
+            state.map_err(|why| format!("{}: {why}. {advice}", folder.display()))?;
         Ok(Some(Stopped { state, time, _locks }))
     }
 
@@ -97,6 +100,81 @@ impl Stopped {
     }
 }
 
+/// The files of a stopped member, which may be damaged or incomplete.
+pub(super) struct MemberFiles {
+    pub folder: PathBuf,
+    _locks: Vec<File>,
+}
+
+impl MemberFiles {
+    /// Finds and locks the files that `path` stands for.
+    ///
+    /// # Errors
+    /// There are none, the member runs, or a file cannot be opened for another reason than damage.
+    pub fn open(path: &Path) -> Result<MemberFiles, String> {
+        let folder = folder_of(path, has_any_file)?.ok_or_else(|| no_member(path))?;
+        let files = MemberFiles { _locks: locks(&folder)?, folder };
+        let disk = files.disk();
+        for folder in ["data", "wal"] {
+            let unreadable = |name: &dyn std::fmt::Display, error| {
+                format!("cannot read {}/{name}: {error}", files.folder.display())
+            };
+            for (file, _) in disk.list(folder).map_err(|error| unreadable(&folder, error))? {
+                let refused = disk.read(&file, 0, &mut [0]).err().filter(|one| !shows_damage(one));
+                refused.map_or(Ok(()), |error| Err(unreadable(&file, error)))?;
+            }
+        }
+        Ok(files)
+    }
+
+    /// A disk with these files. Changes to it stay in memory.
+    pub fn disk(&self) -> Overlay {
+        Overlay::new(&self.folder)
+    }
+
+    /// The readable part of the checkpoint, and its member if the superblock or the log names it.
+    pub fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), String> {
+        let disk = Arc::new(self.disk());
+        let of_log = || {
+            LogInspection::owner(&*disk).map(|(cluster, member)| EngineIdentity { cluster, member })
+        };
+        let owner = Engine::identity(&*disk).ok().or_else(of_log);
+        let state = Inspection::new(disk, &engine_options());
+        Ok((state.map_err(|fault| format!("{}: {fault}", self.folder.display()))?, owner))
+    }
+}
+
+/// Says what a path is that has no member's files.
+fn no_member(path: &Path) -> String {
+    let (name, data_dir) = (path.display(), data_dir_of(path).unwrap_or(path));
+    match path.metadata() {
+        Err(error) => format!("cannot read {name}: {error}: name the --data-dir of a member"),
+        Ok(_) if Layout::of(data_dir).has_data_of_etcd() == Ok(true) => format!(
+            "{name} has data of etcd, and this command reads only those of Holdfast: `holdfast util \
+             snapshot status {}` checks etcd's database, and `holdfast util snapshot restore {}` \
+             imports its data",
+            data_dir.join("member").join(DATABASE).display(),
+            data_dir.display()
+        ),
+        Ok(meta) if meta.is_dir() => {
+            format!("{name} has no data of Holdfast: name the --data-dir of a member")
+        }
+        Ok(_) => format!(
+            "{name} is no directory: name the --data-dir of a member. `holdfast util snapshot status` \
+             checks a snapshot"
+        ),
+    }
+}
+
+fn has_superblock(folder: &Path) -> bool {
+    folder.join(SUPERBLOCK).exists()
+}
+
+fn has_any_file(folder: &Path) -> bool {
+    let has = |name, kinds: &[&str]| has_file(&folder.join(name), kinds) == Ok(true);
+    has_superblock(folder) || has("data", &["values", "manifest"]) || has("wal", &["seg"])
+}
+
 /// The data directory, if the path ends with `member` or `member/snap/db`.
 pub(super) fn data_dir_of(path: &Path) -> Option<&Path> {
     let depth = [("member", 1), ("member/snap/db", 3)];
@@ -106,10 +184,12 @@ pub(super) fn data_dir_of(path: &Path) -> Option<&Path> {
     path.ancestors().nth(depth).filter(|_| !is_data_dir)
 }
 
-/// The folder of Holdfast's files that a start in the directory of `path` would use.
-fn folder_of(path: &Path) -> Result<Option<PathBuf>, String> {
-    let has_state = |folder: &&Path| folder.join(SUPERBLOCK).exists();
-    let Some(data_dir) = data_dir_of(path).or(Some(path).filter(|path| is_data_dir(path))) else {
+/// The folder of Holdfast's files that a start in the directory of `path` would use. A folder
+/// counts only if `has_data` holds for it.
+fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>, String> {
+    let has_state = |folder: &&Path| has_data(folder);
+    let is_data_dir = path.is_dir() && !path.ends_with(DATABASE) && !has_data(path);
+    let Some(data_dir) = data_dir_of(path).or(is_data_dir.then_some(path)) else {
         // A copy of `member` may have any name.
         let copy = if path.ends_with(DATABASE) { path.ancestors().nth(2) } else { Some(path) };
         return Ok(copy.filter(has_state).map(Path::to_path_buf));
@@ -145,8 +225,9 @@ fn folder_of(path: &Path) -> Result<Option<PathBuf>, String> {
     Ok(Some(folder).filter(has_state).map(Path::to_path_buf))
 }
 
-fn is_data_dir(path: &Path) -> bool {
-    path.is_dir() && !path.ends_with(DATABASE) && !path.join(SUPERBLOCK).exists()
+fn locks(folder: &Path) -> Result<Vec<File>, String> {
+    let files = [folder.join("lock"), folder.join("wal")];
+    files.iter().filter_map(|file| lock(file, folder).transpose()).collect()
 }
 
 /// Takes a shared lock (law 2). A copy of the files may lack the lock file.
@@ -170,12 +251,8 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let text = |fault: Fault| fault.to_string();
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
     let identity = Engine::identity(&*disk).map_err(text)?;
-    let cache = Arc::new(ValueCache::new(CACHE_BYTES));
-    let options = EngineOptions { cache, ..EngineOptions::default() };
-    let mut engine = Engine::open(disk.clone(), identity, options).map_err(text)?;
-    let (cluster, member) = (identity.cluster, identity.member);
-    let whose =
-        WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() };
+    let mut engine = Engine::open(disk.clone(), identity, engine_options()).map_err(text)?;
+    let whose = log_identity(identity);
     let recovered = check_id(folder).and_then(|()| check_no_loss(folder)).and_then(|()| {
         Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
     });
@@ -205,6 +282,15 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     Ok((engine.publish(), time))
 }
 
+pub(super) fn engine_options() -> EngineOptions {
+    EngineOptions { cache: Arc::new(ValueCache::new(CACHE_BYTES)), ..EngineOptions::default() }
+}
+
+/// The identity with which a member's log is read.
+pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -> WalIdentity {
+    WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() }
+}
+
 /// Refuses a log that has replaced a damaged one, until it has all entries again.
 fn check_no_loss(folder: &Path) -> Result<(), String> {
     let files = [Salvage::unfinished_file(), Salvage::file()].map(|file| file.to_string());
@@ -226,16 +312,18 @@ fn last_time(wal: &Wal, disk: &dyn Disk) -> Option<Time> {
     codec::time_of(&entry.data).map(Time)
 }
 
-fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {
+pub(super) fn commands_of(entry: &Entry) -> Result<Vec<Command>, Fault> {
     let commands = match entry.kind {
         _ if entry.data.is_empty() => Ok(Vec::new()),
         EntryKind::Normal => codec::decode_entry(&entry.data),
         _ => codec::decode_change(&entry.data).map(|change| vec![change]),
     };
-    let commands =
-        commands.map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))?;
+    commands.map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))
+}
+
+fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {
     let mut applied = Applied::default();
-    for command in &commands {
+    for command in &commands_of(entry)? {
         machine.apply(entry.at, command, engine, &mut applied)?;
     }
     machine.end_entry(entry.at, engine);

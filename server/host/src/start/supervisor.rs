@@ -28,6 +28,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tracing::info;
 
+use super::archived_values::ArchivedValues;
 use super::control::{Control, Failure, Request, Stop};
 use super::descriptors::Shares;
 use crate::archive::keys::PublicKeys;
@@ -184,17 +185,20 @@ pub(super) async fn run_until_stopped(
     let helpers = HelperThreads::start(move || bell.notify_one()).map_err(|error| {
         Fault::new("starting the threads beside the driver", "the process", error)
     })?;
-    let archive = config.archive.map(|flags| {
+    let archive = config.archive.clone().map(|flags| {
         let (url, bell) = (flags.url.clone(), wake.clone());
         let wake = Arc::new(move || bell.notify_one());
         let opened = open_archive(flags, config.member.boot.cluster, wake);
         opened.map_err(|cause| Fault::new("opening the archive", url, cause))
     });
-    let disks = Disks { disk, queue, wake, archive: archive.transpose()? };
+    let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
     let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
     let tls = config.member.tls.clients.clone();
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
+    if let Some(flags) = config.archive {
+        spawn_local(ArchivedValues::new(&member, disk, flags).run());
+    }
     let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);

@@ -15,7 +15,7 @@ use holdfast_storage::disk::rename_file;
 use crate::rig::{Server, ctl, has_all, run, util};
 
 /// The files below a folder, and their bytes.
-fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(folder).expect("is read").map(|entry| entry.expect("is read").path());
     let below = paths.flat_map(|path| match path.is_dir() {
         true => files(&path),
@@ -24,7 +24,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     below.collect()
 }
 
-fn unpack(fixture: &str, into: &Path) {
+pub(super) fn unpack(fixture: &str, into: &Path) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
     for (packed, bytes) in files(&folder) {
         let file = into.join(packed.strip_prefix(&folder).expect("is below")).with_extension("");
@@ -34,7 +34,7 @@ fn unpack(fixture: &str, into: &Path) {
     }
 }
 
-fn text(path: &Path) -> String {
+pub(super) fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 

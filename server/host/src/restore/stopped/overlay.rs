@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard};
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName};
 
 /// A copy-on-write [`Disk`] over a folder that must not change.
-pub(super) struct Overlay {
+pub(in crate::restore) struct Overlay {
     root: PathBuf,
     known: Mutex<Known>,
 }

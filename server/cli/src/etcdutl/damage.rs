@@ -1,0 +1,58 @@
+//! The commands `check` and `salvage`, which etcdutl does not have: their output and exit codes.
+
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use holdfast_host::restore::{self, Verdict};
+
+use super::Failure;
+use super::command::Salvage;
+use super::print::Form;
+
+/// The exit code for damage that costs no data.
+const REDUNDANT: i32 = 2;
+
+/// The exit code for data that is lost, or cannot be used.
+const LACKING: i32 = 3;
+
+/// Prints the report. Returns no further text.
+pub fn check(data_dir: &Path, form: Form) -> Result<Vec<u8>, Failure> {
+    require_text(form)?;
+    let (verdict, report) = restore::check_member(data_dir)?;
+    print(|out| out.write_all(report.as_bytes()))?;
+    match verdict {
+        Verdict::Whole => Ok(Vec::new()),
+        Verdict::Redundant => Err(reported(REDUNDANT)),
+        Verdict::Lacking => Err(reported(LACKING)),
+    }
+}
+
+/// Writes the snapshot, and prints the report, which may be too long for memory. Returns no further text.
+pub fn salvage(data_dir: &Path, flags: &Salvage, form: Form) -> Result<Vec<u8>, Failure> {
+    require_text(form)?;
+    let salvaged = restore::salvage_member(data_dir, &flags.output, flags.keep_doubtful)?;
+    print(|out| salvaged.report(&flags.output, out))?;
+    if salvaged.is_complete() { Ok(Vec::new()) } else { Err(reported(LACKING)) }
+}
+
+fn reported(code: i32) -> Failure {
+    Failure { code, sentence: String::new() }
+}
+
+fn require_text(form: Form) -> Result<(), Failure> {
+    match form {
+        Form::Simple => Ok(()),
+        _ => Err(Failure::of_line("this command prints only text: leave out --write-out")),
+    }
+}
+
+/// A closed output is no error: its reader has read enough.
+fn print(report: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Failure> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    match report(&mut out).and_then(|()| out.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(format!("cannot print the report: {error}").into())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,98 @@
+//! Helps a member whose start is refused: the archive may have what its log has lost, and otherwise
+//! the refusal names the command that helps.
+//!
+//! The archive is asked only after a refusal. So it never delays a start that succeeds.
+//!
+//! Worked example: a lone member has lost entry 93, and its start is refused. The archive has the
+//! entry, so the log is made anew, and a second start succeeds.
+
+use std::time::Duration;
+
+use holdfast_core::node;
+use holdfast_core::store::Fault;
+use holdfast_storage::wal::Wal;
+use tracing::{error, info};
+
+use super::control::{Control, Failure};
+use super::{Hosting, open_disk, supervisor};
+use crate::config::Config;
+use crate::restore::repair::refill_log;
+
+/// The longest wait until the refused start has released the directory.
+const RELEASE: Duration = Duration::from_secs(5);
+
+/// Runs `member`, and once more if the archive has repaired its log.
+pub(super) async fn run_with_help(
+    config: &Config,
+    (hosting, control): (Hosting, &Control),
+    member: impl AsyncFn() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut ended = member().await;
+    if let Err(Failure::Refused(fault)) = &mut ended
+        && let Some(flags) = config.archive.clone().filter(|_| Wal::refuses_content(fault))
+    {
+        let own = config.clone();
+        let (thread, answered) = supervisor::on_start_thread(move || {
+            let (_, disk) = open_disk(&own, RELEASE)
+                .map_err(|_| "the data directory cannot be opened again")?;
+            refill_log(&*disk, &flags)
+        })?;
+        let refilled = tokio::select! {
+            biased;
+            () = control.stopping(), if hosting.owns_process => return Ok(()),
+            answer = answered => answer.expect("the thread answers unless it has panicked"),
+        };
+        // The answer is the last thing that the thread does.
+        drop(thread.join());
+        match refilled {
+            Ok((timeline, count)) => {
+                // The rest of the cause is advice for a start that is refused.
+                let (place, cause) = (&fault.place, fault.cause.split(". ").next());
+                error!(place, cause, "found damage in a file");
+                let how = format!(
+                    "timeline {} of the archive has given the lost entries: {count}",
+                    timeline.0
+                );
+                info!(place, how, "repaired damage");
+                ended = member().await;
+            }
+            Err(why) => fault.cause += &format!(". The archive cannot repair the log: {why}"),
+        }
+    }
+    if let Err(Failure::Refused(fault) | Failure::Halted(fault)) = &mut ended
+        && let Some(advice) = advice(fault, config)
+    {
+        fault.cause = format!("{}. {advice}", fault.cause.trim_end());
+    }
+    ended
+}
+
+/// The commands that help with a fault. `None` if its cause lies in the flags or in the machine.
+fn advice(fault: &Fault, config: &Config) -> Option<String> {
+    let (name, dir) = (&config.name, config.data_dir.display());
+    let says = |words: &[&str]| words.iter().any(|words| fault.cause.contains(words));
+    let replace =
+        format!("`holdfast ctl member replace {name}` replaces this member while a majority runs");
+    let folder = fault.place.split(['/', ' ']).next();
+    if node::is_removal(fault) {
+        Some(format!("`holdfast ctl member add {name} --peer-urls URL` adds the new member"))
+    } else if says(&["this program reads"]) {
+        None
+    } else if node::is_old_copy(fault) || says(&["may not be used again"]) {
+        Some(replace)
+    } else if matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]) {
+        Some(format!(
+            "`holdfast util check {dir}` lists all damage. In a cluster, {replace}. For a lone member, \
+             `holdfast util salvage {dir}` saves what can be read, and `holdfast util snapshot restore` \
+             makes a new data directory from that file, a backup or an archive"
+        ))
+    } else if node::is_rebirth(fault)
+        || says(&["already been bootstrapped", "add it again", "add a new one"])
+    {
+        Some(format!(
+            "{replace}. `holdfast util snapshot restore` makes a data directory from a backup"
+        ))
+    } else {
+        None
+    }
+}
