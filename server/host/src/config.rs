@@ -464,6 +464,7 @@ fn limits(values: &Values) -> Result<Limits, ConfigError> {
         sticky_no_space: values.switch("experimental-sticky-nospace-alarm"),
         strict_reconfig_check: values.switch("strict-reconfig-check"),
         learners_max: values.count("max-learners"),
+        auto_replace: values.switch("experimental-auto-replace"),
         scrub_interval: Some(period(values, "experimental-scrub-interval")?)
             .filter(|interval| !interval.is_zero()),
         scrub_bytes_per_second: values.count("experimental-scrub-bytes-per-second"),

@@ -28,6 +28,7 @@ use layout::{FENCE, Layout, SUPERBLOCK, State};
 
 pub(crate) mod layout;
 pub(crate) mod log;
+mod lost;
 pub(crate) mod origin;
 mod steps;
 
@@ -114,6 +115,24 @@ impl DataDir {
     /// The system cannot write the mark.
     pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
         write_file(&self.holdfast().join(DISOWNED), why.to_string().as_bytes())
+    }
+
+    /// Whether [`DataDir::give_up_files`] is possible. It is not while `member` has files of etcd,
+    /// because the next start would take those over again.
+    pub(crate) fn can_give_up_files(&self) -> bool {
+        self.state() == Ok(State::InMember)
+    }
+
+    /// Decides for good that the member's files are not used again. The next opening moves them
+    /// aside. The caller holds the lock.
+    pub(crate) fn give_up_files(&self) -> Result<(), String> {
+        lost::decision(&self.layout.member).run()?;
+        warn!(
+            "the former files of this member move to {}: delete them when you do not need them \
+             any more",
+            self.layout.member.join(lost::FOLDERS[0]).display()
+        );
+        Ok(())
     }
 
     /// Opens and locks the disk in the directory. Waits while another process uses it, and logs
@@ -214,6 +233,7 @@ impl DataDir {
         };
         if state == State::InMember {
             steps::run(&steps::fence_member(layout))?;
+            steps::run(&lost::moving(folder)?)?;
             self.mark_restored()?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());

@@ -31,6 +31,7 @@
 //! | `holdfast_elections_won_total`, `_leaderships_lost_total` | [`Metrics::observe`] |
 //! | `holdfast_slow_disk_offers_total` | [`Metrics::observe`] |
 //! | `holdfast_damage*`, `holdfast_scrub_*` | [`Metrics::observe`] |
+//! | `holdfast_replacements_*` | the leader's events of replacements |
 //! | `holdfast_watch_lag_*` | [`Metrics::set_edges`] |
 //! | `holdfast_prefix_*` | [`Metrics::set_edges`], [`Metrics::set_parts`] |
 //! | `holdfast_tls_*` | certificates and handshakes, when rendered |
@@ -83,6 +84,7 @@ mod peers;
 mod phases;
 mod prefixes;
 mod process;
+mod replacements;
 mod tls;
 mod work;
 
@@ -97,6 +99,7 @@ pub use memory::MemorySources;
 use phases::Phases;
 pub use prefixes::{Part, largest};
 pub(crate) use process::resident_bytes;
+use replacements::Replacements;
 use work::Work;
 
 /// The counters that other parts of a member keep. They are read for each page.
@@ -172,6 +175,7 @@ pub struct Metrics {
     phases: Phases,
     leadership: Leadership,
     damage: Damage,
+    pub(crate) replacements: Replacements,
     ages: Ages,
     /// When the last turn ended.
     now: Cell<Instant>,
@@ -223,6 +227,7 @@ impl Metrics {
             phases: Phases::default(),
             leadership: Leadership::default(),
             damage: Damage::default(),
+            replacements: Replacements::default(),
             ages: Ages::default(),
             now: Cell::default(),
             edges: Cell::default(),
@@ -422,6 +427,7 @@ impl Metrics {
         self.phases.render(&mut page);
         self.leadership.render(&mut page);
         self.damage.render(&mut page);
+        self.replacements.render(&mut page);
         if let Some(peers) = self.peers() {
             peers::render(&mut page, self.member, &peers);
         }

@@ -17,31 +17,31 @@ use std::time::Duration;
 
 use holdfast_core::api::response::Event;
 use holdfast_core::api::status::Status;
-use holdfast_core::id::Revision;
+use holdfast_core::id::{Incarnation, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::answer_memory::AnswerMemory;
-use holdfast_core::node;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::{self, Replacement};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_member::auth::jwt::Signer;
 use holdfast_member::auth::{AuthOptions, TokenOptions};
 use holdfast_member::config::MemberConfig;
-use holdfast_member::driver::recovery::BootConfig;
+use holdfast_member::driver::recovery::{BootConfig, has_lost_identity};
 use holdfast_member::identity;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
 use holdfast_net::runtime::address::place_of;
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::{Engine, EngineOptions};
-use holdfast_storage::wal::WalOptions;
+use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use holdfast_tls::MemberTls;
 use tokio::task::LocalSet;
 use tracing::{error, info, warn};
 
 use crate::config::{
-    AuthFlags, ClusterState, Config, HttpFlags, MemberUrl, TokenFlag, TracingFlags,
+    AuthFlags, ClusterState, Config, HttpFlags, MemberUrl, TokenFlag, TracingFlags, ids,
 };
 use crate::datadir::DataDir;
 use crate::discovery;
@@ -52,6 +52,7 @@ use crate::metrics::{MemorySources, Metrics};
 use crate::traces::exporter::Exporter;
 use control::{Control, Failure};
 use join::MemberIdentity;
+use newcomer::Past;
 use supervisor::{Ended, ProcessConfig};
 
 mod archived_values;
@@ -64,6 +65,7 @@ mod facts;
 pub mod join;
 mod lock;
 mod memory;
+mod newcomer;
 mod refusals;
 pub mod supervisor;
 pub mod takeover;
@@ -123,19 +125,37 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 /// The member cannot start, or a fault has halted it.
 #[doc(hidden)]
 pub async fn run(config: &Config, hosting: Hosting, control: &Arc<Control>) -> Result<(), Failure> {
-    let member = async || run_once(config, hosting, control).await;
+    let member = async || run_or_return(config, hosting, control).await;
     refusals::run_with_help(config, (hosting, control), member).await
 }
 
-async fn run_once(
+/// Runs the member, and once more under a new id if it has lost its identity.
+async fn run_or_return(
     config: &Config,
     hosting: Hosting,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
-    let Some(opened) = Opened::unless_stopped(config, hosting, control).await? else {
-        return Ok(());
+    let attempt = async |loss| {
+        let Some(opened) = Opened::unless_stopped(config, hosting, control, loss).await? else {
+            return Ok(());
+        };
+        LocalSet::new().run_until(run_member(config, hosting, opened, control)).await
     };
-    LocalSet::new().run_until(run_member(config, hosting, opened, control)).await
+    match attempt(None).await {
+        Err(Failure::Refused(fault) | Failure::Halted(fault))
+            if may_return(config, &fault, control) =>
+        {
+            attempt(Some(fault)).await
+        }
+        ended => ended,
+    }
+}
+
+/// Whether a member whose start has ended with this fault asks the cluster for a new id.
+fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
+    let is_lost =
+        has_lost_identity(fault) || node::is_rebirth(fault) || fault.what == ONLY_DATA_LEFT;
+    is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }
 
 /// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
@@ -173,13 +193,14 @@ impl Opened {
         config: &Config,
         hosting: Hosting,
         control: &Arc<Control>,
+        loss: Option<Fault>,
     ) -> Result<Option<Opened>, Failure> {
         if control.is_stopping() {
             return Ok(None);
         }
         let (config, orders) = (config.clone(), control.clone());
         let (thread, answered) =
-            supervisor::on_start_thread(move || Opened::new(&config, hosting, &orders))?;
+            supervisor::on_start_thread(move || Opened::new(&config, hosting, &orders, loss))?;
         let opened = tokio::select! {
             biased;
             () = control.stopping(), if hosting.owns_process => return Ok(None),
@@ -191,18 +212,35 @@ impl Opened {
     }
 
     /// Opens the data directory. May wait for another process that uses it, and for answers of
-    /// peers.
-    fn new(config: &Config, hosting: Hosting, control: &Control) -> Result<Opened, Failure> {
+    /// peers. `loss` is the fault by which the member knows that it has lost its identity.
+    fn new(
+        config: &Config,
+        hosting: Hosting,
+        control: &Control,
+        loss: Option<Fault>,
+    ) -> Result<Opened, Failure> {
         // A limit that is too low is refused before anything is written.
         Shares::current().clients(config)?;
         let patience = if hosting.owns_process { Duration::MAX } else { LOCK_PATIENCE };
         let (directory, disk) = open_disk(config, patience)?;
-        let is_new = !Engine::exists(&*disk)?;
+        let is_new = loss.is_some() || !Engine::exists(&*disk)?;
         let completed =
             if is_new { discovery::complete_unless(config, control.stopping())? } else { None };
         let config = completed.as_ref().unwrap_or(config);
         let tls = MemberTls::open(config)?;
-        let identity = member_identity(config, &disk, &tls, control)?;
+        let Some(fault) = loss else {
+            let identity = member_identity(config, &disk, &tls, control)?;
+            return Ok(Opened { directory, disk, is_new, tls, identity });
+        };
+        if !directory.can_give_up_files() {
+            return Err(fault.into());
+        }
+        warn!(error = fault.cause, place = fault.place, "this member has lost its identity");
+        let identity = newcomer::find_identity(config, &tls, Past::Lost, control)?.ok_or(fault)?;
+        let refused = |cause| Fault::new("moving the files aside", directory.place(), cause);
+        directory.give_up_files().map_err(refused)?;
+        drop(disk);
+        let (directory, disk) = open_disk(config, patience)?;
         Ok(Opened { directory, disk, is_new, tls, identity })
     }
 }
@@ -266,6 +304,7 @@ async fn run_member(
     if let Err(Failure::Halted(fault)) = &ended
         && is_new
         && node::is_rebirth(fault)
+        && !may_return(config, fault, control)
         && let Err(error) = directory.mark_unusable(fault)
     {
         warn!(%error, "it could not be noted that the new data may not be used");
@@ -414,14 +453,47 @@ fn member_identity(
         let (member, cluster) = (found.member, found.cluster);
         return Ok(MemberIdentity { member, cluster, genesis: Vec::new(), members: Vec::new() });
     }
+    let place = config.data_dir.display().to_string();
+    let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
+    if config.limits.auto_replace && config.initial_flaw.is_none() {
+        if config.initial_cluster_state == ClusterState::New {
+            join::check_founder(config).map_err(refused)?;
+        }
+        if let Some(found) = newcomer::find_identity(config, tls, past(config, disk)?, control)? {
+            return Ok(found);
+        }
+    }
     let found = match (&config.initial_flaw, config.initial_cluster_state) {
         (Some(flaw), _) => Err(format!("failed to verify flags: {flaw}")),
         (None, ClusterState::New) => join::begin_unless_stopped(config, tls, control),
         (None, ClusterState::Existing) => join::join_unless_stopped(config, tls, control),
     };
-    let place = config.data_dir.display().to_string();
-    found.map_err(|cause| Fault::new("starting a new member", place, cause))
+    found.map_err(refused)
 }
+
+/// What the files of a member without a superblock show.
+///
+/// # Errors
+/// There are data files without a log. The log is made first, so the member has lost it.
+fn past(config: &Config, disk: &FileDisk) -> Result<Past, Fault> {
+    let list =
+        |folder| disk.list(folder).map_err(|error| Fault::new("listing files", folder, error));
+    if list("wal")?.iter().any(|(file, _)| file.name().ends_with(".seg")) {
+        let (member, cluster) = ids::of(config);
+        let identity = WalIdentity { cluster, member, incarnation: Incarnation(0), boot: 0 };
+        let was_used = Wal::was_used(disk, identity).unwrap_or(true);
+        return Ok(if was_used { Past::Unclear } else { Past::Empty });
+    }
+    if list("data")?.is_empty() {
+        return Ok(Past::Empty);
+    }
+    let cause = "there are data files, but neither a superblock nor a log: put them back, or \
+                 empty the data directory";
+    Err(Fault::new(ONLY_DATA_LEFT, config.data_dir.display().to_string(), cause))
+}
+
+/// The step of the fault of [`past`].
+const ONLY_DATA_LEFT: &str = "looking for the identity of this member";
 
 /// Turns facts and warnings into log lines and metrics.
 struct Log {
@@ -457,6 +529,11 @@ impl Observer for Log {
     fn synced(&self, bytes: u64, took: Duration) {
         self.metrics.wal_synced(bytes, took);
         self.slow.synced(self.metrics.now(), took);
+    }
+
+    fn replacing(&self, event: &Replacement) {
+        self.metrics.replacements.learn(event);
+        facts::log_replacement(event);
     }
 
     fn warn(&self, message: &str) {

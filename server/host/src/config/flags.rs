@@ -160,6 +160,14 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag("max-learners", Count, Served, "1", "Learners at the same time."),
     flag(
+        "experimental-auto-replace",
+        Switch,
+        Served,
+        "false",
+        "A member that has lost its data returns by itself, under a new id. A new cluster is created only \
+         when all its members answer that they are empty. Set it on all members. Holdfast's own.",
+    ),
+    flag(
         "force-new-cluster",
         Switch,
         Served,

@@ -239,7 +239,7 @@ pub(super) fn exists(path: &Path) -> Result<bool, String> {
 }
 
 /// Whether the path is a mount point. A link to one is none.
-fn is_mounted(path: &Path) -> bool {
+pub(super) fn is_mounted(path: &Path) -> bool {
     // A bind mount may have the device of its parent. Linux reports it from 5.8 on.
     #[cfg(target_os = "linux")]
     {

@@ -252,7 +252,7 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
         // The root of a file system may have the folder `lost+found`. A log of etcd stays here when
         // its data is taken over. `--wal-dir` may also be the data directory itself.
         let known = [MARK, "lost+found", REPLACED, "member", "holdfast"];
-        let may_stay = known.iter().any(|known| name == *known);
+        let may_stay = known.iter().chain(&super::lost::FOLDERS).any(|known| name == *known);
         if is_moved || may_stay || is_etcd_s(Path::new(&name)) {
             continue;
         }

@@ -6,7 +6,6 @@
 //! Worked example: the owner waits for [`Control::ready`], and calls the member over the stream of
 //! [`Control::connect`]. After [`Control::stop`] the member gives no more streams.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_core::id::MemberId;
@@ -59,7 +58,8 @@ pub struct Control {
     stop: watch::Sender<Option<Stop>>,
     /// It is set when the member is ready.
     requests: SetOnce<UnboundedSender<Request>>,
-    id: OnceLock<MemberId>,
+    /// 0 until it is known. It changes if the member finds that it has lost its identity.
+    id: AtomicU64,
     /// 0 without a leader, because no member has that id.
     leader: AtomicU64,
 }
@@ -96,12 +96,16 @@ impl Control {
 
     /// The member's id, once its data directory is open.
     pub fn id(&self) -> Option<MemberId> {
-        self.id.get().copied()
+        Some(MemberId(self.id.load(Ordering::Acquire))).filter(|id| id.0 != 0)
     }
 
     /// The leader that the member knows.
     pub fn leader(&self) -> Option<MemberId> {
         Some(MemberId(self.leader.load(Ordering::Acquire))).filter(|id| id.0 != 0)
+    }
+
+    pub(super) fn was_ready(&self) -> bool {
+        self.requests.initialized()
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -131,7 +135,7 @@ impl Control {
     }
 
     pub(super) fn set_id(&self, id: MemberId) {
-        self.id.get_or_init(|| id);
+        self.id.store(id.0, Ordering::Release);
     }
 
     pub(super) fn set_leader(&self, leader: Option<MemberId>) {

@@ -7,6 +7,7 @@
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{ClusterId, MemberId};
+use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
 use holdfast_member::identity::Hex;
 use tracing::{debug, error, info, warn};
@@ -79,6 +80,24 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::BecameRole { role, term } => {
             info!("{me} became {} at term {}", role_name(*role), term.0);
         }
+    }
+}
+
+/// Logs an event of a replacement that this member carries out as the leader.
+pub(super) fn log_replacement(event: &Replacement) {
+    match *event {
+        Replacement::Postponed { old, reason } => {
+            warn!(old_member_id = %Hex(old.0), reason, "cannot replace a member yet");
+        }
+        Replacement::Begun { old, new } => warn!(
+            old_member_id = %Hex(old.0),
+            new_member_id = %Hex(new.0),
+            "replacing a member that has lost its data"
+        ),
+        Replacement::Cancelled { new, reason } => {
+            warn!(new_member_id = %Hex(new.0), reason, "cancelled the replacement of a member");
+        }
+        Replacement::Finished { new } => info!(new_member_id = %Hex(new.0), "replaced a member"),
     }
 }
 

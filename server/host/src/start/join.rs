@@ -3,7 +3,10 @@
 //! A member that joins (`--initial-cluster-state existing`) learns the cluster's id, its members
 //! and its initial members. It finds its own id by its peer URLs, as etcd does. A member that
 //! begins a new cluster asks, too: if a peer knows it as started, it has lost its data and must not
-//! vote again.
+//! vote again. If the cluster has a learner for it that has not started, as after `ctl member
+//! replace`, it joins as that learner.
+//!
+//! Leaves out the start with `--experimental-auto-replace` (`start/newcomer.rs`).
 //!
 //! Later starts do not ask, because the data then contain the member's identity.
 //!
@@ -38,7 +41,7 @@ const OPTIONAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long a member that founds a cluster alone waits for peers to dial it. Peers dial ten times a
 /// second while they are refused, and a second after their first attempt if nobody answers.
-const SOUGHT: Duration = Duration::from_millis(1200);
+pub(super) const SOUGHT: Duration = Duration::from_millis(1200);
 
 /// The longest wait for the greeting on an accepted connection.
 const GREETING: Duration = Duration::from_millis(100);
@@ -108,15 +111,23 @@ pub(super) fn begin_unless_stopped(
 ) -> Result<MemberIdentity, String> {
     let wait = Wait { patience: OPTIONAL_PATIENCE, control };
     let advertised = &config.initial_advertise_peer;
-    check_advertised(&config.initial_cluster, &config.name, advertised)
-        .map_err(|flaw| format!("failed to verify flags: {flaw}"))?;
+    check_founder(config)?;
     let (member, cluster) = ids::of(config);
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     for url in others.flat_map(|other| &other.peer_urls) {
         let Some(roster) = ask(url, tls, wait) else { continue };
+        let is_ours = roster.cluster == cluster;
         match roster.members.iter().find(|known| known.id == member) {
-            Some(own) if roster.cluster == cluster => refuse_started(own)?,
-            _ => {}
+            Some(own) if is_ours => refuse_started(own)?,
+            _ => match successor(config, &roster) {
+                Some(own) if own.is_learner && own.name.is_empty() => {
+                    let member = own.id;
+                    let MemberList { cluster, members, genesis } = roster;
+                    return Ok(MemberIdentity { member, cluster, genesis, members });
+                }
+                Some(own) if is_ours => refuse_started(own)?,
+                _ => {}
+            },
         }
     }
     if config.initial_cluster.len() == 1 && !advertised.iter().all(MemberUrl::is_loopback) {
@@ -127,8 +138,28 @@ pub(super) fn begin_unless_stopped(
             return Err(bootstrapped(member));
         }
     }
-    let genesis = ids::initial_members(config);
-    Ok(MemberIdentity { member, cluster, members: Vec::new(), genesis })
+    Ok(founder(config))
+}
+
+/// Checks that `--initial-cluster` has the advertised peer URLs for this member.
+pub(super) fn check_founder(config: &Config) -> Result<(), String> {
+    check_advertised(&config.initial_cluster, &config.name, &config.initial_advertise_peer)
+        .map_err(|flaw| format!("failed to verify flags: {flaw}"))
+}
+
+/// The identity of this member in the new cluster that its flags describe.
+pub(super) fn founder(config: &Config) -> MemberIdentity {
+    let (member, cluster) = ids::of(config);
+    MemberIdentity { member, cluster, members: Vec::new(), genesis: ids::initial_members(config) }
+}
+
+/// The member that was added with the peer URLs of this one, after this one was removed.
+fn successor<'a>(config: &Config, roster: &'a MemberList) -> Option<&'a Member> {
+    let own = config.initial_cluster.iter().find(|member| member.name == config.name)?;
+    let candidates = roster.members.iter().filter(|_| !roster.genesis.is_empty());
+    candidates
+        .filter(|known| known.name.is_empty() || known.name == own.name)
+        .find(|known| has_urls(known, own))
 }
 
 /// Refuses a member that has started before. It has published its client URLs then. Without its
@@ -143,7 +174,7 @@ fn refuse_started(own: &Member) -> Result<(), String> {
 fn bootstrapped(member: MemberId) -> String {
     format!(
         "member {} has already been bootstrapped: its data directory is lost or another one; start it with its own, or \
-         remove the member and add a new one",
+         remove the member and add a new one. `ctl member replace NAME` does both",
         Hex(member.0)
     )
 }

@@ -1,0 +1,104 @@
+//! Moves the files of a member aside that has lost its identity, so that it can start under a new id.
+//!
+//! The files go to `member/lost`. The files of the time before go to `member/lost.older`, and still
+//! older ones are deleted. A `data` or `wal` on another file system gets these folders itself.
+//!
+//! Law: from the moment that `member/lost.new` exists, no start reads the files. Each start first
+//! finishes the move, because a part of a log would look like damage.
+//!
+//! Worked example: the process is killed when the log is in `member/lost.new/wal`. The next start
+//! moves the rest, renames the folder to `lost`, and finds an empty member.
+
+use std::path::Path;
+
+use super::layout::{exists, is_mounted};
+use super::log;
+use super::steps::{Step, inside};
+
+/// The folders with the newest files that were moved aside, and with those before them.
+pub(super) const FOLDERS: [&str; 2] = ["lost", "lost.older"];
+
+/// Collects the files while they are moved.
+const COLLECTING: &str = "lost.new";
+
+/// The step that gives up the files in `member`.
+pub(super) fn decision(member: &Path) -> Step {
+    Step::Folder(member.join(COLLECTING))
+}
+
+/// The steps that are left after [`decision`].
+pub(super) fn moving(member: &Path) -> Result<Vec<Step>, String> {
+    let mut steps = Vec::new();
+    if !exists(&member.join(COLLECTING))? {
+        return Ok(steps);
+    }
+    for name in ["wal", "data"] {
+        let folder = member.join(name);
+        let is_apart = folder.is_symlink() || is_mounted(&folder);
+        let aside =
+            if is_apart { folder.join(COLLECTING) } else { member.join(COLLECTING).join(name) };
+        let mut files = log::own_files(&folder)?;
+        files.retain(|file| !file.ends_with(log::ID));
+        if files.is_empty() && !exists(&aside)? {
+            continue;
+        }
+        steps.push(Step::Folder(aside.clone()));
+        steps.extend(files.iter().map(|file| Step::Rename(file.clone(), inside(&aside, file))));
+        if is_apart {
+            steps.extend(rotation(&folder)?);
+        }
+    }
+    steps.extend(rotation(member)?);
+    Ok(steps)
+}
+
+fn rotation(home: &Path) -> Result<Vec<Step>, String> {
+    let [newest, older] = FOLDERS.map(|name| home.join(name));
+    let mut steps = Vec::new();
+    if exists(&newest)? {
+        steps.extend([Step::Remove(older.clone()), Step::Rename(newest.clone(), older)]);
+    }
+    steps.push(Step::Rename(home.join(COLLECTING), newest));
+    Ok(steps)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::super::steps::run;
+    use super::*;
+    use crate::scratch::Scratch;
+
+    #[test]
+    fn a_move_that_is_interrupted_anywhere_keeps_the_last_two_sets_of_files() {
+        for done in 0..=12 {
+            let scratch = Scratch::new("lost");
+            let (member, log) = (scratch.path().join("member"), scratch.path().join("log"));
+            scratch.write("log/log-id", "7");
+            fs::create_dir(&member).expect("is made");
+            std::os::unix::fs::symlink(&log, member.join("wal")).expect("is made");
+            for set in ["first", "second", "third"] {
+                scratch.write("member/data/superblock", set);
+                scratch.write("log/1.seg", set);
+                decision(&member).run().expect("is made");
+                let steps = moving(&member).expect("is read");
+                run(&steps[..done.min(steps.len())]).expect("is moved");
+                run(&moving(&member).expect("is read")).expect("is moved");
+            }
+            for (folder, set) in [("lost", "third"), ("lost.older", "second")] {
+                for file in
+                    [member.join(folder).join("data/superblock"), log.join(folder).join("1.seg")]
+                {
+                    assert_eq!(
+                        fs::read_to_string(&file).expect("is kept"),
+                        set,
+                        "{file:?}, {done}"
+                    );
+                }
+            }
+            assert_eq!(log::own_files(&log), Ok(vec![log.join("log-id")]));
+            assert_eq!(log::own_files(&member.join("data")), Ok(Vec::new()));
+        }
+    }
+}
