@@ -153,6 +153,7 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
         Action::MemberRemove => member::remove(session).await,
         Action::MemberUpdate => member::update(session).await,
         Action::MemberPromote => member::promote(session).await,
+        Action::MemberReplace => commands::replace::run(session).await,
         Action::MakeMirror => mirror::run(session).await,
         Action::Downgrade(action) => maintenance::downgrade(session, action).await,
         Action::Version | Action::Options | Action::Completion | Action::Help => Ok(()),

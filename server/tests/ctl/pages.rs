@@ -46,7 +46,7 @@ fn each_command_of_etcdctl_has_its_place_and_its_page() {
         }
         pages += below.len().max(1);
     }
-    assert_eq!(pages, 51, "commands that do something");
+    assert_eq!(pages, 52, "commands that do something");
     assert!(page("help endpoint status").contains("Global Flags:\n      --cluster"));
 }
 

@@ -43,6 +43,12 @@ impl Client {
         Client { settings: self.settings.clone(), cluster: self.cluster.patient() }
     }
 
+    /// The same client with a time limit that starts now.
+    pub(crate) fn restarted(&self) -> Client {
+        let settings = self.settings.from_now();
+        Client { cluster: self.cluster.until(settings.deadline), settings: Arc::new(settings) }
+    }
+
     /// Makes a call and prints its answer. If the output format does not exist for this answer, no
     /// call is made.
     ///

@@ -95,6 +95,8 @@ pub enum Action {
     Completion,
     /// Shows the global flags.
     Options,
+    /// Replaces a member that has lost its data.
+    MemberReplace,
 }
 
 /// A command or a group of commands.

@@ -10,5 +10,6 @@ pub mod lock;
 pub mod maintenance;
 pub mod member;
 pub mod mirror;
+pub(super) mod replace;
 pub mod txn;
 pub mod watch;

@@ -159,6 +159,14 @@ copies all keys again, and deletes those that are gone. With --rev it cannot kno
 The destination is one endpoint, or several with commas between them. These are not copied: leases, revisions, and
 keys that were deleted before the start.";
 
+const REPLACE: &str = "\
+It removes the member, and adds a learner with the same peer URLs. Start that member with an empty data directory and
+its usual flags. The command waits until the member has caught up, and gives it a vote. It refuses if the old member
+still runs, if no majority of the voters answers, or if another member is a learner.
+
+After an interruption, run it again. It needs --peer-urls only if it was interrupted right after the removal, or if
+the member moves to other URLs. etcdctl does not have this command.";
+
 const PUT: &str = "\
 A value that begins with a dash needs two dashes before it: put <key> -- <value>";
 
@@ -306,6 +314,14 @@ const MEMBER: &[Command] = &[
     leaf("list", "", "Shows the members", MEMBER_LIST_FLAGS, Action::MemberList),
     leaf("promote", "<memberID>", "Gives a learner its vote", NONE, Action::MemberPromote),
     leaf("remove", "<memberID>", "Removes a member", NONE, Action::MemberRemove),
+    leaf(
+        "replace",
+        "<memberName> [options]",
+        "Replaces a member that has lost its data",
+        MEMBER_UPDATE_FLAGS,
+        Action::MemberReplace,
+    )
+    .details(REPLACE),
     leaf(
         "update",
         "<memberID> [options]",

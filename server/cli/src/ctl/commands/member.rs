@@ -1,7 +1,7 @@
 //! The commands `member add`, `remove`, `update` and `promote`.
 //!
-//! `member list` is in `cluster.rs`. The server decides which changes are allowed, and its message
-//! is shown.
+//! `member list` is in `cluster.rs`, and `member replace` in `replace.rs`. The server decides which
+//! changes are allowed, and its message is shown.
 //!
 //! Worked example: `member add b --peer-urls=http://h:2` prints a line such as `Member 1f added to
 //! cluster 9`, in which blanks fill the ids up to 16 characters. An empty line and the four
@@ -61,7 +61,7 @@ pub async fn promote(mut session: Session) -> Result<(), Exit> {
     Client::of(&mut session).await?.perform(&method::MEMBER_PROMOTE, &request, shown).await
 }
 
-fn changed(
+pub(super) fn changed(
     id: u64,
     what: &'static str,
     header: Option<pb::ResponseHeader>,
@@ -103,7 +103,7 @@ pub fn id_of(operands: &[Vec<u8>]) -> Result<u64, Exit> {
     })
 }
 
-fn urls_of(session: &Session) -> Result<String, Exit> {
+pub(super) fn urls_of(session: &Session) -> Result<String, Exit> {
     match session.invocation.flags.bytes("peer-urls") {
         b"" => Err(Exit::new(Exit::BAD_ARGS, "member peer urls not provided")),
         urls => {

@@ -1,0 +1,243 @@
+//! The command `member replace`: removes a member that has lost its data, adds a learner with the
+//! same peer URLs, and promotes the learner when it has caught up.
+//!
+//! Laws:
+//!  1. A member is removed only if it does not answer at its client URLs, and a majority of the voters
+//!     does.
+//!  2. The list of members shows which steps are done, so a second run continues an interrupted one.
+//!     Only between the removal and the addition the peer URLs are gone, and `--peer-urls` must give
+//!     them.
+//!
+//! Worked example: `member replace m3` is interrupted while it waits for the start of m3. The list
+//! then has a learner without a name. The next run waits until that learner calls itself m3, and
+//! promotes it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_client::client::{Failure, error_text, text};
+use holdfast_client::exit::Exit;
+use holdfast_client::method;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_net::proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::member::{changed, name_of, urls_of};
+use crate::ctl::client::Client;
+use crate::ctl::print::Answer;
+use crate::ctl::settings::Settings;
+use crate::ctl::{Session, complain};
+
+/// The pause before a request is repeated.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// How long failed requests are repeated. A member counts as healthy five seconds after it has
+/// connected, and an election may come on top.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// One run of the command. Each request has the time limit of a command.
+struct Replacement {
+    client: Client,
+    name: String,
+}
+
+/// Runs `member replace`.
+pub async fn run(mut session: Session) -> Result<(), Exit> {
+    let name = text(&name_of(session.operands())?)?;
+    if name.is_empty() {
+        return Err(Exit::new(Exit::BAD_ARGS, "member name not provided"));
+    }
+    let is_given = !session.invocation.flags.bytes("peer-urls").is_empty();
+    let given = is_given.then(|| urls_of(&session)).transpose()?;
+    let given: Option<Vec<String>> = given.map(|urls| urls.split(',').map(str::to_owned).collect());
+    let client = Client::of(&mut session).await?;
+    client.settings.printer.text(&changed(0, "", None, Vec::new()))?;
+    let run = Replacement { client, name };
+    let learner = run.learner(given).await?;
+    let answer = run.promote(learner).await?;
+    run.client.settings.printer.show(&answer)
+}
+
+impl Replacement {
+    /// The id of the new member. Removes the old member and adds the new one, unless that is done.
+    async fn learner(&self, given: Option<Vec<String>>) -> Result<u64, Exit> {
+        let (name, members) = (&self.name, self.list().await?.members);
+        let unstarted = members.iter().filter(|member| member.is_learner && member.name.is_empty());
+        let unstarted: Vec<&pb::Member> = unstarted.collect();
+        let named: Vec<&pb::Member> = members.iter().filter(|one| one.name == *name).collect();
+        let old = match (&named[..], &unstarted[..], &given) {
+            ([old], ..) => *old,
+            ([], _, Some(urls)) => return self.add(urls).await,
+            ([], [learner], None) => return Ok(learner.id),
+            ([], ..) => {
+                return refuse(format!(
+                    "no member is called {name}. If an interrupted run has removed it, run the \
+                     command again with --peer-urls"
+                ));
+            }
+            _ => return refuse(format!("several members are called {name}: use member remove")),
+        };
+        let running = self.running(&members).await?;
+        let other_learner = members.iter().find(|one| one.is_learner && one.id != old.id);
+        match (running.contains(&old.id), other_learner) {
+            (true, _) if old.is_learner => return Ok(old.id),
+            (true, _) => return refuse(format!("member {name} is running: stop it first")),
+            // `--max-learners` would probably refuse the new member after the removal.
+            (false, Some(pb::Member { id, .. })) => {
+                return refuse(format!(
+                    "the cluster has the learner {id:x}: promote or remove it first, or use member \
+                     remove and member add"
+                ));
+            }
+            (false, None) => {}
+        }
+        let voters = || members.iter().filter(|member| !member.is_learner);
+        let (healthy, all) =
+            (voters().filter(|one| running.contains(&one.id)).count(), voters().count());
+        if healthy <= all / 2 {
+            return refuse(format!(
+                "only {healthy} of {all} voters answer at the endpoints or at their client URLs, \
+                 and a majority is needed: start the others first"
+            ));
+        }
+        let urls = given.unwrap_or_else(|| old.peer_ur_ls.clone());
+        let mut others = members.iter().filter(|member| member.id != old.id);
+        if others.any(|other| other.peer_ur_ls.iter().any(|url| urls.contains(url))) {
+            return refuse(format!("another member has a peer URL of {}", urls.join(",")));
+        }
+        self.remove(old.id, &urls).await?;
+        self.add(&urls).await
+    }
+
+    /// The ids of the members that answer at the endpoints, or at the client URLs in the list.
+    async fn running(&self, members: &[pb::Member]) -> Result<BTreeSet<u64>, Exit> {
+        let settings: &Settings = &self.client.settings;
+        let urls = members.iter().flat_map(|member| &member.client_ur_ls);
+        let mut asked = JoinSet::new();
+        for url in urls.chain(&settings.endpoints).collect::<BTreeSet<_>>() {
+            let client = Client::new(settings.for_endpoint(url))?;
+            asked.spawn(async move {
+                Some(
+                    client
+                        .ask(&method::STATUS, &pb::StatusRequest {})
+                        .await
+                        .ok()?
+                        .header?
+                        .member_id,
+                )
+            });
+        }
+        Ok(asked.join_all().await.into_iter().flatten().collect())
+    }
+
+    async fn remove(&self, id: u64, urls: &[String]) -> Result<(), Exit> {
+        let (name, urls) = (&self.name, urls.join(","));
+        complain(&format!(
+            "Removing member {id:x} ({name}). Its successor gets --peer-urls={urls}\n"
+        ));
+        let request = pb::MemberRemoveRequest { id };
+        match self.repeat(async |client| client.ask(&method::MEMBER_REMOVE, &request).await).await {
+            Err(failure) if !is(&failure, Rejection::MemberNotFound) => Err(failure.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds a learner, unless an earlier request has done that.
+    async fn add(&self, urls: &[String]) -> Result<u64, Exit> {
+        let request = pb::MemberAddRequest { peer_ur_ls: urls.to_vec(), is_learner: true };
+        let added = self.repeat(async |client| client.ask(&method::MEMBER_ADD, &request).await);
+        let failure = match added.await {
+            Ok(answer) => return Ok(answer.member.unwrap_or_default().id),
+            Err(failure) => failure,
+        };
+        if is(&failure, Rejection::PeerUrlExists) {
+            let members = self.list().await?.members;
+            let has_urls = |one: &&pb::Member| one.peer_ur_ls.iter().any(|url| urls.contains(url));
+            let learner = members.iter().find(has_urls).filter(|member| member.is_learner);
+            return learner.map(|learner| learner.id).ok_or_else(|| failure.into());
+        }
+        let (name, urls) = (&self.name, urls.join(","));
+        refuse(format!(
+            "{}. {name} is no member now: remove the cause, and run member replace {name} \
+             --peer-urls={urls}",
+            error_text(&failure.status)
+        ))
+    }
+
+    /// Waits without a time limit until the learner has started and has caught up.
+    async fn promote(&self, id: u64) -> Result<Answer, Exit> {
+        let (name, mut is_told) = (&self.name, false);
+        loop {
+            let pb::MemberListResponse { header, members } = self.list().await?;
+            let Some(member) = members.iter().find(|member| member.id == id) else {
+                return refuse(format!("the learner {id:x} was removed meanwhile"));
+            };
+            if member.name.is_empty() {
+                if !std::mem::replace(&mut is_told, true) {
+                    complain(&format!(
+                        "Member {id:x} is a learner at {}. Start {name} with an empty data \
+                         directory and its usual flags. Waiting for it\n",
+                        member.peer_ur_ls.join(",")
+                    ));
+                }
+            } else if member.name != *name {
+                return refuse(format!("the learner {id:x} is called {}, not {name}", member.name));
+            } else if !member.is_learner {
+                return Ok(changed(id, "promoted in", header, members));
+            } else {
+                let request = pb::MemberPromoteRequest { id };
+                let promote =
+                    async |client: Client| client.ask(&method::MEMBER_PROMOTE, &request).await;
+                let passing = [Rejection::LearnerNotReady, Rejection::MemberNotLearner];
+                if let Err(failure) = self.repeat(promote).await
+                    && !passing.into_iter().any(|why| is(&failure, why))
+                {
+                    return Err(failure.into());
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn list(&self) -> Result<pb::MemberListResponse, Exit> {
+        let request = pb::MemberListRequest { linearizable: true };
+        let listed = self.repeat(async |client| client.ask(&method::MEMBER_LIST, &request).await);
+        listed.await.map_err(|failure| match failure.status.code() {
+            Code::DeadlineExceeded | Code::Unavailable => failure.exit(Exit::ERROR, |why| {
+                format!("{why}: check the endpoints, and that a majority of the members runs")
+            }),
+            _ => failure.into(),
+        })
+    }
+
+    /// Repeats a request while it may succeed later, or at another endpoint.
+    async fn repeat<A>(
+        &self,
+        ask: impl AsyncFn(Client) -> Result<A, Failure>,
+    ) -> Result<A, Failure> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let failure = match ask(self.client.restarted()).await {
+                Err(failure) if Instant::now() < end => failure,
+                result => return result,
+            };
+            let is_late = failure.status.code() == Code::DeadlineExceeded;
+            if is_late || is(&failure, Rejection::NotSupportedForLearner) {
+                self.client.move_on();
+            } else if !self.client.is_passing(&failure) {
+                return Err(failure);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+fn is(failure: &Failure, why: Rejection) -> bool {
+    failure.status.message() == why.to_string()
+}
+
+fn refuse<T>(why: String) -> Result<T, Exit> {
+    Err(Exit::new(Exit::ERROR, why))
+}
