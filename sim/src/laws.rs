@@ -26,6 +26,8 @@
 //! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. | `world/two_histories.rs` |
 //! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
 //! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
+//! | R23 | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
+//! | R24 | With `--experimental-auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
 //! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. | `laws/kv/k1_strict_serializability.rs` |
 //! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. | `laws/kv/k1b_register_search.rs` |
 //! | K2 | A member's answers never go back to an older revision or term while it runs. | `laws/kv/k2_monotonic_revisions.rs` |
@@ -512,9 +514,9 @@ pub fn law_named(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 21] = [
+const LAWS_WITHOUT_CHECKER: [&str; 23] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22",
-    "V1", "V2", "V3", "V4", "V5", "V6",
+    "R23", "R24", "V1", "V2", "V3", "V4", "V5", "V6",
 ];
 
 /// All checkers of a run.

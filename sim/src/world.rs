@@ -39,6 +39,7 @@ mod committed_log;
 mod damage;
 mod liveness;
 mod lost_disk;
+mod replacement;
 pub mod report;
 pub mod rot;
 mod scenario;
@@ -74,10 +75,12 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             prepare();
             let world = World::new(options.clone());
             // The main run cannot break these laws.
-            let is_skipped = options.only.is_some_and(|law| two_histories::LAWS.contains(&law));
+            let mut scripted = two_histories::LAWS.iter().chain(&replacement::LAWS);
+            let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
             lost_disk::follow(&options, &mut report);
+            replacement::follow(&options, &mut report);
             report
         });
         thread

@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 131] = [
+pub const MUTANTS: [Mutant; 133] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 739, "messages are sent before the log is flushed"),
@@ -285,6 +285,8 @@ pub const MUTANTS: [Mutant; 131] = [
     // The old cluster removes the same members, and then looks like a later state of the forced
     // one.
     row(Bug::ForceLeavesNoMarker, "R22", 16, "a forced start leaves no marker"),
+    // One claim arrives for a member that is only down.
+    row(Bug::SilenceRemovesMember, "R23", 39, "a member is replaced although nobody claims its place any more"),
     // Two edges look into their mailboxes between two steps of the router.
     row(Bug::StateServedBeforeRelease, "E1", 1, "an edge takes a new state before the other mailboxes have it"),
     // The checkpoint has merged or reclaimed a file that the edge's state still has.
@@ -304,6 +306,8 @@ pub const MUTANTS: [Mutant; 131] = [
     row(Bug::ClockJumpStays, "B5", 4, "the times after a clock that was ahead stay ahead"),
     // All clocks jump, and a snapshot of the last 40 seconds is deleted.
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
+    // A second process claims the place of a running member.
+    row(Bug::LivingMemberReplaced, "R23", 33, "a member is replaced although it is connected"),
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.

@@ -59,8 +59,8 @@ impl Report {
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
-        if counts.events == 0 && counts.two_histories > 0 {
-            return None; // only a law of the run with two histories was wanted
+        if counts.events == 0 && (counts.two_histories > 0 || counts.compared.contains_key("R23")) {
+            return None; // only a law of a scripted run was wanted
         }
         let enough = [
             ("simulated seconds", counts.simulated.as_secs(), 60),
