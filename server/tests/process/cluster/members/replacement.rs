@@ -1,0 +1,178 @@
+//! Tests with real processes of `--experimental-auto-replace` and of `ctl member replace`.
+//!
+//! The simulator tries crashes and partitions in the middle of a replacement (R23, R24). These tests
+//! cover the start, the files, TLS, the command, the log and the metrics.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use holdfast_jepsen::harness::{Authority, Tls};
+
+use super::{PATIENCE, pb};
+use crate::rig::{Cluster, binary, has_all, http_get};
+
+const AUTO: &str = "--experimental-auto-replace";
+const READY: &str = "ready to serve client requests";
+const WAITS: &str = "this member has no data, and waits for its cluster";
+
+impl Cluster {
+    /// Places for three members with these flags, and with a short election timeout.
+    fn quick(name: &str, flags: &[&str]) -> Cluster {
+        let quick = ["--heartbeat-interval=50", "--election-timeout=500"];
+        Cluster::with_flags(name, 3, &[&quick, flags].concat())
+    }
+
+    /// Starts all members, and writes the key `before`.
+    async fn fill(&mut self) {
+        self.start_missing();
+        for at in 0..3 {
+            self.says(at, READY).await;
+        }
+        for at in 0..3 {
+            self.put(at, "before").await;
+        }
+    }
+
+    /// Kills a member, and deletes its data and its log output.
+    fn wipe(&mut self, at: usize) {
+        self.kill(at);
+        fs::remove_dir_all(self.layout.data_dir(at)).expect("its data can be removed");
+        fs::remove_file(self.layout.log(at)).expect("it has logged");
+    }
+
+    /// Waits until a member is one of three voters under another id than `old`. Returns the new id.
+    async fn returns(&self, at: usize, old: u64) -> u64 {
+        self.says(at, READY).await;
+        self.put(at, "after").await;
+        let (id, members) = (self.id(at).await, self.members(at).await);
+        assert!(id != old && self.has(at, "before").await);
+        assert!(members.len() == 3 && members.iter().all(|one| !one.is_learner), "{members:?}");
+        let own: &pb::Member = members.iter().find(|one| one.id == id).expect("it is listed");
+        assert_eq!((&own.name, &own.peer_ur_ls), (&self.layout.name(at), &vec![self.peer_url(at)]));
+        id
+    }
+}
+
+#[tokio::test]
+async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_ids() {
+    let mut cluster = Cluster::quick("auto-replace", &[AUTO]);
+    cluster.fill().await;
+    let follower = (cluster.leader().await.expect("one leads") + 1) % 3;
+    let old = cluster.id(follower).await;
+    cluster.wipe(follower);
+    cluster.start(follower);
+    cluster.says(follower, "asks to be replaced").await;
+    cluster.start(follower);
+    let new = cluster.returns(follower, old).await;
+    let logs: String = (0..3).map(|at| cluster.layout.log_text(at)).collect();
+    has_all(&logs, &["replacing a member that has lost its data", &format!("{new:x}")]);
+    let pages: String = (0..3).map(|at| http_get(cluster.layout.ports[at].0, "/metrics")).collect();
+    has_all(&pages, &["replacements_begun_total 1", "replacements_finished_total 1"]);
+    cluster.start(follower);
+    cluster.put(follower, "restarted").await;
+    assert_eq!(cluster.id(follower).await, new);
+
+    let leader = cluster.leader().await.expect("one leads");
+    let old = cluster.id(leader).await;
+    cluster.wipe(leader);
+    let mut command = cluster.command(leader);
+    cluster.start_as(leader, command.arg("--initial-cluster-state=existing"));
+    cluster.returns(leader, old).await;
+}
+
+#[tokio::test]
+async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files() {
+    let mut cluster = Cluster::quick("auto-identity", &[AUTO]);
+    cluster.fill().await;
+    let member = cluster.layout.member_dir(2);
+    for (lost, kept) in [("data", "lost/wal"), ("wal", "lost/data")] {
+        let old = cluster.id(2).await;
+        cluster.kill(2);
+        fs::remove_dir_all(member.join(lost)).expect("it can be removed");
+        fs::remove_file(cluster.layout.log(2)).expect("it has logged");
+        cluster.start(2);
+        cluster.returns(2, old).await;
+        cluster.says(2, "this member has lost its identity").await;
+        assert_ne!(fs::read_dir(member.join(kept)).expect("it is kept").count(), 0);
+    }
+    assert!(member.join("lost.older/wal").is_dir());
+}
+
+#[tokio::test]
+async fn two_wiped_members_of_three_create_no_cluster() {
+    let mut cluster = Cluster::quick("auto-majority", &[AUTO]);
+    cluster.fill().await;
+    cluster.kill(0);
+    for at in [1, 2] {
+        cluster.wipe(at);
+        cluster.start(at);
+    }
+    for at in [1, 2] {
+        has_all(&cluster.says(at, WAITS).await, &["answers that it is empty"]);
+    }
+    cluster.start(0);
+    for at in [1, 2] {
+        cluster.says(at, "asks to be replaced").await;
+        assert!(!cluster.layout.member_dir(at).join("data/superblock").exists());
+    }
+}
+
+#[tokio::test]
+async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
+    let mut cluster = Cluster::quick("auto-tls", &[AUTO]);
+    let folder = cluster.layout.data_dir(0).with_file_name("tls");
+    cluster.use_tls(Tls::make(&folder, &Authority::new("test")).expect("the files are written"));
+    cluster.fill().await;
+    let old = cluster.id(2).await;
+    cluster.wipe(2);
+    cluster.start(2);
+    cluster.returns(2, old).await;
+
+    // These members ask nobody for a certificate.
+    let mut cluster = Cluster::quick("auto-any-tls", &[AUTO, "--peer-auto-tls"]);
+    let start = |cluster: &mut Cluster, at: usize| {
+        let secure = |text: String| text.replace("http:", "https:");
+        let (url, all) =
+            (secure(cluster.peer_url(at)), secure(cluster.initial_cluster(&[0, 1, 2])));
+        let mut command = cluster.command(at);
+        command.args(["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url]);
+        cluster.start_as(at, command.args(["--initial-cluster", &all]));
+    };
+    (0..3).for_each(|at| start(&mut cluster, at));
+    cluster.fill().await;
+    cluster.wipe(2);
+    start(&mut cluster, 2);
+    let began = Instant::now();
+    while !(0..2).any(|at| cluster.layout.log_text(at).contains("without a peer certificate")) {
+        assert!(began.elapsed() < PATIENCE, "no leader refuses the request");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_command_replaces_a_stopped_member_and_continues_after_an_interruption() {
+    let mut cluster = Cluster::quick("ctl-replace", &["--strict-reconfig-check=false"]);
+    cluster.fill().await;
+    let (name, old) = (cluster.layout.name(2), cluster.id(2).await);
+    for (name, refusal) in [(&*name, "is running: stop it first"), ("m9", "no member is called m9")]
+    {
+        let (said, succeeded) = cluster.ctl(0, &["member", "replace", name]);
+        assert!(!succeeded && said.contains(refusal), "{said}");
+    }
+    cluster.wipe(2);
+    cluster.put(0, "without").await;
+    let replace = ["member", "replace", &name, "--command-timeout=2s"];
+    let mut first = Command::new(binary());
+    first.arg("ctl").args(replace).args(["--endpoints", &cluster.client_url(0)]);
+    let mut first = first.stderr(Stdio::null()).spawn().expect("the binary runs");
+    for at in 0..2 {
+        cluster.says(at, "added member").await;
+    }
+    first.kill().and_then(|()| first.wait()).expect("it runs");
+    cluster.start(2);
+    cluster.says(2, READY).await;
+    let (said, succeeded) = cluster.ctl(0, &replace);
+    assert!(succeeded && said.contains("promoted in cluster"), "{said}");
+    cluster.returns(2, old).await;
+}
