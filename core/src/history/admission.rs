@@ -161,11 +161,13 @@ impl Admission {
     pub fn listing(&self, cluster: ClusterId, genesis: Vec<Member>) -> Listing {
         let OwnView { member, known, log, .. } = &self.own;
         let members = known.members.values().filter(|_| self.own.lists(*member));
+        // This member refuses another birth for a peer that it has only met, too.
+        let born = known.births.keys().chain(log.births.keys()).chain(self.met.keys());
         Listing {
             cluster,
             members: members.cloned().collect(),
             genesis,
-            born: known.births.keys().chain(log.births.keys()).copied().collect(),
+            born: born.copied().collect(),
             removed: known.removed.iter().copied().collect(),
         }
     }

@@ -8,8 +8,9 @@
 //!
 //! Laws:
 //!  1. A cluster is founded only if every other initial member answers that it is empty, and nobody
-//!     else shows that a cluster exists.
-//!  2. The process takes an id only if no answer shows that the id was used or removed.
+//!     has ever shown this process that a cluster exists.
+//!  2. The process takes an id only if no answer shows that the id was used or removed. For the id of an
+//!     initial member all others must answer, because one that was down may not know of its use.
 //!  3. It claims the place of a member only if the peers dial this process for that member. So a
 //!     second process with the same flags claims nothing while the peer URLs lead to the first.
 //!  4. It claims no removed member.
@@ -51,6 +52,8 @@ pub struct Survey {
     pub listings: Vec<Listing>,
     /// Whether every other initial member has answered that it is empty.
     pub are_all_empty: bool,
+    /// Whether every other initial member has answered, with or without data.
+    pub have_all_answered: bool,
     /// The members for which peers have dialled this process lately.
     pub dialled: Vec<(ClusterId, MemberId)>,
 }
@@ -80,11 +83,12 @@ pub enum Next<'a> {
 impl Newcomer {
     /// Applies the laws. `is_own` tells whether a member has the name and the peer URLs of this
     /// process.
-    pub fn next<'a>(&self, survey: &'a Survey, is_own: impl Fn(&Member) -> bool) -> Next<'a> {
-        let Survey { listings, are_all_empty, dialled } = survey;
+    pub fn next<'a>(&mut self, survey: &'a Survey, is_own: impl Fn(&Member) -> bool) -> Next<'a> {
+        let Survey { listings, are_all_empty, have_all_answered, dialled } = survey;
+        self.may_found &= listings.is_empty() && dialled.is_empty();
         if listings.is_empty() {
             return match self.may_found {
-                true if *are_all_empty && dialled.is_empty() => Next::Found,
+                true if *are_all_empty => Next::Found,
                 true => Next::Wait(NOT_ALL_EMPTY),
                 false => Next::Wait(NO_CLUSTER),
             };
@@ -94,7 +98,9 @@ impl Newcomer {
         for listing in listings {
             for own in listing.members.iter().filter(|one| !is_removed(one.id) && is_own(one)) {
                 let is_unused = !listings.iter().any(|listing| listing.shows_use_of(own.id));
-                if is_unused && (own.is_learner || !self.has_run) && !listing.genesis.is_empty() {
+                let is_founder = listing.genesis.iter().any(|founder| founder.id == own.id);
+                let may_vote = !self.has_run && (*have_all_answered || !is_founder);
+                if is_unused && (own.is_learner || may_vote) && !listing.genesis.is_empty() {
                     return Next::Join(own.id, listing);
                 } else if dialled.contains(&(listing.cluster, own.id)) {
                     next = Next::Claim(listing.cluster, own.id);
@@ -127,7 +133,9 @@ const NOT_DIALLED: &str = "the peers do not reach this process at its peer URLs:
 mod tests {
     use super::*;
 
-    const EMPTY: Newcomer = Newcomer { may_found: true, has_run: false };
+    fn fresh() -> Newcomer {
+        Newcomer { may_found: true, has_run: false }
+    }
 
     /// A cluster that lists this process as `id`, without client URLs.
     fn listing(id: u64, is_learner: bool) -> Listing {
@@ -138,11 +146,16 @@ mod tests {
     #[test]
     fn any_sign_of_a_cluster_prevents_a_new_one() {
         let empty = Survey { are_all_empty: true, ..Survey::default() };
-        assert_eq!(EMPTY.next(&empty, |_| true), Next::Found);
+        assert_eq!(fresh().next(&empty, |_| true), Next::Found);
         let dialled = Survey { dialled: vec![Default::default()], ..empty.clone() };
-        let without_state = Survey { listings: vec![Listing::default()], ..empty };
+        let without_state = Survey { listings: vec![Listing::default()], ..empty.clone() };
+        for sign in [&dialled, &without_state] {
+            let mut process = fresh();
+            process.next(sign, |_| true);
+            assert_ne!(process.next(&empty, |_| true), Next::Found, "the peers have fallen silent");
+        }
         for survey in [Survey::default(), dialled, without_state] {
-            assert!(matches!(EMPTY.next(&survey, |_| true), Next::Wait(_)), "{survey:?}");
+            assert!(matches!(fresh().next(&survey, |_| true), Next::Wait(_)), "{survey:?}");
         }
     }
 
@@ -150,18 +163,20 @@ mod tests {
     fn one_answer_with_a_birth_or_a_removal_outweighs_a_stale_one() {
         let (stale, id) = (listing(2, false), MemberId(2));
         let mut survey = Survey { listings: vec![stale.clone()], ..Survey::default() };
-        assert_eq!(EMPTY.next(&survey, |_| true), Next::Join(id, &stale));
+        assert_eq!(fresh().next(&survey, |_| true), Next::Wait(NOT_DIALLED), "a peer is silent");
+        survey.have_all_answered = true;
+        assert_eq!(fresh().next(&survey, |_| true), Next::Join(id, &stale));
         survey.listings.push(Listing { born: vec![id], ..stale });
-        assert_eq!(EMPTY.next(&survey, |_| true), Next::Wait(NOT_DIALLED));
+        assert_eq!(fresh().next(&survey, |_| true), Next::Wait(NOT_DIALLED));
         survey.dialled.push((ClusterId::default(), id));
-        assert_eq!(EMPTY.next(&survey, |_| true), Next::Claim(ClusterId::default(), id));
+        assert_eq!(fresh().next(&survey, |_| true), Next::Claim(ClusterId::default(), id));
         survey.listings.push(Listing { removed: vec![id], ..Listing::default() });
-        assert_eq!(EMPTY.next(&survey, |_| true), Next::Wait(NOT_LISTED));
+        assert_eq!(fresh().next(&survey, |_| true), Next::Wait(NOT_LISTED));
     }
 
     #[test]
     fn a_process_that_has_run_starts_only_as_a_learner() {
-        let lost = Newcomer { may_found: false, has_run: true };
+        let mut lost = Newcomer { may_found: false, has_run: true };
         for is_learner in [false, true] {
             let survey = Survey { listings: vec![listing(2, is_learner)], ..Survey::default() };
             assert_eq!(matches!(lost.next(&survey, |_| true), Next::Join(..)), is_learner);

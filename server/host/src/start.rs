@@ -33,7 +33,7 @@ use holdfast_member::identity;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
 use holdfast_net::runtime::address::place_of;
-use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
+use holdfast_storage::disk::{Disk, DiskOp, FileDisk, FileOptions};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use holdfast_tls::MemberTls;
@@ -297,19 +297,31 @@ async fn run_member(
     // Keeps the directory locked until the note below is written, so that the next process finds
     // it.
     let _locked = disk.clone();
-    let ended = supervisor::run_until_stopped(disk, process, log, control).await;
+    let ended = supervisor::run_until_stopped(disk.clone(), process, log, control).await;
     if let Some(exporter) = exporter {
         exporter.finish();
     }
     if let Err(Failure::Halted(fault)) = &ended
         && is_new
         && node::is_rebirth(fault)
-        && !may_return(config, fault, control)
-        && let Err(error) = directory.mark_unusable(fault)
     {
-        warn!(%error, "it could not be noted that the new data may not be used");
+        let marked = match may_return(config, fault, control) {
+            true => remove_log(&disk),
+            false => directory.mark_unusable(fault),
+        };
+        if let Err(error) = marked {
+            warn!(%error, "it could not be noted that the new data may not be used");
+        }
     }
     ended
+}
+
+/// Removes the log of a new directory that the peers have refused. Each later start then finds that the
+/// member has lost its identity, and asks for a new one.
+fn remove_log(disk: &FileDisk) -> std::io::Result<()> {
+    let is_log = |name: &str| name == "end" || name.ends_with(".seg");
+    let mut files = disk.list("wal")?.into_iter().filter(|(file, _)| is_log(file.name()));
+    files.try_for_each(|(file, _)| disk.perform(DiskOp::Remove { file }).map(drop))
 }
 
 fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {

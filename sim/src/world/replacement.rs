@@ -290,7 +290,7 @@ impl Run {
         let url = format!("http://m{}:2380", applicant.machine);
         let is_own = |member: &Member| member.peer_urls == [url.as_str()];
         // One machine keeps its disk in every run, so never all answer that they are empty.
-        let mut survey = Survey::default();
+        let mut survey = Survey { have_all_answered: true, ..Survey::default() };
         for member in 0..self.scenario.world.cluster.len() {
             let is_cut = self
                 .cuts

@@ -112,7 +112,7 @@ pub(super) fn find_identity(
 
 impl Search {
     async fn run(self: &Rc<Search>, config: &Config) -> Option<MemberIdentity> {
-        let newcomer = Newcomer {
+        let mut newcomer = Newcomer {
             may_found: self.past == Past::Empty
                 && config.initial_cluster_state == ClusterState::New,
             has_run: self.past == Past::Lost,
@@ -169,7 +169,7 @@ impl Search {
         question: Question,
     ) -> (Survey, Vec<String>) {
         let others = || config.initial_cluster.iter().filter(|member| member.name != config.name);
-        let mut urls = std::mem::take(listed);
+        let mut urls = listed.clone();
         urls.append(&mut self.calls.borrow_mut().urls);
         urls.extend(others().flat_map(|member| &member.peer_urls).map(MemberUrl::to_string));
         urls.retain(|url| config.initial_advertise_peer.iter().all(|own| own.as_str() != url));
@@ -181,8 +181,12 @@ impl Search {
                 (url, answer.unwrap_or_else(|_| Err("no answer".to_owned())))
             });
         }
+        let mut answered = BTreeSet::new();
         let (mut survey, mut empty, mut silent) = (Survey::default(), BTreeSet::new(), Vec::new());
         for (url, answer) in asked.join_all().await {
+            if matches!(answer, Ok(Received::Listing(_) | Received::Empty)) {
+                answered.insert(url.clone());
+            }
             match answer {
                 Ok(Received::Listing(listing)) => survey.listings.push(listing),
                 Ok(Received::Empty) => drop(empty.insert(url)),
@@ -190,14 +194,20 @@ impl Search {
                 Err(why) => silent.push(format!("{url}: {why}")),
             }
         }
-        survey.are_all_empty =
-            others().all(|member| member.peer_urls.iter().any(|url| empty.contains(url.as_str())));
+        let has_all = |urls: &BTreeSet<String>| {
+            others().all(|member| member.peer_urls.iter().any(|url| urls.contains(url.as_str())))
+        };
+        (survey.are_all_empty, survey.have_all_answered) = (has_all(&empty), has_all(&answered));
         let mut calls = self.calls.borrow_mut();
         calls.wanted.retain(|_, at| at.elapsed() < CALL_LIFE);
         survey.dialled = calls.wanted.keys().copied().collect();
         let members = survey.listings.iter().flat_map(|listing| &listing.members);
         let named = members.flat_map(|member| &member.peer_urls).chain(&calls.urls);
-        *listed = named.collect::<BTreeSet<_>>().into_iter().take(PEERS_MAX).cloned().collect();
+        let named = named.collect::<BTreeSet<_>>().into_iter().take(PEERS_MAX).cloned().collect();
+        // Peers that have fallen silent are asked again.
+        if !survey.listings.is_empty() || listed.is_empty() {
+            *listed = named;
+        }
         (survey, silent)
     }
 

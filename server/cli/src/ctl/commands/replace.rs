@@ -2,8 +2,7 @@
 //! same peer URLs, and promotes the learner when it has caught up.
 //!
 //! Laws:
-//!  1. A member is removed only if it does not answer at its client URLs, and a majority of the voters
-//!     does.
+//!  1. A member is removed only if nothing listens at its URLs, and a majority of the voters answers.
 //!  2. The list of members shows which steps are done, so a second run continues an interrupted one.
 //!     Only between the removal and the addition the peer URLs are gone, and `--peer-urls` must give
 //!     them.
@@ -20,8 +19,11 @@ use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::address_of;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::member::{changed, name_of, urls_of};
@@ -36,6 +38,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long failed requests are repeated. A member counts as healthy five seconds after it has
 /// connected, and an election may come on top.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// How long a connection to the old member may take.
+const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// One run of the command. Each request has the time limit of a command.
 struct Replacement {
@@ -81,7 +86,7 @@ impl Replacement {
         };
         let running = self.running(&members).await?;
         let other_learner = members.iter().find(|one| one.is_learner && one.id != old.id);
-        match (running.contains(&old.id), other_learner) {
+        match (running.contains(&old.id) || listens(old).await, other_learner) {
             (true, _) if old.is_learner => return Ok(old.id),
             (true, _) => return refuse(format!("member {name} is running: stop it first")),
             // `--max-learners` would probably refuse the new member after the removal.
@@ -232,6 +237,17 @@ impl Replacement {
             sleep(PAUSE).await;
         }
     }
+}
+
+/// Whether a URL of a member accepts connections. A member that is not ready yet answers no call.
+async fn listens(member: &pb::Member) -> bool {
+    let runtime = TokioRuntime::new();
+    for url in member.client_ur_ls.iter().chain(&member.peer_ur_ls) {
+        if let Ok(Ok(_)) = timeout(CONNECT_PATIENCE, runtime.connect(address_of(url))).await {
+            return true;
+        }
+    }
+    false
 }
 
 fn is(failure: &Failure, why: Rejection) -> bool {
