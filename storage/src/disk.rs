@@ -286,6 +286,13 @@ pub fn shows_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(STRUCTURE_NEEDS_CLEANING)
 }
 
+/// Whether the error of a write shows a disk that fails, or that may not be written any more.
+pub(crate) fn is_failing(error: &io::Error) -> bool {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+    error.raw_os_error().is_some()
+        && (shows_damage(error) || matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem))
+}
+
 /// Fills `bytes` from the beginning of a file. Blocks that cannot be read become zeros.
 pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u8]) {
     if disk.read(file, 0, bytes).is_ok() {

@@ -36,8 +36,8 @@ use holdfast_core::store::{
 
 use crate::checkpoint::{Writing, Written};
 pub use crate::data_files::Formats;
-use crate::data_files::{DataFile, Files, Kind};
-use crate::disk::{Disk, DiskOp, Done, Owner, Token};
+use crate::data_files::{DataFile, FOLDER, Files, Kind};
+use crate::disk::{Disk, DiskOp, Done, Owner, Token, is_failing};
 pub use crate::event::EngineEvent;
 use crate::operation_queue::{OperationQueue, Purpose};
 use crate::repair::Repairs;
@@ -69,6 +69,9 @@ pub use import::Import;
 #[doc(hidden)]
 pub use inspect::{Findings, Inspection, Summary};
 use state::{State, forward_lookups};
+
+/// The failed checkpoints and transfers in a row after which the member stops.
+const FAILED_WRITES_MAX: u32 = 5;
 
 /// Settings of the engine.
 #[derive(Clone, Debug)]
@@ -112,6 +115,10 @@ pub struct Engine {
     formats: Formats,
     /// The checkpoints that leave small files alone, because a merge may have failed.
     merges_skipped: u32,
+    /// The writes that the disk has failed since the last durable superblock.
+    failed_writes: u32,
+    /// One of them has ended the last checkpoint.
+    has_checkpoint_failed: bool,
     sizes: Sizes,
     writing: Option<Writing>,
     committing: Option<(Superblock, Box<Written>)>,
@@ -261,6 +268,7 @@ impl Engine {
     }
 
     fn ended(&mut self, number: u64, step: Option<Purpose>, result: io::Result<Done>) {
+        self.count_failure(step, &result);
         match step {
             Some(Purpose::Checkpoint(id)) => self.checkpoint_step(id, result),
             Some(Purpose::Confirm) => self.confirmed(result),
@@ -272,6 +280,35 @@ impl Engine {
                 self.sender.read(number, &mut self.outbox, &mut self.events);
                 self.repairs.is_due = true;
             }
+        }
+    }
+
+    /// Whether an error of the disk has ended a checkpoint since the last call. A full disk is no error.
+    #[doc(hidden)]
+    pub fn take_disk_error(&mut self) -> bool {
+        std::mem::take(&mut self.has_checkpoint_failed)
+    }
+
+    /// A failed checkpoint or transfer is begun again with new files. Reports a disk that keeps failing,
+    /// because without checkpoints the member could soon apply nothing.
+    fn count_failure(&mut self, step: Option<Purpose>, result: &io::Result<Done>) {
+        match (step, result) {
+            (Some(Purpose::Commit | Purpose::Install), Ok(_)) => self.failed_writes = 0,
+            (Some(Purpose::Checkpoint(_) | Purpose::Receive(_)), Err(error))
+                if is_failing(error) =>
+            {
+                self.failed_writes += 1;
+                self.has_checkpoint_failed |= matches!(step, Some(Purpose::Checkpoint(_)));
+                if self.failed_writes == FAILED_WRITES_MAX {
+                    let cause = format!(
+                        "{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}. Repair \
+                         or replace the disk, and start this member again"
+                    );
+                    let fault = Fault::new("cannot save the state", FOLDER, cause);
+                    self.events.push(EngineEvent::Poisoned(fault));
+                }
+            }
+            _ => {}
         }
     }
 

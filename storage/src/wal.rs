@@ -34,7 +34,7 @@
 //! first, and nothing is reported. Batch 2 completes: w2 is reported as synced, and w3 and w4 leave
 //! as batch 4 with watermark 3.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::{fmt, io};
 
 use holdfast_core::entry::{Append, HardState};
@@ -46,6 +46,7 @@ use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
 mod batch;
 mod files;
 mod inspect;
+mod lost_files;
 mod pending;
 mod pipeline;
 mod read;
@@ -65,6 +66,8 @@ mod witness;
 use batch::{HEADER, Header};
 #[doc(hidden)]
 pub use inspect::LogInspection;
+#[doc(hidden)]
+pub use lost_files::FileCheck;
 use pending::{Pending, bytes_of};
 pub use read::LogRead;
 pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
@@ -75,7 +78,7 @@ use spans::{Span, Spans};
 use spares::{Spare, Spares};
 use tail::Tail;
 use terms::Terms;
-use witness::Witness;
+pub(crate) use witness::Witness;
 
 /// The bytes of appends that may wait for a slow or a full disk. With more, the log stops.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -239,6 +242,8 @@ pub struct Wal {
     /// being given up.
     purged: VecDeque<Spare>,
     retiring: bool,
+    /// The segments whose files are cut or gone. They are not used again.
+    lost: BTreeSet<u64>,
     /// The terms of all entries, durable or not.
     terms: Terms,
     /// The places of the durable entries on the disk.
@@ -351,6 +356,7 @@ impl Wal {
             witness: Witness::default(),
             purged: VecDeque::new(),
             retiring: false,
+            lost: BTreeSet::new(),
             terms: Terms::new(Position::default()),
             spans: Spans::default(),
             queue: VecDeque::new(),

@@ -60,7 +60,7 @@ struct Succession {
     until: Instant,
 }
 
-/// The shortest time that each voter leaves to those with lower ids: enough for an election with two
+/// The shortest time that each voter leaves to those with lower ids: enough for an election with four
 /// flushes on a usual SSD.
 const TURN_LEAST: Duration = Duration::from_millis(30);
 

@@ -114,6 +114,17 @@ impl Node {
         self.raft.is_unfit()
     }
 
+    /// Begins to hand over the leadership. Returns false if this member does not lead, or if no other
+    /// voter can take over.
+    #[doc(hidden)]
+    pub fn give_up_leadership(&mut self) -> bool {
+        if self.raft.role() != Role::Leader {
+            return false;
+        }
+        self.proposer.propose_gathered(&mut self.raft);
+        self.raft.transfer_leadership(Index(0)).is_some()
+    }
+
     /// The storage engine has found damage, or has repaired some.
     pub(super) fn damage_changed(&mut self, now: Instant, is_unrepaired: bool) {
         self.repairs.health.retry();

@@ -29,8 +29,8 @@
 //!  * The leader of that term still leads, and is the first to talk to the member.
 //!
 //! Nothing is promised if a majority of the members have older copies, if the copy is from before a
-//! membership change, or if the member votes before it has heard from that leader. A member forgets
-//! at a restart what a leader has told it, and the leader tells it again. A copy from the
+//! membership change, or if the member votes before it has heard from that leader. The driver saves
+//! what a leader has told the member, and the leader tells it again after a restart. A copy from the
 //! time when the member had the only vote stops at its first contact (`node/members/disputes.rs`).
 //!
 //! Worked example: n3 has acknowledged all entries up to 9@4, and comes back with a log that ends

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::membership::PeerRefusal;
+use holdfast_core::api::status::Role;
 use holdfast_core::history::newcomer::Claim;
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::machine;
@@ -46,6 +47,7 @@ mod archiving;
 mod fetches;
 mod formats;
 mod interface;
+mod log_care;
 pub mod recovery;
 mod repairs;
 mod shipments;
@@ -54,6 +56,7 @@ use archiving::Archiving;
 use fetches::Fetches;
 use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
+use log_care::LogCare;
 use repairs::Repairs;
 use shipments::Shipments;
 
@@ -83,11 +86,14 @@ pub struct Driver {
     archiving: Archiving,
     formats: PeerFormats,
     repairs: Repairs,
+    log_care: LogCare,
     shipments: Shipments,
+    /// The error of the disk, and the time until which this leader tries to hand over before it stops.
+    failure: Option<(Fault, Instant)>,
     /// The snapshot that is being installed, and the number of the log batch that must be durable
     /// first.
     installing: Option<(SnapshotMeta, u64)>,
-    /// The core has ordered a checkpoint that the engine could not begin.
+    /// The core has ordered a checkpoint that the engine could not begin, or that the disk has failed.
     postponed: bool,
     /// The earliest time for the next warning about a failed checkpoint.
     next_checkpoint_warning: Instant,
@@ -101,6 +107,8 @@ impl Driver {
     pub fn new(booted: Booted, now: Instant) -> Driver {
         let Booted { node, wal, engine, disk, member, incarnation, notes } = booted;
         let repairs = Repairs::new(&notes, now, node.limits().scrub_interval);
+        let saved_tail =
+            repairs.has_lost_entries().then(|| node.virtual_tail().unwrap_or_default());
         let mut formats = PeerFormats::new(member);
         formats.set_members(&machine::membership(&engine));
         let mut driver = Driver {
@@ -119,7 +127,9 @@ impl Driver {
             archiving: Archiving::default(),
             formats,
             repairs,
+            log_care: LogCare::new(saved_tail, now),
             shipments: Shipments::default(),
+            failure: None,
             installing: None,
             postponed: false,
             next_checkpoint_warning: now,
@@ -162,10 +172,25 @@ impl Driver {
         }
         self.observe_space(now);
         self.step(now, Input::Drained);
+        self.care_for_log(now);
         self.act(now)?;
         self.output.facts.append(&mut self.core_output.facts);
         self.output.applied.append(&mut self.core_output.applied);
         self.output.status = self.core_output.status;
+        let leads = self.output.status.role == Role::Leader;
+        let failure = self.failure.take_if(|(_, until)| !leads || now >= *until);
+        failure.map_or(Ok(()), |(fault, _)| Err(fault))
+    }
+
+    /// The disk has failed. A leader hands over first, for at most an election timeout. Its log
+    /// acknowledges nothing meanwhile if the failure is the log's.
+    fn fail(&mut self, now: Instant, fault: Fault) -> Result<(), Fault> {
+        if self.failure.is_none() {
+            if !self.node.give_up_leadership() {
+                return Err(fault);
+            }
+            self.failure = Some((fault, now + self.node.limits().election_timeout));
+        }
         Ok(())
     }
 
@@ -297,12 +322,15 @@ impl Driver {
         let Completion { token, result } = completion;
         match token.owner {
             Owner::Wal => {
-                if let Some(seq) = self.wal.completed(token.number, result, &mut self.ops)? {
-                    self.step(now, Input::Synced { seq });
+                match self.wal.completed(token.number, result, &mut self.ops) {
+                    Ok(Some(seq)) => self.step(now, Input::Synced { seq }),
+                    Ok(None) => {}
+                    Err(fault) => return self.fail(now, fault),
                 }
                 self.install();
             }
             Owner::Fetch => self.fetched(now, token),
+            Owner::Check if token == log_care::TOKEN => self.cared_for_log(now, result.is_ok()),
             Owner::Engine | Owner::Cache | Owner::Check => {
                 let events = self.engine.completed(token.number, result, &mut self.ops);
                 self.engine.outgoing(&mut self.transfers);
@@ -328,7 +356,12 @@ impl Driver {
                 }
                 EngineEvent::CheckpointFailed { cause } => {
                     self.warn_of_checkpoint(now, &cause);
-                    self.step(now, Input::CheckpointFailed);
+                    // The core would take the disk for full, and its alarm would stop the writers of
+                    // all members. So the checkpoint is repeated until it succeeds or the member stops.
+                    self.postponed = self.engine.take_disk_error();
+                    if !self.postponed {
+                        self.step(now, Input::CheckpointFailed);
+                    }
                 }
                 EngineEvent::SnapshotRefused { from, cause } => {
                     self.output.warnings.push(format!(
@@ -347,7 +380,7 @@ impl Driver {
                         self.step(now, Input::Shipped { to, complete });
                     }
                 }
-                EngineEvent::Poisoned(fault) => return Err(fault),
+                EngineEvent::Poisoned(fault) => self.fail(now, fault)?,
             }
         }
         Ok(())
@@ -484,6 +517,8 @@ impl Driver {
     fn housekeep(&mut self, now: Instant, effect: Effect) -> Result<(), Fault> {
         match effect {
             Effect::Checkpoint { meta, reclaim } => {
+                // Recovery takes a log and a witness that end before the checkpoint for older copies.
+                self.wal.witness(&mut self.ops);
                 self.postponed = !self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
             }
             Effect::Purge { upto } => self.purge(upto),
@@ -505,6 +540,14 @@ impl Driver {
                 {
                     let warning = format!("cannot check or remove data/old-copy: {error}");
                     self.output.warnings.push(warning);
+                }
+                // Only a checkpoint with peers lets a member start that has lost its log.
+                let (saved, _) = self.engine.checkpoint();
+                if membership.members.len() > 1
+                    && saved.voters == [self.member]
+                    && saved.learners.is_empty()
+                {
+                    self.known.push_back(Input::CheckpointUnusable);
                 }
                 self.formats.set_members(&membership);
                 self.choose_formats();

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::net::TcpStream;
 use std::process::Command;
+use std::time::Duration;
 
 use holdfast_server::{Config, Keys, Member};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -40,13 +41,19 @@ async fn alone() -> Outcome {
     };
     let member = Member::start(config()).await?;
     let take_all = || std::iter::from_fn(|| File::open(folder.path()).ok());
-    let mut taken: Vec<File> = take_all().collect();
-    // The program's end of this connection gets the last descriptor.
-    taken.pop();
-    let address = member.client_address().expect("it listens");
-    let mut refused = TcpStream::connect(address).expect("the system takes it");
-    refused.set_read_timeout(Some(std::time::Duration::from_secs(9))).expect("it is above 0");
-    assert_eq!(refused.read(&mut [0]).expect("the member closes it"), 0);
+    let (mut taken, address) = (Vec::<File>::new(), member.client_address().expect("it listens"));
+    // The member may still close files of its first checkpoint, and then has room for a connection.
+    let is_refused = |_| {
+        std::thread::sleep(Duration::from_millis(200));
+        taken.extend(take_all());
+        // The program's end of this connection gets the last descriptor.
+        taken.pop();
+        let mut connection = TcpStream::connect(address).expect("the system takes it");
+        connection.set_read_timeout(Some(Duration::from_secs(2))).expect("it is above 0");
+        matches!(connection.read(&mut [0]), Ok(0))
+    };
+    assert!((0..10).any(is_refused), "the member closes no connection");
+    taken.extend(take_all());
     // These values fill several files of the log, and several checkpoints.
     for key in 1..=12 {
         member.client().put([b'k', key], vec![key; 1 << 19]).await?;

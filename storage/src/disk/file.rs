@@ -196,6 +196,8 @@ impl FileDisk {
             self.descriptors.obtain(make)?;
         }
         let fd = self.open_path(&path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        // Somebody may have removed an open file of this name.
+        self.descriptors.close(file);
         let made = self.fits(file, len).and_then(|()| self.zero(&path, &fd, len));
         let made = made.and_then(|()| self.sync_folder(file));
         if made.is_err() {

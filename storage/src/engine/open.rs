@@ -33,6 +33,7 @@ use crate::transfer::{Arrived, Receiver, Sender};
 use crate::values::Values;
 use crate::values::gaps::Findings;
 use crate::values::sealed::{Sealed, Source};
+use crate::wal::Witness;
 
 pub(super) const CREATING: &str = "cannot create the data of this member";
 
@@ -43,15 +44,21 @@ pub(super) struct Loaded {
 }
 
 impl Engine {
-    /// Whether the disk has a state.
+    /// Whether the disk has a state, perhaps one that has lost its superblock ([`Engine::rescue`]).
     pub fn exists(disk: &dyn Disk) -> Result<bool, Fault> {
         let files = list(disk, OPENING)?;
-        Ok(files.iter().any(|(file, _)| *file == Superblock::file()))
+        let is_manifest =
+            |file: &FileName| matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)));
+        Ok(files.iter().any(|(file, _)| *file == Superblock::file())
+            || files.iter().any(|(file, _)| is_manifest(file)) && Witness::owner(disk).is_some())
     }
 
     /// The cluster and the member that the state on the disk belongs to.
     pub fn identity(disk: &dyn Disk) -> Result<EngineIdentity, Fault> {
-        Superblock::read(disk).map(|(superblock, _)| superblock.identity)
+        let of_log =
+            || Witness::owner(disk).map(|(cluster, member, _)| EngineIdentity { cluster, member });
+        let read = Superblock::read(disk).map(|(superblock, _)| superblock.identity);
+        read.or_else(|fault| of_log().ok_or(fault))
     }
 
     /// Makes the first state, durably: the result of `genesis` in an empty store. `meta` must
@@ -152,6 +159,8 @@ impl Engine {
             rewrite_bytes: options.rewrite_bytes,
             formats: durable.formats(),
             merges_skipped: 0,
+            failed_writes: 0,
+            has_checkpoint_failed: false,
             sizes: options.sizes,
             durable,
             writing: None,

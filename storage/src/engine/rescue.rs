@@ -3,6 +3,7 @@
 //! | damage | result |
 //! |---|---|
 //! | the newer pair of the superblock | the state of the newest whole manifest, with a new superblock |
+//! | the whole superblock | the same; the log's witness has the identity and the birth |
 //! | the footer or the end of a value file, or a whole one | the state, with a gap in that file |
 //! | the manifest, a file of the key index, two value files side by side | no state: an empty store, until a peer has sent a snapshot |
 //!
@@ -31,9 +32,11 @@ use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_fil
 use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::state_files::superblock::{Pair, Superblock};
 use crate::transfer::{Arrived, Receiver};
+use crate::tree::PageRef;
 use crate::values::Values;
 use crate::values::damaged::successor;
 use crate::values::sealed::{Sealed, Source};
+use crate::wal::Witness;
 
 /// The values of a state that cannot be loaded.
 pub(super) struct Remains {
@@ -47,8 +50,8 @@ impl Engine {
     /// `log_reaches` says whether the member's log can continue a state with this last entry.
     ///
     /// # Errors
-    /// No copy of the superblock is valid, the data are of another member or of a newer release, or
-    /// the disk cannot be written.
+    /// The superblock is lost together with the state or the witness, the data are of another member or
+    /// of a newer release, or the disk cannot be written.
     pub fn rescue(
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
@@ -56,15 +59,32 @@ impl Engine {
         log_reaches: &dyn Fn(Position) -> bool,
     ) -> Result<Engine, Fault> {
         check_sizes(&options)?;
-        let (superblock, pair) = Superblock::read(&*disk)?;
-        check_identity(superblock.identity, identity)?;
         let source = source(&disk, &options);
+        let (superblock, pair) = match Superblock::read(&*disk) {
+            Ok(found) => found,
+            Err(fault) => {
+                let known = of_witness(&*disk).filter(|_| !is_of_newer_release(&fault));
+                let known = known.ok_or_else(|| fault.clone())?;
+                check_identity(known.identity, identity)?;
+                let (mut later, loaded) =
+                    later_state(&known, &source, log_reaches)?.ok_or_else(|| fault.clone())?;
+                // The log may have begun with any checkpoint up to this one.
+                later.log_restart = later.mark.applied;
+                return Engine::with_new_superblock(
+                    options,
+                    (later, Pair::Low),
+                    loaded,
+                    fault.cause,
+                );
+            }
+        };
+        check_identity(superblock.identity, identity)?;
         let manifest = read_manifest(&*disk, &superblock);
         let fault = match manifest.clone().and_then(|manifest| load(manifest, &source)) {
             Ok(loaded) => return Engine::with_state(options, (superblock, pair), loaded),
             Err(fault) => fault,
         };
-        if fault.cause.contains("this program reads") || fault.cause == row::UNKNOWN {
+        if is_of_newer_release(&fault) {
             return Err(fault);
         }
         let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
@@ -75,13 +95,23 @@ impl Engine {
                 fault,
             );
         };
-        let written = later.replace_file(&*disk, pair);
-        written.map_err(|error| Fault::new(OPENING, Superblock::file().to_string(), error))?;
-        let mut engine = Engine::with_state(options, (later, pair), loaded)?;
         let cause =
             format!("its newest valid copy leads to a state that cannot be loaded ({fault})");
+        Engine::with_new_superblock(options, (later, pair), loaded, cause)
+    }
+
+    /// Replaces the superblock, whose damage `cause` describes.
+    fn with_new_superblock(
+        options: EngineOptions,
+        (superblock, pair): (Superblock, Pair),
+        loaded: Loaded,
+        cause: String,
+    ) -> Result<Engine, Fault> {
+        let written = superblock.replace_file(&*loaded.state.values.source.disk, pair);
+        written.map_err(|error| Fault::new(OPENING, Superblock::file().to_string(), error))?;
+        let mut engine = Engine::with_state(options, (superblock, pair), loaded)?;
         let fault = Fault::damage(Superblock::file().to_string(), cause);
-        engine.repairs.report(fault, "a manifest has named a later state");
+        engine.repairs.report(fault, "a manifest has named the state");
         Ok(engine)
     }
 
@@ -133,6 +163,25 @@ impl Engine {
 /// Whether a name is that of a sealed file.
 fn is_final(name: &FileName) -> bool {
     Kind::parse(name.name()).is_some()
+}
+
+fn is_of_newer_release(fault: &Fault) -> bool {
+    fault.cause.contains("this program reads") || fault.cause == row::UNKNOWN
+}
+
+/// A superblock that names no state, with the identity and the birth that the log's witness has.
+fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
+    let (cluster, member, birth) = Witness::owner(disk)?;
+    Some(Superblock {
+        sequence: 0,
+        identity: EngineIdentity { cluster, member },
+        mark: Mark::EMPTY,
+        meta: SnapshotMeta { at: Position::default(), voters: Vec::new(), learners: Vec::new() },
+        manifest: ManifestRef { id: 0, len: 0, crc: 0 },
+        root: PageRef { page: 0, crc: 0 },
+        log_restart: Position::default(),
+        birth,
+    })
 }
 
 /// Loads the state of a manifest. Its value files may have gaps.

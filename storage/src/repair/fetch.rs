@@ -336,7 +336,7 @@ impl Fetcher {
         let what = format!(
             "no member has sent the values of the revisions {} to {} for {}, and {} more blocks are \
              damaged. Reads of these values fail. Start all members. If none has the values, restore a \
-             backup, or write the keys again and compact",
+             backup, run `util salvage`, or write the keys again and compact",
             revisions.start.main.0,
             revisions.end.main.0 - i64::from(revisions.end.sub == 0),
             gap.place,

@@ -163,6 +163,11 @@ impl Superblock {
             }
         }
         best.ok_or_else(|| {
+            // A missing permission must not look like the loss of the member's identity.
+            let unreadable = disk.read(&file, 0, &mut [0]).err();
+            if let Some(error) = unreadable.filter(|error| !crate::disk::shows_damage(error)) {
+                return Fault::new("cannot read the state of this member", file.to_string(), error);
+            }
             let what = "cannot find the state of this member; restore it from a snapshot or remove \
                         the member and add it again";
             let cause = format!("no copy of the superblock is valid ({})", causes.join(", "));

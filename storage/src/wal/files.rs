@@ -57,7 +57,7 @@ impl Wal {
         let Some(spare) = self.purged.front().copied().filter(|_| !busy) else { return };
         self.retiring = true;
         let file = file_name(spare.sequence);
-        if self.spares.wants(spare.geometry) {
+        if !self.lost.contains(&spare.sequence) && self.spares.wants(spare.geometry) {
             let zeros = [0; BLOCK];
             let parts = vec![(0, self.block(&zeros)), (BLOCK as u64, self.block(&zeros))];
             self.order(Purpose::Retire, DiskOp::Write { file, parts, sync: true }, ops);
@@ -103,6 +103,7 @@ impl Wal {
         match result {
             Ok(_) => {
                 self.purged.pop_front();
+                self.lost.remove(&spare.sequence);
                 self.retire(ops);
             }
             Err(error) => {

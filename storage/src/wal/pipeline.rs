@@ -7,7 +7,7 @@
 //! Laws:
 //!  1. At most `depth` batches are in flight.
 //!  2. A batch settles when it and all batches before it are written and synced, and when the
-//!     [`witness`](super::witness) names a batch of its segment.
+//!     [`witness`](super::witness) names a batch of its segment and has its term and vote.
 //!  3. A header's watermark is the newest batch that had settled when this one was issued. So batch
 //!     `n` is issued only after `n - depth` has settled.
 //!
@@ -126,12 +126,15 @@ impl Wal {
             parts.extend([(0, self.block(&head)), (BLOCK as u64, self.block(&head))]);
         }
         let described = tail.place(header.extent(), &bytes);
+        // Without its witness, a log whose last batch has a descriptor seems to have gone on in another
+        // file. So an idle log ends with a batch that has none.
+        let is_seal = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
+        self.sealed = is_seal && described.is_none();
         parts.extend(described.map(|(slot, descriptors)| (slot, self.block(descriptors))));
         parts.push((header.offset, buffer));
         self.tail = Some(tail);
         self.chain = header_crc(&bytes);
         self.next_number += 1;
-        self.sealed = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
         let file = self.name_of(segment.sequence);
         let order = self.order(Purpose::Batch, DiskOp::Write { file, parts, sync: true }, ops);
         let Segment { sequence, first_number, .. } = segment;
@@ -204,8 +207,9 @@ impl Wal {
     /// Settles the batches that can settle (law 2).
     pub(super) fn settle_flights(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         while let Some(flight) = self.flights.front().filter(|flight| flight.done) {
-            if !self.witness.covers(flight.first_number) {
-                return self.name(Reached::of(&flight.header, flight.sequence), ops);
+            let batch = Reached::of(&flight.header, flight.sequence);
+            if !self.witness.allows(&batch, flight.first_number) {
+                return self.name(batch, ops);
             }
             let flight = self.flights.pop_front().expect("there is one");
             self.settle(&flight);

@@ -44,17 +44,29 @@ impl Salvage {
         FileName::new("data", "lost-entries")
     }
 
+    /// The file with a virtual tail that a leader has named.
+    #[doc(hidden)]
+    pub fn named_tail_file() -> FileName {
+        FileName::new("data", "lost-tail")
+    }
+
+    /// Writes that file.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub fn save_named_tail(disk: &dyn Disk, tail: Position) -> Result<(), Fault> {
+        let content =
+            Salvage { tail: Some(tail), ..Salvage::default() }.encode(Position::default());
+        replace_file(disk, Salvage::named_tail_file(), content)
+    }
+
     /// Step 1, for the log that continues the checkpoint at `after`.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self, disk: &dyn Disk, after: Position) -> Result<(), Fault> {
-        let file = FileName::new("data", "new-log.new");
-        perform(disk, DiskOp::Remove { file: file.clone() })?;
-        perform(disk, DiskOp::Create { file: file.clone(), len: 0 })?;
-        let parts = vec![(0, self.encode(after))];
-        perform(disk, DiskOp::Write { file: file.clone(), parts, sync: true })?;
-        perform(disk, DiskOp::Rename { from: file, to: Salvage::unfinished_file() })
+        replace_file(disk, Salvage::unfinished_file(), self.encode(after))
     }
 
     /// Steps 2 and 3.
@@ -106,7 +118,7 @@ impl Salvage {
         }
     }
 
-    /// Reads one of the two files, of `len` bytes. Entries that are damaged in it are lost, too.
+    /// Reads one of the three files, of `len` bytes. Entries that are damaged in it are lost, too.
     /// `None` if both copies of its header are damaged.
     ///
     /// # Errors
@@ -151,7 +163,7 @@ impl Salvage {
         out
     }
 
-    /// Decodes the content of one of the two files.
+    /// Decodes the content of one of the three files.
     fn decode(bytes: &[u8], after: Position) -> Result<Option<Salvage>, String> {
         let copy = |at| take_checked(&mut Reader::new(bytes.get(at..)?.strip_prefix(MAGIC)?))?;
         let Some(mut header) = copy(0).or_else(|| copy(BLOCK)).map(Reader::new) else {
@@ -210,6 +222,14 @@ fn fragment_of(record: &[u8]) -> Option<Fragment> {
         prev_term,
         entry: Entry { at, kind, data: Bytes::copy_from_slice(reader.rest()) },
     })
+}
+
+fn replace_file(disk: &dyn Disk, to: FileName, content: Buffer) -> Result<(), Fault> {
+    let file = FileName(format!("{to}.new").into());
+    perform(disk, DiskOp::Remove { file: file.clone() })?;
+    perform(disk, DiskOp::Create { file: file.clone(), len: 0 })?;
+    perform(disk, DiskOp::Write { file: file.clone(), parts: vec![(0, content)], sync: true })?;
+    perform(disk, DiskOp::Rename { from: file, to })
 }
 
 fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {

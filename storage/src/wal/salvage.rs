@@ -4,7 +4,8 @@
 //!
 //! The end of the log is the one that recovery would find: the first batch that is neither proven
 //! nor whole. The header of the batch before it has the term, the vote and the last entry. If that
-//! header is gone, the member cannot know what it has promised, and there is no result.
+//! header is gone, the witness has the term and the vote. The member may have acknowledged any entry
+//! up to the end of that term. Without the witness there is no result.
 //!
 //! Laws:
 //!  1. Each entry of the result has passed its own checksum, in a batch of the segment's current life.
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use holdfast_core::entry::{Entry, HardState};
 use holdfast_core::id::{Index, Position};
 use holdfast_core::message::repair::Fragment;
-use holdfast_core::node::repair::Fragments;
+use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
 use holdfast_core::store::Fault;
 
 use super::WalIdentity;
@@ -53,7 +54,8 @@ struct Batch {
     entries: Vec<Entry>,
 }
 
-/// Reads the log that continues the checkpoint at `after`. `None` if its end is lost.
+/// Reads the log that continues the checkpoint at `after`. `None` if the witness is lost, or if
+/// neither the log nor the witness has the term and the vote.
 ///
 /// # Errors
 /// The files are of another member or of a newer release, or cannot be listed.
@@ -83,12 +85,23 @@ pub fn salvage(
         let before = number.checked_sub(1).and_then(|before| batches.get(&before));
         before.is_none_or(|before| header_crc(&before.header.encode()) == batch.header.chain)
     };
-    let Some(last) = batches.get(&newest).filter(|last| !last.is_cut) else { return Ok(None) };
-    // A log that ends before its checkpoint has lost an end of which there is no trace.
-    if !batches.iter().all(is_chained) || last.header.last().index < after.index {
+    let last = batches.get(&newest).filter(|last| !last.is_cut);
+    // A log that ends before its checkpoint is an older copy, and so is its witness.
+    if last.is_some_and(|last| last.header.last().index < after.index) {
         return Ok(None);
     }
-    let (hard_state, end) = (last.header.hard_state, last.header.last());
+    let last = last.filter(|_| batches.iter().all(is_chained));
+    let (hard_state, end) = match (last, witnessed.vote) {
+        (Some(last), _) => (last.header.hard_state, last.header.last()),
+        // A witness with an earlier term than the checkpoint is an older copy.
+        (None, Some((term, vote))) if term >= after.term => {
+            let later = batches.range(witnessed.number..).next_back();
+            let witnessed = HardState { term, vote, commit: after.index };
+            let hard_state = later.map_or(witnessed, |(_, batch)| batch.header.hard_state);
+            (hard_state, Position { term: hard_state.term, index: UNKNOWN_END })
+        }
+        (None, _) => return Ok(None),
+    };
     Ok(Some(assemble(batches.into_values().collect(), after, hard_state, end)))
 }
 

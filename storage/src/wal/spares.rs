@@ -72,6 +72,16 @@ impl Spares {
         self.ready.push(spare);
     }
 
+    /// The spares that are ready.
+    pub fn ready(&self) -> &[Spare] {
+        &self.ready
+    }
+
+    /// Forgets a spare. Returns whether it was one.
+    pub fn remove(&mut self, sequence: u64) -> bool {
+        self.ready.extract_if(.., |spare| spare.sequence == sequence).count() > 0
+    }
+
     /// The size of the largest batch that fits into a usual segment, in bytes.
     pub fn room(&self) -> u64 {
         self.geometry.room()

@@ -2,6 +2,7 @@
 //!
 //! A watermark proves only earlier batches, and lies next to them. So a log that has lost its end,
 //! or its newest file, would look like a shorter log. The witness is the proof that lies elsewhere.
+//! It also has the second copy of what no peer can give back: the term, the vote and the birth.
 //! Left out: the verdict on a batch that it proves ([`recover`](super::recover)).
 //!
 //! Laws:
@@ -11,28 +12,36 @@
 //!  3. The two copies are written in turn, one at a time. So a torn write leaves the other copy.
 //!  4. Each run writes the witness before it relies on it: a killed process may have written the
 //!     file without a sync.
+//!  5. A batch is acknowledged only when a durable witness has its term and vote. That costs one more
+//!     flush for each vote.
+//!  6. The term and the vote of the witness count only if both copies are valid, because a damaged
+//!     copy may have been the newer one.
 //!
-//! The file is also written twice a second while there are writes, and at an orderly stop. A member
-//! refuses to start if its log ends before the named batch. So a lost file is always noticed, and a
-//! damaged end for all writes but those of the last second before a crash.
+//! The file is also written twice a second while there are writes, and at an orderly stop. Recovery
+//! refuses a log that ends before the named batch. So a lost file is always noticed, and a damaged
+//! end for all writes but those of the last second before a crash.
 //!
 //! Worked example: batch 90 is the first of a segment, and is durable. It is acknowledged when the
 //! witness names 90. Batches 91 to 500 are acknowledged at once. [`Wal::witness`] then names 500.
 
+use std::cell::Cell;
 use std::io;
 
-use holdfast_core::id::{Index, WalSeq};
+use holdfast_core::id::{ClusterId, Index, MemberId, Term, WalSeq};
 use holdfast_core::store::Fault;
 
 use super::batch::{Header, Reader, Writer};
 use super::segment::FOLDER;
 use super::{Purpose, Wal, WalIdentity};
-use crate::disk::{BLOCK, Disk, DiskOp, Done, FileName, Token, is_full};
+use crate::disk::{BLOCK, Disk, DiskOp, Done, FileName, Token, is_full, shows_damage};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALEND");
 const FORMAT: u32 = 1;
-/// The size of a copy without the zeros behind it, in bytes.
-const USED: usize = 64;
+/// The size of the first part of a copy, in bytes. Earlier releases read and write only this part.
+const FIRST: usize = 64;
+/// The format of the second part, and the size of both parts in bytes.
+const SECOND_FORMAT: u32 = 1;
+const USED: usize = 96;
 const COPIES: u64 = 2;
 
 /// A durable batch.
@@ -46,34 +55,57 @@ pub struct Reached {
     pub last: Index,
     /// The newest append in it or before it.
     pub seq: WalSeq,
+    /// Its term and vote, if they are known.
+    pub vote: Option<(Term, Option<MemberId>)>,
+}
+
+/// One valid copy.
+#[derive(Clone, Copy, Debug)]
+struct Content {
+    owner: (ClusterId, MemberId),
+    /// 0 if it is unknown.
+    birth: u64,
+    reached: Reached,
 }
 
 impl Reached {
     /// The batch with this header, in the segment with the number `sequence`.
     pub fn of(header: &Header, sequence: u64) -> Reached {
-        Reached { number: header.number, sequence, last: header.last().index, seq: header.seq }
+        let vote = Some((header.hard_state.term, header.hard_state.vote));
+        let (number, last, seq) = (header.number, header.last().index, header.seq);
+        Reached { number, sequence, last, seq, vote }
     }
+}
 
-    fn encode(&self, identity: &WalIdentity) -> [u8; BLOCK] {
+impl Content {
+    fn encode(&self) -> [u8; BLOCK] {
         let mut bytes = [0; BLOCK];
         let mut writer = Writer { bytes: &mut bytes, at: 0 };
         writer.u64(MAGIC);
         writer.u32(0);
         writer.u32(FORMAT);
-        let Reached { number, sequence, last, seq } = *self;
-        for field in [identity.cluster.0, identity.member.0, number, sequence, last.0, seq.0] {
+        let Reached { number, sequence, last, seq, vote } = self.reached;
+        for field in [self.owner.0.0, self.owner.1.0, number, sequence, last.0, seq.0] {
             writer.u64(field);
         }
-        let crc = crc32fast::hash(&bytes[12..USED]);
-        bytes[8..12].copy_from_slice(&crc.to_le_bytes());
+        let (term, vote) = vote.expect("a batch of this run has a term and a vote");
+        writer.u32(0);
+        writer.u32(SECOND_FORMAT);
+        for field in [term.0, vote.map_or(0, |member| member.0), self.birth] {
+            writer.u64(field);
+        }
+        let first = crc32fast::hash(&bytes[12..FIRST]);
+        bytes[8..12].copy_from_slice(&first.to_le_bytes());
+        let second = first ^ crc32fast::hash(&bytes[FIRST + 4..USED]);
+        bytes[FIRST..FIRST + 4].copy_from_slice(&second.to_le_bytes());
         bytes
     }
 
-    /// `None` for a copy that is damaged, or belongs to another log.
-    fn decode(bytes: &[u8; USED], identity: &WalIdentity) -> Result<Option<Reached>, Fault> {
+    /// `None` for a damaged copy.
+    fn decode(bytes: &[u8; USED]) -> Result<Option<Content>, Fault> {
         let mut reader = Reader { bytes, at: 0 };
         let (magic, crc, format) = (reader.u64(), reader.u32(), reader.u32());
-        if magic != MAGIC || crc != crc32fast::hash(&bytes[12..]) {
+        if magic != MAGIC || crc != crc32fast::hash(&bytes[12..FIRST]) {
             return Ok(None);
         }
         if format != FORMAT {
@@ -83,10 +115,28 @@ impl Reached {
             );
             return Err(Fault::new("read the log", Witness::file().to_string(), cause));
         }
-        let is_own = (reader.u64(), reader.u64()) == (identity.cluster.0, identity.member.0);
+        let owner = (ClusterId(reader.u64()), MemberId(reader.u64()));
         let (number, sequence) = (reader.u64(), reader.u64());
         let (last, seq) = (Index(reader.u64()), WalSeq(reader.u64()));
-        Ok(is_own.then_some(Reached { number, sequence, last, seq }))
+        let mut reached = Reached { number, sequence, last, seq, vote: None };
+        let second = (crc ^ crc32fast::hash(&bytes[FIRST + 4..]), SECOND_FORMAT);
+        if (reader.u32(), reader.u32()) != second {
+            return Ok(Some(Content { owner, birth: 0, reached }));
+        }
+        let (term, vote) = (Term(reader.u64()), reader.u64());
+        reached.vote = Some((term, (vote != 0).then_some(MemberId(vote))));
+        Ok(Some(Content { owner, birth: reader.u64(), reached }))
+    }
+
+    /// Reads both copies with `read`, which gets an offset. An unreadable copy counts as damaged.
+    fn read_both(
+        read: impl Fn(u64, &mut [u8]) -> io::Result<()>,
+    ) -> Result<[Option<Content>; COPIES as usize], Fault> {
+        let copy = |offset| {
+            let mut bytes = [0; USED];
+            read(offset, &mut bytes).map_or(Ok(None), |()| Content::decode(&bytes))
+        };
+        Ok([copy(0)?, copy(BLOCK as u64)?])
     }
 }
 
@@ -98,7 +148,11 @@ pub struct Witness {
     /// The copy that is written next.
     copy: u64,
     /// The newest batch that this run has named durably.
-    named: u64,
+    named: Reached,
+    /// The copies that this run has written.
+    writes: u64,
+    /// The birth of the member; 0 if it is unknown.
+    birth: u64,
     /// The batch that the running operation is for.
     naming: Option<Reached>,
     /// The newest batch that is to be named.
@@ -114,30 +168,64 @@ impl Witness {
     }
 
     /// Reads the file, if it is among the `files` of the log. Also returns the batch that it names.
-    /// An unreadable copy counts as damaged.
+    /// A copy of another log counts as damaged.
     pub fn read(
         disk: &dyn Disk,
         files: &[(FileName, u64)],
         identity: &WalIdentity,
     ) -> Result<(Witness, Option<Reached>), Fault> {
         let file = Witness::file();
-        let len = files.iter().find(|(name, _)| *name == file).map(|(_, len)| *len);
-        let (mut witness, mut best) = (Witness { len, ..Witness::default() }, None::<Reached>);
-        for copy in (0..COPIES).filter(|_| len.is_some()) {
-            let mut bytes = [0; USED];
-            if disk.read(&file, copy * BLOCK as u64, &mut bytes).is_ok()
-                && let Some(reached) = Reached::decode(&bytes, identity)?
-                && best.is_none_or(|best| best.number < reached.number)
-            {
-                (best, witness.copy) = (Some(reached), (copy + 1) % COPIES);
-            }
+        let Some((_, len)) = files.iter().find(|(name, _)| *name == file) else {
+            return Ok((Witness::default(), None));
+        };
+        let is_own = |copy: &Content| copy.owner == (identity.cluster, identity.member);
+        let copies = Content::read_both(|offset, into| disk.read(&file, offset, into))?;
+        let [first, second] = copies.map(|copy| copy.filter(is_own));
+        let number = |copy: Option<Content>| copy.map(|copy| copy.reached.number);
+        let (best, copy) = if number(first) < number(second) { (second, 0) } else { (first, 1) };
+        let birth = best.map_or(0, |best| best.birth);
+        let mut reached = best.map(|best| best.reached);
+        if let Some(reached) = reached.as_mut().filter(|_| first.and(second).is_none()) {
+            reached.vote = None;
         }
-        Ok((witness, best))
+        // Without a valid copy, both are written at once.
+        let len = Some(if best.is_some() { *len } else { 0 });
+        Ok((Witness { len, copy, birth, ..Witness::default() }, reached))
+    }
+
+    /// The cluster, the member and its birth, if a valid copy has them.
+    pub fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId, u64)> {
+        let copies = Content::read_both(|offset, into| disk.read(&Witness::file(), offset, into));
+        let copy = copies.ok()?.into_iter().flatten().find(|copy| copy.birth != 0)?;
+        Some((copy.owner.0, copy.owner.1, copy.birth))
+    }
+
+    /// The offset of a copy that is damaged on the medium.
+    pub(super) fn damaged_copy(disk: &dyn Disk) -> Option<u64> {
+        let is_certain = Cell::new(true);
+        let copies = Content::read_both(|offset, into| {
+            let read = disk.read_medium(&Witness::file(), offset, into);
+            read.inspect_err(|error| is_certain.set(is_certain.get() && shows_damage(error)))
+        });
+        let is_damaged =
+            |copy: &Option<Content>| copy.is_none_or(|copy| copy.reached.vote.is_none());
+        let nth = copies.ok().filter(|_| is_certain.get())?.iter().position(is_damaged)?;
+        Some((nth * BLOCK) as u64)
     }
 
     /// Whether a durable copy names this batch or a later one.
     pub fn covers(&self, number: u64) -> bool {
-        self.named >= number
+        self.named.number >= number
+    }
+
+    /// Laws 2 and 5: whether a batch may be acknowledged. Its segment begins with `first_number`.
+    pub(super) fn allows(&self, batch: &Reached, first_number: u64) -> bool {
+        self.covers(first_number) && self.named.vote == batch.vote
+    }
+
+    /// The writes of this run, if none is running and both copies are of this run.
+    pub(super) fn writes_at_rest(&self) -> Option<u64> {
+        (self.naming.is_none() && self.writes >= COPIES).then_some(self.writes)
     }
 }
 
@@ -156,6 +244,28 @@ impl Wal {
     /// Whether recovery would notice the loss of this batch.
     pub fn is_witnessed(&self, number: u64) -> bool {
         self.witness.covers(number)
+    }
+
+    /// Keeps a second copy of the member's birth. Blocks if the witness has to be written.
+    ///
+    /// # Errors
+    /// The disk fails.
+    #[doc(hidden)]
+    pub fn keep_birth(&mut self, disk: &dyn Disk, birth: u64) -> Result<(), Fault> {
+        let mut ops = Vec::new();
+        if std::mem::replace(&mut self.witness.birth, birth) != birth {
+            self.rewrite_witness(self.witness.len, &mut ops);
+        }
+        self.perform_all(disk, ops)
+    }
+
+    /// Writes the witness again, unless a write is running. `len` is the length of the file. Both
+    /// copies are written if it is short.
+    pub(super) fn rewrite_witness(&mut self, len: Option<u64>, ops: &mut Vec<(Token, DiskOp)>) {
+        if self.witness.naming.is_none() {
+            (self.witness.len, self.witness.named) = (len, Reached::default());
+            self.name(self.witness.wanted, ops);
+        }
     }
 
     /// Lets the witness name a durable batch, now or after the running write.
@@ -178,7 +288,8 @@ impl Wal {
         let Some(len) = self.witness.len else { return DiskOp::Create { file, len: 0 } };
         // A short file gets both copies at once, so that later writes need no room.
         let is_short = len < COPIES * BLOCK as u64;
-        let (bytes, next) = (reached.encode(&self.identity), self.witness.copy);
+        let (owner, birth) = ((self.identity.cluster, self.identity.member), self.witness.birth);
+        let (bytes, next) = (Content { owner, birth, reached }.encode(), self.witness.copy);
         let copies = (0..COPIES).filter(|copy| is_short || *copy == next);
         let parts = copies.map(|copy| (copy * BLOCK as u64, self.block(&bytes))).collect();
         DiskOp::Write { file, parts, sync: true }
@@ -195,10 +306,11 @@ impl Wal {
         match (result, self.witness.len) {
             (Ok(_), None) => self.witness.len = Some(0),
             (Ok(done), Some(_)) => {
+                self.witness.writes += done.buffers.len() as u64;
                 done.buffers.into_iter().for_each(|buffer| self.keep(buffer));
                 self.witness.len = Some(COPIES * BLOCK as u64);
                 self.witness.copy = (self.witness.copy + 1) % COPIES;
-                self.witness.named = reached.number;
+                self.witness.named = reached;
             }
             (Err(error), None) if is_full(&error) => {
                 self.orders.insert(number, Purpose::Witness);

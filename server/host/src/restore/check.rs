@@ -89,7 +89,10 @@ fn list(text: &mut String, data: &Findings, log: &LogInspection, has_peers: Opti
     };
     let harmless = "a start goes on, because the member needs nothing that only this place has";
     let kinds = [
-        (&data.superblock, "a start needs the superblock to know the member's state".to_owned()),
+        (
+            &data.superblock,
+            "a start makes it anew, if the manifest and wal/end are whole".to_owned(),
+        ),
         (&data.index, either("a start gets a snapshot from a peer", "a start is refused")),
         (
             &data.values,

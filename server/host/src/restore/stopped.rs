@@ -291,11 +291,11 @@ pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -
     WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() }
 }
 
-/// Refuses a log that has replaced a damaged one, until it has all entries again.
+/// Refuses a log that is known to have lost entries, until it has them again.
 fn check_no_loss(folder: &Path) -> Result<(), String> {
-    let files = [Salvage::unfinished_file(), Salvage::file()].map(|file| file.to_string());
-    let cause =
-        "the log was damaged, and may lack acknowledged entries. Use the data of another member";
+    let files = [Salvage::unfinished_file(), Salvage::file(), Salvage::named_tail_file()]
+        .map(|file| file.to_string());
+    let cause = "the log was damaged or rolled back, and may lack acknowledged entries. Use the data of another member";
     match files.into_iter().find(|file| folder.join(file).exists()) {
         Some(file) => Err(format!("{file} exists: {cause}")),
         None => Ok(()),

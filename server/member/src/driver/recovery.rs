@@ -82,7 +82,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         incarnation: config.incarnation,
         boot: config.boot_id,
     };
-    let (mut engine, (wal, recovered), losses) = if Engine::exists(&*disk)? {
+    let (mut engine, (mut wal, recovered), losses) = if Engine::exists(&*disk)? {
         let files = disk
             .list("data")
             .map_err(|error| Fault::new("opening the data directory", "data", error))?;
@@ -97,6 +97,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         let log = first_log(&*disk, wal_identity, config.wal)?;
         (create(disk.clone(), identity, config)?, log, Losses::default())
     };
+    wal.keep_birth(&*disk, engine.birth())?;
     let (checkpoint, _) = engine.checkpoint();
     let boot = Boot {
         checkpoint,
@@ -129,12 +130,11 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
 /// return only under a new id.
 #[doc(hidden)]
 pub fn has_lost_identity(fault: &Fault) -> bool {
-    let causes = [
-        "there is a log, but data/superblock is missing",
-        "no copy of the superblock is valid",
-        "the log is missing",
-    ];
-    causes.iter().any(|cause| fault.cause.starts_with(cause))
+    let causes =
+        ["there is a log, but data/superblock is missing", "no copy of the superblock is valid"];
+    let is_of_newer_release = fault.cause.contains("this program reads");
+    fault.cause.ends_with(damaged::VOTE_IS_LOST)
+        || causes.iter().any(|cause| fault.cause.starts_with(cause)) && !is_of_newer_release
 }
 
 /// The log of a member without a superblock: a new one, or that of an interrupted first start. If

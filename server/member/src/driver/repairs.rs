@@ -20,8 +20,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
-use holdfast_storage::disk::{DiskOp, Owner, Token};
-use holdfast_storage::wal::{RecoveryNote, Salvage};
+use holdfast_storage::wal::RecoveryNote;
 
 use super::{Driver, DriverOrder, RETRY};
 
@@ -36,10 +35,10 @@ pub(super) struct Repairs {
     peers: BTreeSet<MemberId>,
     /// Findings of recovery that are not reported yet.
     found: Vec<Fact>,
-    /// The disk has the file with the virtual tail.
+    /// Recovery has found a virtual tail, and the log has not reached it.
     has_lost_entries: bool,
-    /// The log is damaged up to this entry, and the place of the damage until a checkpoint covers it.
-    log: (Index, Option<String>),
+    /// The log is damaged up to this entry, and the damaged places until a checkpoint covers them.
+    log: (Index, Vec<String>),
     /// The damaged places as last reported, whether values were missing, and whether any data were.
     reported: (usize, bool, bool),
     pass: Pass,
@@ -74,6 +73,11 @@ impl Repairs {
         let (peers, log, reported) = Default::default();
         Repairs { peers, found, has_lost_entries, log, reported, pass: Pass::Idle, next_pass }
     }
+
+    /// Whether the start has found a file with a virtual tail.
+    pub(super) fn has_lost_entries(&self) -> bool {
+        self.has_lost_entries
+    }
 }
 
 impl Driver {
@@ -99,15 +103,9 @@ impl Driver {
                 self.step(now, Input::CheckpointUnusable);
             }
         }
-        if self.repairs.has_lost_entries && self.node.virtual_tail().is_none() {
-            self.repairs.has_lost_entries = false;
-            // If this fails, the next start finds that the log has reached the tail.
-            let token = Token { owner: Owner::Check, number: u64::MAX };
-            self.ops.push((token, DiskOp::Remove { file: Salvage::file() }));
-        }
+        self.repairs.has_lost_entries &= self.node.virtual_tail().is_some();
         let (damage, is_short) = (self.engine.damage(), self.repairs.has_lost_entries);
-        let places =
-            damage.places + usize::from(is_short) + usize::from(self.repairs.log.1.is_some());
+        let places = damage.places + usize::from(is_short) + self.repairs.log.1.len();
         let lacks_data = damage.lacks_values || is_short || self.engine.lacks_state();
         let state = (places, damage.lacks_values, lacks_data);
         let before = std::mem::replace(&mut self.repairs.reported, state);
@@ -124,21 +122,31 @@ impl Driver {
 
     /// Entries of the log up to `upto` cannot be read.
     pub(super) fn log_damaged(&mut self, upto: Index, fault: Fault) {
-        let (known, place) = &mut self.repairs.log;
-        if upto > *known && place.is_none() {
-            *place = Some(fault.place.clone());
+        let (known, places) = &mut self.repairs.log;
+        if upto > *known && places.is_empty() {
+            places.push(fault.place.clone());
             self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
         }
         *known = upto.max(*known);
     }
 
+    /// A file of the log is cut or gone.
+    pub(super) fn log_lost(&mut self, fault: Fault) {
+        self.repairs.log.0 = self.wal.last().index;
+        self.repairs.log.1.push(fault.place.clone());
+        self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
+    }
+
     /// The periodic work.
     pub(super) fn tend_repairs(&mut self, now: Instant) {
-        let (upto, place) = &mut self.repairs.log;
-        if let Some(place) = place.take_if(|_| self.engine.checkpoint().0.at.index >= *upto) {
-            let how = "a checkpoint includes the entries".into();
-            self.output.facts.push(Fact::Repaired { place, how });
-        } else if place.is_some()
+        let (upto, places) = &mut self.repairs.log;
+        // A leader may have replaced the damaged entries by fewer ones.
+        *upto = self.wal.last().index.min(*upto);
+        if !places.is_empty() && self.engine.checkpoint().0.at.index >= *upto {
+            let how = "a checkpoint includes the entries";
+            let repaired = |place| Fact::Repaired { place, how: how.into() };
+            self.output.facts.extend(places.drain(..).map(repaired));
+        } else if !places.is_empty()
             && !self.full
             && self.engine.takes_checkpoint()
             && self.engine.mark().applied.index >= *upto

@@ -134,6 +134,12 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
     assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
     server.kill();
     fs::remove_file(data_dir.join("holdfast/data/superblock")).expect("is there");
+    start(&mut server).await;
+    assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
+    server.kill();
+    for file in ["holdfast/data/superblock", "holdfast/wal/end"] {
+        fs::remove_file(data_dir.join(file)).expect("is there");
+    }
     has_all(&server.refuses(), &["data/superblock is missing"]);
     let target = data_dir.with_extension("rescued").display().to_string();
     for source in [data_dir.clone(), data_dir.join("member"), data_dir.join(DATABASE)] {

@@ -3,6 +3,8 @@
 //! `cargo test` runs a sample of the matrix. With `DAMAGE_MATRIX=1` it runs all of it: each kind of
 //! file and of damage, on a leader and a follower, stopped and running.
 
+mod entries;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -188,6 +190,23 @@ async fn a_lone_member_starts_with_a_damaged_entry_that_its_checkpoint_includes(
 }
 
 #[tokio::test]
+async fn a_lone_member_saves_its_data_when_its_log_is_removed_while_it_runs() {
+    let mut server = Server::start("repair-unlinked", &[]).await;
+    let mut kv = server.kv().await;
+    kv.put(put("key-before", "value")).await.expect("is put");
+    let folder = server.segments()[0].parent().expect("is in `wal`").to_path_buf();
+    for file in server.segments().into_iter().chain([folder.join("end")]) {
+        fs::remove_file(file).expect("is there");
+    }
+    has_all(&server.says("a checkpoint includes the entries").await, &["the file is gone"]);
+    kv.put(put("key-after", "value")).await.expect("is put");
+    server.kill();
+    server.restart().await;
+    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
+    assert_eq!(answer.into_inner().count, 2);
+}
+
+#[tokio::test]
 async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
     let mut damaged = Damaged::start("repair").await;
     let sample = [
@@ -195,6 +214,8 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         (".seg", Damage::Bit, true, true),
         (".values", Damage::Deleted, false, true),
         (".manifest", Damage::Zeroes, false, true),
+        (".seg", Damage::Deleted, true, true),
+        ("superblock", Damage::Deleted, false, true),
     ];
     for case in sample {
         assert_eq!(damaged.survives(case).await, Some(true), "{case:?} is not noticed");
@@ -203,11 +224,7 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         return;
     }
     for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end"] {
-        // The loss of one of these files still needs an operator.
-        let kinds = if kind.starts_with('.') && kind != ".seg" { 4 } else { 2 };
-        for damage in
-            [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted].into_iter().take(kinds)
-        {
+        for damage in [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted] {
             for (leads, stops) in [(true, true), (true, false), (false, true), (false, false)] {
                 let (case, began) = ((kind, damage, leads, stops), std::time::Instant::now());
                 let outcome = match damaged.survives(case).await {

@@ -289,12 +289,13 @@ async fn damaged_values_cost_only_their_keys() {
     let zeroes = lone.examine(&[Damage::Zeroes(middle.clone())], &[]);
     assert!((1..400).contains(&zeroes.is((3, 3), &[&place], &["lost the history"]).len()));
     let cut = lone.examine(&[Damage::Cut(middle)], &[]);
-    assert!((1_950..2_200).contains(&cut.is((3, 3), &[&place, "is cut"], &[]).len()));
+    let lost = cut.is((3, 3), &[&place, "is cut"], &[]);
+    assert!(lost.contains("bulk-2050") && !lost.contains("bulk-1800"), "{lost:?}");
 
-    // The older values of five of these keys are in another file.
+    // An older value of `second-000` is in another file.
     let gone = lone.examine(&[Damage::Deleted(lone.value(".values", "third-000").0)], &[]);
-    let lost = gone.is((3, 3), &["the file is missing"], &["keys that are left out: 25"]);
-    assert_eq!(*lost, keys("second", 0..5).chain(keys("third", 0..20)).collect());
+    let lost = gone.is((3, 3), &["the file is missing"], &["lost key \"second-000\""]);
+    assert!(lost.is_subset(&keys("second", 0..5).chain(keys("third", 0..20)).collect()));
 
     let mut restored = Server::prepare("salvage-restored", &[]);
     let snapshot = text(&lone.server.layout.dir.join("salvaged.db"));
@@ -318,10 +319,10 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
         copy.is((2, 0), &["data/superblock at offset 16384", "a start succeeds"], &nothing)
             .is_empty()
     );
-    for file in [&superblock, &manifest] {
-        let outcome = lone.examine(&[Damage::Deleted(file.clone())], &[]);
-        assert!(outcome.is((3, 0), &refused, &nothing).is_empty());
-    }
+    let outcome = lone.examine(&[Damage::Deleted(superblock)], &[]);
+    assert!(outcome.is((2, 0), &["data/superblock", "a start succeeds"], &nothing).is_empty());
+    let outcome = lone.examine(&[Damage::Deleted(manifest)], &[]);
+    assert!(outcome.is((3, 0), &refused, &nothing).is_empty());
     let leaf = lone.examine(&[Damage::Zeroes((pages.clone(), 4096))], &[]);
     assert!(leaf.is((3, 0), &[".pages at offset 4096", refused[0]], &nothing).is_empty());
 

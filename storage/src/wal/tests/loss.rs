@@ -3,6 +3,7 @@
 //! Left out: damage within the log ([`damage`](super::damage)).
 
 use holdfast_core::id::{Index, Position, WalSeq};
+use holdfast_core::node::repair::UNKNOWN_END;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 
@@ -10,7 +11,7 @@ use super::world::{World, entry, hard_state, identity};
 use crate::disk::{BLOCK, DiskOp, Image, MemoryDisk};
 use crate::wal::segment::file_name;
 use crate::wal::witness::Witness;
-use crate::wal::{RecoveredLog, RecoveryNote, Wal};
+use crate::wal::{RecoveredLog, RecoveryNote, Wal, salvage};
 
 const SMALL: u64 = 64 << 10;
 
@@ -107,7 +108,7 @@ fn a_zeroed_end_is_refused_once_the_end_was_noted() {
 }
 
 #[test]
-fn the_witness_costs_one_write_for_each_segment_and_none_while_the_log_is_idle() {
+fn the_witness_costs_one_write_for_each_segment_or_vote_and_none_while_the_log_is_idle() {
     let mut world = World::new(SMALL, 2);
     let is_witness = |op: &DiskOp| op.file() == Some(&Witness::file());
     let mut writes = 0;
@@ -118,13 +119,52 @@ fn the_witness_costs_one_write_for_each_segment_and_none_while_the_log_is_idle()
             world.perform(0);
         }
     }
-    assert_eq!((writes, world.wal.size_bytes() / SMALL), (3, 4));
+    assert_eq!((writes, world.wal.size_bytes() / SMALL), (3 + 1, 4));
     for expected in [1, 0, 0] {
         world.wal.witness(&mut world.waiting);
         world.wal.seal(&mut world.waiting);
         assert_eq!(world.waiting.iter().filter(|(_, op)| is_witness(op)).count(), expected);
         world.settle();
     }
+}
+
+#[test]
+fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
+    let mut world = with_entries(3);
+    let voted = hard_state(7, 2, 2);
+    world.append(Vec::new(), voted);
+    world.settle();
+    let mut image = world.disk.image();
+    image.retain(|file, _| *file == Witness::file());
+    let left_of = |image| salvage(&MemoryDisk::from_image(image), identity(9), Position::default());
+    let left = left_of(image.clone()).expect("is read").expect("has the vote");
+    assert_eq!((left.hard_state.term, left.hard_state.vote), (voted.term, voted.vote));
+    assert_eq!(left.tail, Some(Position { term: voted.term, index: UNKNOWN_END }));
+    // Each copy may be the newer one.
+    for lost in [0..BLOCK, BLOCK..2 * BLOCK] {
+        let mut image = image.clone();
+        image.get_mut(&Witness::file()).expect("it is there")[lost].fill(0);
+        assert!(left_of(image).expect("is read").is_none());
+    }
+}
+
+#[test]
+fn a_witness_of_the_release_before_opens_and_has_no_vote() {
+    let mut world = with_entries(3);
+    let mut image = world.disk.image();
+    let witness = image.get_mut(&Witness::file()).expect("it is there");
+    witness.chunks_mut(BLOCK).for_each(|copy| copy[64..].fill(0));
+    let mut alone = image.clone();
+    alone.retain(|file, _| *file == Witness::file());
+    let left = salvage(&MemoryDisk::from_image(alone), identity(9), Position::default());
+    assert!(left.expect("is read").is_none());
+    assert_eq!(world.restart_checked(image).notes, []);
+}
+
+#[test]
+fn a_whole_log_that_ends_before_its_checkpoint_gives_no_vote() {
+    let left = salvage(&with_entries(3).disk, identity(9), Position::new(8, 1));
+    assert!(left.expect("is read").is_none());
 }
 
 /// Earlier releases wrote no witness.

@@ -43,6 +43,10 @@ fn appends_gather_while_the_pipeline_is_full_and_are_reported_in_order() {
     world.perform(batches(&world)[1]);
     assert_eq!(world.wal.synced(), WalSeq(0), "the second of two alone proves nothing");
     world.perform(batches(&world)[0]);
+    assert_eq!(world.wal.synced(), WalSeq(0), "the witness lacks the new term");
+    let witness =
+        world.waiting.iter().position(|(_, op)| op.file() == Some(&crate::wal::Witness::file()));
+    world.perform(witness.expect("it is written"));
     assert_eq!(world.wal.synced(), WalSeq(2));
     assert_eq!(batches(&world).len(), 1, "the other three are one batch");
     world.perform(batches(&world)[0]);

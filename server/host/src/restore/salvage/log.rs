@@ -1,7 +1,7 @@
 //! Collects the entries after a stopped member's checkpoint that can be read.
 //!
 //! A log that a start accepts is complete, unless it has replaced a damaged one. The files
-//! `data/new-log` and `data/lost-entries` then say where the old log ended.
+//! `data/new-log`, `data/lost-entries` and `data/lost-tail` then say where the old log ended.
 //!
 //! Worked example: the checkpoint ends with entry 90, and entry 93 of 95 is damaged. The result has the
 //! entries 91, 92, 94 and 95, and knows that no entry follows 95.
@@ -83,7 +83,7 @@ impl ReadableLog {
     fn add_earlier_loss(&mut self, disk: &dyn Disk, after: Position) -> Result<(), Fault> {
         let files =
             disk.list("data").map_err(|error| Fault::new("listing files", "data", error))?;
-        let names = [Salvage::unfinished_file(), Salvage::file()];
+        let names = [Salvage::unfinished_file(), Salvage::file(), Salvage::named_tail_file()];
         for file in files.iter().filter(|(name, _)| names.contains(name)) {
             let Some(left) = Salvage::load(disk, file, after)? else {
                 self.has_end = false;

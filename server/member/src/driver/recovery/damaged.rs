@@ -23,6 +23,9 @@ use holdfast_storage::wal::{
     RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions, salvage,
 };
 
+/// Ends the refusal of a member that has lost both copies of its term and vote.
+pub(super) const VOTE_IS_LOST: &str = "No file shows the member's last term and vote for certain";
+
 /// The start of a member that has data.
 pub(super) struct Opening<'a> {
     pub disk: &'a Arc<dyn Disk>,
@@ -40,7 +43,10 @@ impl Opening<'_> {
         check: impl FnOnce(&Engine) -> Result<(), Fault>,
     ) -> Result<(Engine, (Wal, RecoveredLog), Losses), Fault> {
         let identity = EngineIdentity { cluster: self.log.0.cluster, member: self.log.0.member };
-        let log_reaches = |at: Position| matches!(salvage(&**self.disk, self.log.0, at), Ok(Some(left)) if left.hard_state.term >= at.term);
+        let log_reaches = |at: Position| {
+            let left = salvage(&**self.disk, self.log.0, at).ok().flatten();
+            left.is_some_and(|left| continues(&left, at))
+        };
         let (engine, refusal) = match Engine::open(self.disk.clone(), identity, options.clone()) {
             Ok(engine) => (engine, None),
             Err(fault) if !self.may_be_damage() => return Err(fault),
@@ -68,6 +74,7 @@ impl Opening<'_> {
         if let Some(file) = self.find(Salvage::unfinished_file()) {
             let cause = "it is damaged, and the log was being made anew from it: remove this member's \
                          data, and add it again as a new member";
+            let cause = format!("{cause}. {VOTE_IS_LOST}");
             let unreadable = || Fault::new("recover the log", file.0.to_string(), cause);
             self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
         }
@@ -81,16 +88,32 @@ impl Opening<'_> {
             }
         };
         let (tail, fragments) = self.earlier_loss(after, log.hard_state.term)?;
-        if notes.is_empty() && self.find(Salvage::file()).is_some() {
-            let cause = "an earlier start has found the log damaged".into();
-            notes.push(RecoveryNote::Damaged {
-                place: Salvage::file().to_string(),
-                cause,
-                has_lost: true,
-            });
+        let mut named = self.named_tail(wal.last(), log.hard_state.term)?;
+        if named.take_if(|_| self.is_forced).is_some() {
+            notes.push(RecoveryNote::GivenUp { after: wal.last() });
+        }
+        let earlier = self.find(Salvage::file()).map(|(file, _)| file.clone());
+        let earlier = earlier.or(named.map(|_| Salvage::named_tail_file()));
+        if let Some(file) = earlier.filter(|_| notes.is_empty()) {
+            let cause = "an earlier run has found that the log has lost entries".into();
+            notes.push(RecoveryNote::Damaged { place: file.to_string(), cause, has_lost: true });
         }
         log.notes.append(&mut notes);
-        Ok(((wal, log), Losses { tail, fragments, lacks_state: false }))
+        Ok(((wal, log), Losses { tail: tail.max(named), fragments, lacks_state: false }))
+    }
+
+    /// The virtual tail that a leader has named to an earlier run, if the log still ends before it.
+    /// A forced start gives it up.
+    fn named_tail(&self, last: Position, term: Term) -> Result<Option<Position>, Fault> {
+        let Some(file) = self.find(Salvage::named_tail_file()) else { return Ok(None) };
+        let saved = Salvage::load(&**self.disk, file, Position::default())?;
+        let tail = saved.map_or(Some(Position { term, index: UNKNOWN_END }), |saved| saved.tail);
+        let tail = tail.filter(|tail| *tail > last);
+        if tail.is_none() || self.is_forced {
+            let removed = self.disk.perform(DiskOp::Remove { file: file.0.clone() });
+            removed.map_err(|error| Fault::new("clean up the log", file.0.to_string(), error))?;
+        }
+        Ok(tail)
     }
 
     /// Makes a new log of what is left. `fault` is the refusal of the old log; without one, the
@@ -101,7 +124,12 @@ impl Opening<'_> {
         checkpoint: &SnapshotMeta,
     ) -> Result<Vec<RecoveryNote>, Fault> {
         let (disk, after) = (&**self.disk, checkpoint.at);
-        let left = if self.may_be_damage() { salvage(disk, self.log.0, after)? } else { None };
+        let is_damage = self.may_be_damage();
+        let left = if is_damage { salvage(disk, self.log.0, after)? } else { None };
+        if let Some(mut fault) = fault.clone().filter(|_| is_damage && left.is_none()) {
+            fault.cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
+            return Err(fault);
+        }
         let can_refill = || !self.is_forced && self.has_peers(checkpoint);
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
             return Err(fault.unwrap_or_else(|| {
@@ -183,4 +211,12 @@ impl Opening<'_> {
             .into_iter()
             .all(|folder| self.disk.list(folder).is_ok_and(|files| files.iter().all(opens)))
     }
+}
+
+/// Whether a log continues the state that ends at `at`. A log without the next entry may belong to a
+/// later state, whose files must not be removed.
+fn continues(left: &Salvage, at: Position) -> bool {
+    let has_next = || !left.entries.is_empty() || left.fragments.reachable(at).last() > Some(&at);
+    left.hard_state.term >= at.term
+        && left.tail.is_none_or(|tail| tail.index != UNKNOWN_END && has_next())
 }

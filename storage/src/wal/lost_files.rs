@@ -1,0 +1,109 @@
+//! Notices files of a running log that are cut or gone, and stops using them.
+//!
+//! Writes to a removed file succeed as long as the file is open. So without this check the log would
+//! acknowledge entries that no start can find. Left out: the entries in a lost segment. They are safe
+//! again when a checkpoint includes them.
+//!
+//! Law: a file counts as lost only if the log has needed it both before and after the listing.
+//!
+//! Worked example: somebody removes the current segment. The next batch goes into another file, and
+//! the driver asks for a checkpoint.
+
+use holdfast_core::store::Fault;
+
+use super::segment::{FOLDER, file_name};
+use super::spares::Spare;
+use super::witness::Witness;
+use super::{Purpose, Wal};
+use crate::disk::{Disk, DiskOp, FileName, Token};
+
+/// One look at the files of a running log.
+#[derive(Debug)]
+pub struct FileCheck {
+    needed: Vec<Spare>,
+    witness_writes: Option<u64>,
+    /// The files with their lengths, once they are listed.
+    files: Option<Vec<(FileName, u64)>>,
+    /// The offset of a damaged copy of the witness.
+    damaged_copy: Option<u64>,
+}
+
+impl FileCheck {
+    /// Looks at the disk. Blocks.
+    pub fn perform(&mut self, disk: &dyn Disk) {
+        self.files = disk.list(FOLDER).ok();
+        self.damaged_copy = self.witness_writes.and_then(|_| Witness::damaged_copy(disk));
+    }
+}
+
+impl Wal {
+    /// A check for another thread to perform.
+    #[doc(hidden)]
+    pub fn file_check(&self) -> FileCheck {
+        let (needed, witness_writes) = (self.needed_files(), self.witness.writes_at_rest());
+        FileCheck { needed, witness_writes, files: None, damaged_copy: None }
+    }
+
+    /// Replaces the files that a check has found damaged. Returns the findings, and for each
+    /// whether the file had entries.
+    #[doc(hidden)]
+    pub fn files_checked(
+        &mut self,
+        check: FileCheck,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) -> Vec<(Fault, bool)> {
+        let Some(files) = check.files.filter(|_| self.fault.is_none()) else {
+            return Vec::new();
+        };
+        let len_of = |file| files.iter().find(|(name, _)| *name == file).map(|(_, len)| *len);
+        let (mut findings, needed) = (Vec::new(), self.needed_files());
+        for segment in check.needed.into_iter().filter(|segment| needed.contains(segment)) {
+            let file = file_name(segment.sequence);
+            let fault = match len_of(file.clone()) {
+                None => Fault::damage(file.to_string(), "the file is gone"),
+                Some(len) if len < segment.geometry.len => {
+                    Fault::damage(format!("{file} at offset {len}"), "the file is cut")
+                }
+                Some(_) => continue,
+            };
+            findings.push((fault, self.give_up(segment.sequence, ops)));
+        }
+        let file = Witness::file();
+        let is_unchanged = check.witness_writes == self.witness.writes_at_rest();
+        let (fault, len) = match (len_of(file.clone()), check.damaged_copy) {
+            _ if check.witness_writes.and(self.witness.writes_at_rest()).is_none() => {
+                return findings;
+            }
+            (None, _) => (Fault::damage(file.to_string(), "the file is gone"), None),
+            (Some(_), Some(offset)) if is_unchanged => {
+                let place = format!("{file} at offset {offset}");
+                (Fault::damage(place, "this copy is not valid"), Some(0))
+            }
+            (Some(_), _) => return findings,
+        };
+        self.rewrite_witness(len, ops);
+        findings.push((fault, false));
+        findings
+    }
+
+    /// The segments in use and the spares.
+    fn needed_files(&self) -> Vec<Spare> {
+        let used = self.segments.iter().filter(|segment| !self.lost.contains(&segment.sequence));
+        let used = used.map(|used| Spare { sequence: used.sequence, geometry: used.geometry });
+        used.chain(self.spares.ready().iter().copied()).collect()
+    }
+
+    /// Writes nothing further to a segment. Returns whether it is in use.
+    fn give_up(&mut self, sequence: u64, ops: &mut Vec<(Token, DiskOp)>) -> bool {
+        if self.spares.remove(sequence) {
+            self.order(Purpose::Discard, DiskOp::Remove { file: file_name(sequence) }, ops);
+            return false;
+        }
+        self.lost.insert(sequence);
+        if self.segments.back().is_some_and(|segment| segment.sequence == sequence) {
+            // The next seal begins a new segment, also in an idle log.
+            (self.tail, self.sealed) = (None, false);
+        }
+        true
+    }
+}
