@@ -82,9 +82,14 @@ pub enum RngPurpose {
 impl RngPurpose {
     /// The random generator of a seed for this purpose.
     pub fn rng(self, seed: u64) -> Rng {
-        Rng::new(seed).fork(self as u64)
+        use RngPurpose::{ClientLinks, Disks, Links, Members, Ties};
+        let varies = matches!(self, Links | ClientLinks | Disks | Members | Ties);
+        Rng::new(if varies { seed } else { seed % VARIATION }).fork(self as u64)
     }
 }
+
+/// Seeds that differ by a multiple of this have the same settings and faults, but other delays.
+pub(crate) const VARIATION: u64 = 1_000_000_000_000;
 
 /// The frequency of faults. All numbers except `every` are relative weights.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_core::support::mutant;
 
+use crate::config::VARIATION;
 use crate::world::report::Report;
 use crate::world::{RunOptions, run, run_with};
 
@@ -50,16 +51,30 @@ impl Mutant {
     /// Searches the first seed that catches the bug, among `most` seeds from `from` on. If `from`
     /// does not catch it, two threads search.
     pub fn hunt(&self, from: u64, most: u64) -> Option<Report> {
-        if let Some(report) = self.caught_at(from) {
+        self.search(most, |nth| from + nth)
+    }
+
+    /// Searches a seed that catches the bug, beginning with [`Mutant::near`]. A change of the product
+    /// changes all runs, but the settings and faults of that seed still suit the bug. So two of three
+    /// attempts only vary its delays.
+    pub fn hunt_near(&self) -> Option<Report> {
+        self.search(3 * SEEDS_MAX, |nth| match nth % 3 {
+            2 => self.near % VARIATION + 1 + nth / 3,
+            _ => self.near + nth * VARIATION,
+        })
+    }
+
+    fn search(&self, most: u64, seed_of: impl Fn(u64) -> u64 + Sync) -> Option<Report> {
+        if let Some(report) = self.caught_at(seed_of(0)) {
             return Some(report);
         }
-        let next = AtomicU64::new(from + 1);
+        let next = AtomicU64::new(1);
         let caught: Mutex<Option<Report>> = Mutex::new(None);
         let look = || {
             loop {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                let over = seed >= from + most;
-                if over || caught.lock().expect("nothing panics here").is_some() {
+                let nth = next.fetch_add(1, Ordering::Relaxed);
+                let seed = seed_of(nth);
+                if nth >= most || caught.lock().expect("nothing panics here").is_some() {
                     return;
                 }
                 if let Some(report) = self.caught_at(seed) {

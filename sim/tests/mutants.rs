@@ -42,7 +42,7 @@ fn each_mutant_is_caught_by_its_own_checker() {
     let hunt = || {
         while let Some(mutant) = next() {
             let (number, checker, what) = (mutant.number, mutant.checker, mutant.what);
-            match mutant.hunt(mutant.near, SEEDS_MAX) {
+            match mutant.hunt_near() {
                 Some(report) => {
                     let seed = report.seed;
                     if run_without.lock().expect("nothing panics here").insert(seed) {
