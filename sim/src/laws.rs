@@ -99,7 +99,7 @@
 //!  - A key is attached only to a lease that exists: K1 and L3.
 
 use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use holdfast_core::api::query::{Query, Write};
@@ -161,6 +161,10 @@ pub use state_comparison::equals_model;
 /// Laws that compare commands with the requests or the clock of this run. They skip commands that a
 /// restored cluster has from its archive.
 const OF_THIS_RUN: [&str; 2] = ["L10", "R8"];
+
+/// Laws that read the state of a member, which a damaged member cannot show. The answers of such a
+/// member are checked like all others, and so is its state once it has healed.
+const READ_STATES: [&str; 5] = ["R5", "R6", "A2", "A3", "L3"];
 
 /// A law that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -276,6 +280,18 @@ pub enum Seen<'a> {
     /// A member starts with an older copy of its disk, which lacks its latest votes and
     /// acknowledgements.
     Restored {
+        /// The member.
+        member: usize,
+    },
+    /// A fault has damaged files of a member.
+    Damaged {
+        /// The member.
+        member: usize,
+    },
+    /// A fault may have destroyed the last good copy of something.
+    Ruined,
+    /// A damaged member has all its data again.
+    Healed {
         /// The member.
         member: usize,
     },
@@ -527,6 +543,8 @@ pub struct Checkers {
     only: Option<&'static str>,
     /// Whether the run continues after a violation.
     go_on: bool,
+    /// The members that have damage.
+    damaged: BTreeSet<usize>,
     /// The first violation of each law, if the run continues after violations. A broken law is not
     /// checked again.
     pub broken: BTreeMap<&'static str, Violation>,
@@ -595,7 +613,7 @@ impl Checkers {
         ];
         let all = all.into_iter().filter(|checker| only.is_none_or(|id| id == checker.id()));
         let all = all.map(|checker| (checker, 0)).collect();
-        Checkers { all, only, go_on: false, broken: BTreeMap::new() }
+        Checkers { all, only, go_on: false, damaged: BTreeSet::new(), broken: BTreeMap::new() }
     }
 
     /// Sets whether the run continues after a violation. Then the first violation of each law is
@@ -630,8 +648,16 @@ impl Checkers {
         seen: &Seen<'_>,
         is_past: bool,
     ) -> Result<(), Violation> {
+        match seen {
+            Seen::Damaged { member } => drop(self.damaged.insert(*member)),
+            Seen::Healed { member } => drop(self.damaged.remove(member)),
+            _ => {}
+        }
+        let is_unreadable = matches!(seen, Seen::Published { member, .. } | Seen::Booted { member, .. } if self.damaged.contains(member));
         for (checker, compared) in &mut self.all {
-            if is_past && OF_THIS_RUN.contains(&checker.id()) {
+            if is_past && OF_THIS_RUN.contains(&checker.id())
+                || is_unreadable && READ_STATES.contains(&checker.id())
+            {
                 continue;
             }
             if !self.broken.is_empty() && self.broken.contains_key(checker.id()) {

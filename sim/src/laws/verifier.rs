@@ -25,6 +25,8 @@ pub(crate) struct Verifier {
     slowest: u64,
     checkers: Checkers,
     violation: Option<Violation>,
+    /// The last good copy of something may be lost, so a member may refuse to start.
+    is_ruined: bool,
 }
 
 impl Verifier {
@@ -37,6 +39,7 @@ impl Verifier {
             slowest,
             checkers,
             violation: None,
+            is_ruined: false,
         }
     }
 
@@ -115,6 +118,10 @@ impl Verifier {
 
     /// Shows an event to the checkers. `is_past` marks an event from before this run.
     pub(crate) fn see(&mut self, seen: &Seen<'_>, is_past: bool, now: Moment, config: &SeedConfig) {
+        self.is_ruined |= matches!(seen, Seen::Ruined);
+        if self.is_ruined && matches!(seen, Seen::BootFailed { .. }) {
+            return;
+        }
         let scene = Scene {
             now,
             swarm: config,

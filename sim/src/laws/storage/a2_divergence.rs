@@ -2,7 +2,7 @@
 //!
 //! Members notice this by digests in the log, and by comparing hashes. The checker compares their
 //! published states. A member also must not refuse a request because of corrupt data while the
-//! states are equal.
+//! states are equal, unless it has had damaged files since the request was sent.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 
 use crate::clients::history::Outcome;
+use crate::hardware::clock::Moment;
 use crate::laws::{Checker, Scene, Seen};
 
 /// The digests of published states, the first difference, and the first reports of the members.
@@ -22,6 +23,8 @@ pub(in crate::laws) struct CorruptIffParted {
     said: Option<(usize, MemberId, Index)>,
     /// The first warning, which comes from comparing hashes.
     warned: Option<(usize, String)>,
+    /// The members with damage, and when each other member has last had any.
+    damaged: BTreeMap<usize, Moment>,
 }
 
 /// States are compared at each index that is a multiple of this.
@@ -37,6 +40,8 @@ impl Checker for CorruptIffParted {
             Seen::Fact { member, fact: Fact::Parted { from, at } } => {
                 self.said.get_or_insert((*member, *from, *at));
             }
+            // A hash needs all values, so it may fail on a member with damage.
+            Seen::Warned { text, .. } if self.has_damage(scene) && text.contains("cannot be") => {}
             Seen::Warned { member, text } => {
                 self.warned.get_or_insert((*member, (*text).to_string()));
             }
@@ -46,10 +51,14 @@ impl Checker for CorruptIffParted {
                     self.note(scene, *member, *view)?;
                 }
             }
+            Seen::Damaged { member } => drop(self.damaged.insert(*member, Moment::NEVER)),
+            Seen::Healed { member } => drop(self.damaged.insert(*member, scene.now)),
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
-                if record.outcome == Outcome::Rejected(Rejection::Corrupt) && self.differ.is_none()
-                {
+                let had_damage =
+                    self.damaged.get(&record.member).is_some_and(|until| *until >= record.invoked);
+                let is_refused = record.outcome == Outcome::Rejected(Rejection::Corrupt);
+                if is_refused && self.differ.is_none() && !had_damage {
                     return Err(format!("{:?} was refused as if data were lost", record.query));
                 }
             }
@@ -64,6 +73,12 @@ impl Checker for CorruptIffParted {
 }
 
 impl CorruptIffParted {
+    /// Whether a member has had damage within the time that a comparison of hashes takes.
+    fn has_damage(&self, scene: &Scene<'_>) -> bool {
+        let timeout = scene.swarm.limits.request_timeout;
+        self.damaged.values().any(|until| *until >= scene.now || scene.now.since(*until) < timeout)
+    }
+
     fn note(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
         let applied = view.mark().applied;
         let digest = scene.digest(view)?;
