@@ -77,6 +77,8 @@ pub enum RngPurpose {
     Storage,
     /// The archive and its faults.
     Archive,
+    /// The faults of bad disks.
+    BadDisks,
 }
 
 impl RngPurpose {
@@ -294,7 +296,21 @@ impl SeedConfig {
             archives: RngPurpose::Archive.rng(seed).chance(25),
         };
         config.draw_unsaved(&mut memory);
+        config.draw_scrubbing();
         config
+    }
+
+    /// With bad disks the scrubber must find all damage before the run ends.
+    fn draw_scrubbing(&mut self) {
+        if self.has_bad_disks() {
+            let seconds = *pick(&mut RngPurpose::BadDisks.rng(self.seed).fork(2), &[2, 5, 10]);
+            self.limits.scrub_interval = Some(Duration::from_secs(seconds));
+        }
+    }
+
+    /// Whether disks damage durable data and fail, as in half of the seeds.
+    pub fn has_bad_disks(&self) -> bool {
+        RngPurpose::BadDisks.rng(self.seed).chance(50)
     }
 
     /// In a quarter of the seeds the memory for unsaved records holds some forty entries. A member
@@ -545,7 +561,7 @@ impl fmt::Display for SeedConfig {
         write!(
             f,
             "{} members (+{}), {}s chaos, heartbeat {}ms, election {}ms, checkpoint {}, catch-up {}, \
-             segment {}K, chunk {}K, {} clients, {} watchers, values to {}, fault every {}ms{}{}{}, edges {:?}",
+             segment {}K, chunk {}K, {} clients, {} watchers, values to {}, fault every {}ms{}{}{}{}, edges {:?}",
             self.members,
             self.spares,
             self.chaos.as_secs(),
@@ -562,6 +578,7 @@ impl fmt::Display for SeedConfig {
             if self.transport.is_some() { ", over HTTP/2" } else { "" },
             if self.work.users { ", users" } else { "" },
             if self.work.locks { ", locks" } else { "" },
+            if self.has_bad_disks() { ", bad disks" } else { "" },
             self.edges,
         )
     }

@@ -17,10 +17,12 @@ use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::Seen;
 use crate::traffic::Traffic;
 use crate::traffic::operator::Goal;
+use bad_disk::BadDisks;
 use foreign_cluster::connect_foreign_member;
 use older_copy::OlderCopy;
 use schedule::{Direction, Fault, FaultKind, Mask, MemberOrder, Target, Then};
 
+pub(crate) mod bad_disk;
 mod data_loss;
 mod foreign_cluster;
 mod lost_log;
@@ -39,6 +41,7 @@ pub(crate) struct Faults {
     older_copy: Option<OlderCopy>,
     /// The fault [`FaultKind::FinalPowerCut`], if the run has it.
     final_power_cut: Option<Fault>,
+    bad_disks: BadDisks,
 }
 
 /// Carries out faults. It borrows the parts of a run that faults change.
@@ -66,7 +69,8 @@ struct Active {
 
 impl Faults {
     pub(crate) fn new(schedule: Vec<Fault>) -> Faults {
-        Faults { schedule, active: BTreeMap::new(), older_copy: None, final_power_cut: None }
+        let (active, bad_disks) = (BTreeMap::new(), BadDisks::default());
+        Faults { schedule, active, older_copy: None, final_power_cut: None, bad_disks }
     }
 
     /// Schedules the beginning of each fault that the mask does not leave out.
@@ -113,10 +117,8 @@ impl FaultHandler<'_> {
         self.cx.say(|| format!("fault {fault}"));
         self.cx.counts.faults += 1;
         let active = match fault.kind {
-            FaultKind::Crash { .. } | FaultKind::PowerCut => {
-                self.begin_crash(fault);
-                return;
-            }
+            FaultKind::Crash { .. } | FaultKind::PowerCut => return self.begin_crash(fault),
+            FaultKind::BadDisk { .. } => return self.begin_bad_disk(place),
             FaultKind::Pause { target, asking } => {
                 let member = resolve(target, self.cluster);
                 match asking {
@@ -176,6 +178,8 @@ impl FaultHandler<'_> {
     fn give_order(&mut self, order: MemberOrder) {
         let goal = match order {
             MemberOrder::Replace(target) => Goal::Replace(resolve(target, self.cluster)),
+            // The member may have the only good copy of something.
+            MemberOrder::Remove(_) if self.faults.has_damage() => return,
             MemberOrder::Remove(target) => Goal::Remove(resolve(target, self.cluster)),
             MemberOrder::Move(target) => Goal::Move(resolve(target, self.cluster)),
             MemberOrder::Grow => Goal::Grow,
@@ -311,6 +315,8 @@ impl FaultHandler<'_> {
             FaultKind::Flap { target } => target,
             FaultKind::OlderCopy { .. } if on => return self.copy(place),
             FaultKind::OlderCopy { .. } => return self.advance_copy(place),
+            FaultKind::BadDisk { .. } if on => return self.advance_copy(place),
+            FaultKind::BadDisk { what, .. } => return self.step_bad_disk(place, what),
             _ => return self.cut_power_of_voter(place),
         };
         if !on {

@@ -70,6 +70,10 @@
 //! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
 //! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/lost_log.rs` |
+//! | D3 | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
+//! | D4 | No member sends damaged bytes of its files to a peer. | `cluster/peers.rs` |
+//! | D5 | At the end of a run, a start of each damaged member would find all its data. | `world/liveness.rs` |
+//! | D6 | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/member.rs` |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
 //! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
@@ -83,7 +87,7 @@
 //! | V5 | At the end of a run, each watcher has received all its events. | `world/liveness.rs` |
 //! | V6 | Clients can decode all watch responses that they receive over HTTP/2. | `traffic/http2.rs` |
 //! | P0 | No member panics. | `world/turn.rs` |
-//! | P1 | No member stops because of an error. | `faults/process_end.rs` |
+//! | P1 | No member stops because of an error, except with the error of its failing disk. | `faults/process_end.rs` |
 //! | P2 | Members send only messages that can be decoded, and only to members that exist. | `cluster/peers.rs` |
 //!
 //! K2 also reports an answer with a revision that no member has reached. A3 also checks the count
@@ -134,7 +138,7 @@ use raft::{
     r7_acknowledged_survives, r8_nothing_unasked, r9_applied_once, r10_who_votes,
     r11_majorities_meet, r12_lost_data,
 };
-use storage::{a2_divergence, a3_space, d1_durable_first, u1_unsaved_bounded};
+use storage::{a2_divergence, a3_space, d1_durable_first, d3_votes_as_before, u1_unsaved_bounded};
 use watch::{
     w1_order, w2_once, w3_none_missing, w4_whole_revisions, w5_resume, w6_progress, w7_exact_pairs,
     w9_future_start,
@@ -530,9 +534,9 @@ pub fn law_named(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 23] = [
-    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "P0", "P1", "P2", "W0", "R13", "R20", "R21", "R22",
-    "R23", "R24", "V1", "V2", "V3", "V4", "V5", "V6",
+const LAWS_WITHOUT_CHECKER: [&str; 26] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "P0", "P1", "P2", "W0", "R13",
+    "R20", "R21", "R22", "R23", "R24", "V1", "V2", "V3", "V4", "V5", "V6",
 ];
 
 /// All checkers of a run.
@@ -562,6 +566,7 @@ impl Checkers {
             Box::new(r12_lost_data::LostIsLost::default()),
             Box::new(r1_one_leader::OneLeader::default()),
             Box::new(r3_term_and_vote::NoStepBack::default()),
+            Box::new(d3_votes_as_before::VotesAsBefore::default()),
             Box::new(r7_acknowledged_survives::AcknowledgedSurvives::default()),
             Box::new(r2_committed_stays::CommittedStays),
             Box::new(r8_nothing_unasked::Validity),

@@ -92,6 +92,11 @@ impl Traffic {
         self.operator.is_idle()
     }
 
+    /// Whether the operator is about to remove a member.
+    pub(crate) fn may_shrink_cluster(&self) -> bool {
+        self.operator.may_shrink_cluster()
+    }
+
     /// Half of the clients send their next requests to this member.
     pub(crate) fn redirect_every_second_client(&mut self, member: usize) {
         self.clients.iter_mut().step_by(2).for_each(|client| client.member = member);

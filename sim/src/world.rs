@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::config::{RngPurpose, SeedConfig};
 use crate::context::Context;
 use crate::context::connection_event::ConnectionEvent;
-use crate::context::counts::Counts;
+use crate::context::counts::{Counts, OPERATIONS_MIN};
 use crate::context::event::{Event, Phase};
 use crate::faults::schedule::{Fault, Mask, schedule};
 use crate::faults::{FaultHandler, Faults, slowest_clock};
@@ -30,7 +30,7 @@ use crate::laws::{Checkers, Seen};
 use crate::traffic::{Traffic, TrafficHandler};
 use archive::SimArchive;
 use liveness::{Liveness, LivenessHandler};
-use report::{OPERATIONS_MIN, Report};
+use report::Report;
 
 mod archive;
 mod boot;
@@ -144,7 +144,8 @@ impl World {
             self.cx.counts.events += 1;
             self.handle(event);
         }
-        let is_archived = self.cx.config.archives && !self.archive.is_restored();
+        let is_archived =
+            self.cx.config.archives && !self.archive.is_restored() && !self.faults.is_ruined();
         let next = match is_archived && self.cx.verifier.violation().is_none() {
             true => self.restored_cluster(),
             false => None,
@@ -220,6 +221,11 @@ impl World {
     }
 
     fn enter(&mut self, phase: Phase) {
+        if phase == Phase::Settle && self.faults.is_ruined() {
+            // The remaining checks need a cluster that recovers.
+            self.search_registers();
+            return self.cx.set_phase(Phase::Over);
+        }
         if phase == Phase::Settle && self.needs_more_requests() {
             return self.cx.after(Duration::from_secs(1), Event::Phase(phase));
         }
@@ -259,7 +265,9 @@ impl World {
         self.traffic().calm_connections();
         self.faults().restore_members();
         self.liveness = Liveness::healed_at(self.cx.now());
-        self.cx.after(Duration::from_millis(50), Event::Probe);
+        if !self.faults.is_ruined() {
+            self.cx.after(Duration::from_millis(50), Event::Probe);
+        }
         self.cx.after(HEAL, Event::Phase(Phase::Settle));
     }
 

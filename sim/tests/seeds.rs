@@ -66,6 +66,7 @@ fn seeds_break_no_law_and_do_enough() {
         let secure = (from..to).filter(uses_tls).count();
         assert!(secure >= 10, "{secure} seeds over TLS");
         everything_races(&totals);
+        bad_disks_matter(&totals);
         for (law, compared) in &totals.sum.compared {
             assert!(*compared >= 100, "{law} had something to compare only {compared} times");
         }
@@ -93,6 +94,16 @@ fn everything_races(totals: &Totals) {
         let seeds = totals.sizes.get(&members).copied().unwrap_or(0);
         assert!(seeds >= 5, "{seeds} seeds begin with {members} members");
     }
+}
+
+/// Checks that each fault of bad disks has mattered.
+fn bad_disks_matter(totals: &Totals) {
+    let faults = &totals.sum.bad_disks;
+    assert_eq!(faults.len(), 19, "some faults have never happened: {faults:?}");
+    for (fault, (_, mattered)) in faults {
+        assert!(*mattered > 0, "{fault} has never mattered");
+    }
+    assert!(totals.sum.stopped_by_disk > 0, "no member has stopped because of its disk");
 }
 
 /// Checks that enough seeds over HTTP/2 have run, and that they have tested enough.

@@ -143,6 +143,13 @@ pub enum Bug {
     ArchiveSkipsOldLog = 241,
     EmptiedArchiveUnnoticed = 242,
     GapNotCounted = 243,
+    DamagedLogCut = 260,
+    ShortLogVotes = 261,
+    DamagedBlockSent = 262,
+    DamagedFileKept = 263,
+    FailedFlushBelieved = 264,
+    FailingDiskGoesOn = 265,
+    VoteNotWitnessed = 266,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

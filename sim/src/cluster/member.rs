@@ -36,6 +36,9 @@ use crate::hardware::clock::{Clock, Moment};
 use crate::hardware::disk::{Loss, SimDisk};
 use crate::laws::Seen;
 
+/// The failed writes of the state after which a member must have stopped (D6).
+const FAILED_WRITES_MAX: u64 = 15;
+
 /// A running process.
 pub(crate) struct Process {
     pub driver: Driver,
@@ -50,6 +53,11 @@ impl Process {
     /// Whether the process was told to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         matches!(&self.edges.first, Endpoint::Grpc(server) if server.stopping)
+    }
+
+    /// Whether clients can reach it. The server accepts none while it waits for a lost state.
+    pub(crate) fn has_state(&self) -> bool {
+        !self.driver.node().lacks_state()
     }
 
     /// Whether the member is a learner, or was removed.
@@ -106,6 +114,14 @@ pub(crate) struct Slot {
     pub power_failures_left: u8,
     /// Whether a fault has filled the disk.
     pub full: bool,
+    /// Whether a fault has damaged its files, and it has not healed since.
+    pub is_damaged: bool,
+    /// The failures of its disk before the last start.
+    pub failures_at_start: u64,
+    /// The writes of the state that this process has seen fail, during the present fault.
+    pub failed_writes: u64,
+    /// `Some` if a write of the log has failed in this process: whether a turn has seen that.
+    pub failed_log: Option<bool>,
     /// The connection on which each other member has sent its greeting.
     pub greeted: BTreeMap<usize, u64>,
     /// The messages of the last reads that it has confirmed as a leader. A fault can repeat them.
@@ -153,6 +169,10 @@ impl Slot {
             has_power: true,
             power_failures_left: 0,
             full: false,
+            is_damaged: false,
+            failures_at_start: 0,
+            failed_writes: 0,
+            failed_log: None,
             greeted: BTreeMap::new(),
             reads: ReadRounds::default(),
             chunks: 0,
@@ -168,6 +188,19 @@ impl Slot {
     /// Whether the process with the number `process` is running.
     pub(crate) fn is_running(&self, process: u64) -> bool {
         self.process.is_some() && self.process_number == process
+    }
+
+    /// Whether it runs, and knows of no damage.
+    pub(crate) fn is_up_without_damage(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| {
+            let driver = &process.driver;
+            driver.node().virtual_tail().is_none() && driver.engine().damage().places == 0
+        })
+    }
+
+    /// Whether the disk has failed since the last start, and a fault gives its error as the reason.
+    pub(crate) fn explains(&self, fault: &Fault) -> bool {
+        self.disk.failures() > self.failures_at_start && fault.cause.contains("(os error 5)")
     }
 
     /// The resources that all its edges hold, if clients use HTTP/2.
@@ -239,6 +272,7 @@ impl Slot {
         self.turn_at = Moment::NEVER;
         self.greeted.clear();
         self.chunks = 0;
+        (self.failed_writes, self.failed_log) = (0, None);
         self.process_number += 1;
         Some(process)
     }
@@ -309,6 +343,9 @@ impl Cluster {
         let slot = &mut self.members[member];
         let writes = token.owner != Owner::Check;
         let file = op.file().cloned();
+        if token.owner == Owner::Wal && slot.failed_log == Some(true) {
+            cx.broke("D6", format!("the log of member {member} has failed, and goes on: {file:?}"));
+        }
         let takes = slot.disk.begin(token, op);
         if token.owner == Owner::Wal {
             slot.shown.began(cx.now(), file, takes);
@@ -345,7 +382,15 @@ impl Cluster {
         if !slot.is_running(process) {
             return;
         }
+        let failures = slot.disk.failures();
         let Some(completion) = slot.disk.finish(token) else { return };
+        if slot.disk.failures() > failures {
+            slot.failed_writes += u64::from(token.owner == Owner::Engine);
+            slot.failed_log = slot.failed_log.or((token.owner == Owner::Wal).then_some(false));
+        }
+        if slot.failed_writes > FAILED_WRITES_MAX {
+            cx.broke("D6", format!("member {member} goes on, although its disk keeps failing"));
+        }
         let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
         if completion.result.as_ref().is_err_and(is_full) {
             cx.counts.refused += 1;

@@ -154,6 +154,15 @@ impl Cluster {
         cx: &mut Context,
     ) -> bool {
         cx.see(&Seen::Said { member: from, to, message });
+        self.members[from].shown.sent(message);
+        if let Message::Transfer(Transfer::Chunk { offset, data, .. }) = message
+            && let Some(file) = self.members[from].disk.source_of_damage(*offset, data)
+        {
+            cx.broke(
+                "D4",
+                format!("member {from} sends damaged bytes of {file}, from {offset} on"),
+            );
+        }
         if asks_for_a_read(message)
             && let Some(lasts) = self.members[from].pause_after_read.take()
         {

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use holdfast_core::id::Index;
+use holdfast_core::id::{Index, Term};
+use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::FileName;
@@ -21,6 +22,8 @@ pub(crate) struct ShownEntries {
     pub newest: Index,
     /// The newest entry that is older than [`UNPROVEN`].
     pub old: Index,
+    /// The last term in which the process has voted, for itself or another member.
+    pub voted_in: Term,
     /// An entry that is becoming old, and the time on the member's clock since which it does.
     ageing: Option<(Index, Instant)>,
     /// The member cannot write promptly before this time.
@@ -34,6 +37,15 @@ pub(crate) struct ShownEntries {
 impl ShownEntries {
     pub(crate) fn published(&mut self, state: &dyn View) {
         self.newest = state.mark().applied.index;
+    }
+
+    pub(crate) fn sent(&mut self, message: &Message) {
+        if let Message::Raft(raft) = message
+            && matches!(raft.kind, RaftKind::RequestVote | RaftKind::RequestVoteResponse)
+            && !raft.reject
+        {
+            self.voted_in = raft.term;
+        }
     }
 
     /// The log has begun an operation that takes this long.

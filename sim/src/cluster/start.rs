@@ -67,8 +67,9 @@ impl Cluster {
             return;
         }
         let slot = &mut self.members[member];
-        // On a full disk, only a member that has started before can start.
-        let excused = slot.full && !Engine::exists(&*slot.disk).unwrap_or(true);
+        // On a full disk, only a member that has started before can start, and only with whole files.
+        let needs_room = || slot.is_damaged || !Engine::exists(&*slot.disk).unwrap_or(true);
+        let excused = slot.full && needs_room() || slot.explains(fault);
         let cut = slot.disk.is_cut();
         cx.say(|| format!("m{member} does not start: {fault}"));
         if cut {

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use super::races::Races;
 
+/// A run must answer at least this many requests.
+pub(crate) const OPERATIONS_MIN: u64 = 200;
+
 /// The counts of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -23,6 +26,8 @@ pub struct Counts {
     pub entries: u64,
     /// Elections.
     pub elections: u64,
+    /// Orders of a leader to another member to take over.
+    pub handovers: u64,
     /// Faults begun.
     pub faults: u64,
     /// Processes that started.
@@ -41,6 +46,11 @@ pub struct Counts {
     pub damage_found: u64,
     /// Reports that a repair is impossible or takes long.
     pub damage_unrepaired: u64,
+    /// For each fault of bad disks: how often it has happened, and how often it has mattered. Damage
+    /// matters if a member notices it or a read fails, and a failure if an operation meets it.
+    pub bad_disks: BTreeMap<String, (u64, u64)>,
+    /// Members that have stopped because their disk has failed.
+    pub stopped_by_disk: u64,
     /// Disk operations that failed because the disk was full.
     pub refused: u64,
     /// Membership changes whose success the operator knows.
@@ -116,6 +126,7 @@ impl Counts {
             (&mut self.revisions, other.revisions),
             (&mut self.entries, other.entries),
             (&mut self.elections, other.elections),
+            (&mut self.handovers, other.handovers),
             (&mut self.faults, other.faults),
             (&mut self.boots, other.boots),
             (&mut self.crashes, other.crashes),
@@ -125,6 +136,7 @@ impl Counts {
             (&mut self.logs_damaged, other.logs_damaged),
             (&mut self.damage_found, other.damage_found),
             (&mut self.damage_unrepaired, other.damage_unrepaired),
+            (&mut self.stopped_by_disk, other.stopped_by_disk),
             (&mut self.refused, other.refused),
             (&mut self.members_changed, other.members_changed),
             (&mut self.members_stopped, other.members_stopped),
@@ -159,6 +171,10 @@ impl Counts {
             *sum += more;
         }
         self.races.add(&other.races);
+        for (fault, (happened, mattered)) in &other.bad_disks {
+            let sum = self.bad_disks.entry(fault.clone()).or_default();
+            *sum = (sum.0 + happened, sum.1 + mattered);
+        }
         for (law, more) in &other.compared {
             *self.compared.entry(law).or_default() += more;
         }
@@ -169,6 +185,9 @@ impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let compared: Vec<String> =
             self.compared.iter().map(|(law, times)| format!("{law} {times}")).collect();
+        let row = |(fault, (happened, mattered))| format!("{fault} {happened}/{mattered}");
+        let rows = self.bad_disks.iter().map(|(fault, counts)| row((fault, *counts)));
+        let bad_disks = rows.collect::<Vec<_>>().join(" ");
         write!(
             f,
             "{}s simulated, {} events, {} operations answered ({} not), {} entries, {} elections, \
@@ -177,7 +196,7 @@ impl fmt::Display for Counts {
              installed ({} of several chunks), {} leases expired, {} peer messages, {} watch \
              events, {} register windows searched ({} undecided), {} changes of members, {} removed \
              members stopped, {} members without their data ({} stopped), {} forced clusters, {} older copies of disks ({} reminded), {} strangers refused; {} seeds over HTTP/2: {} calls, {} watch events, {} connections, {} of \
-             them broken, {} hostile clients, {} stops; races with a crash, a partition, a pause: {}; comparisons {}",
+             them broken, {} hostile clients, {} stops; races with a crash, a partition, a pause: {}; faults of bad disks that happened/mattered: {bad_disks}; comparisons {}",
             self.simulated.as_secs(),
             self.events,
             self.operations,

@@ -56,7 +56,8 @@ impl FaultHandler<'_> {
         let voters = all.values().filter(|member| !member.is_learner);
         let is_voter = all.get(&id).is_some_and(|member| !member.is_learner);
         let recovers = self.cluster.iter().any(|slot| slot.wiped || slot.forced)
-            || self.faults.member_on_older_copy().is_some();
+            || self.faults.member_on_older_copy().is_some()
+            || self.faults.has_damage();
         let listed = self.cluster.iter().filter(|slot| all.contains_key(&member_id(slot.number)));
         // With an empty disk it asks the first members for votes, also a removed one that still runs.
         let asked = self.cluster.iter().take(self.cx.genesis.len()).filter(|slot| !slot.over);
@@ -86,7 +87,7 @@ impl FaultHandler<'_> {
         let places = (0..self.cluster.len()).map(|n| (wanted + n) % self.cluster.len());
         let survivor =
             places.into_iter().find(|place| has_everything(*place, self.cluster, self.cx));
-        let lonely = self.cx.model().members().len() < 2;
+        let lonely = self.cx.model().members().len() < 2 || self.faults.has_damage();
         let Some(survivor) = survivor.filter(|_| !lonely && self.traffic.is_operator_idle()) else {
             return;
         };

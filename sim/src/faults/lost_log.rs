@@ -1,8 +1,9 @@
 //! D2: a member that has lost files of its log, or the end of one, refuses to start, or still has
-//! every entry that its clients may have been told about, or votes as if it had them.
+//! every entry that its clients may have been told about, or votes as if it had them. It never
+//! starts in an earlier term than that of its last vote.
 //!
 //! After some crashes, a copy of the member's disk is damaged and started. The run goes on with the
-//! real disk, because a member that refuses to start cannot repair itself.
+//! real disk. So this check needs no peers with good copies, and may remove the whole log.
 //!
 //! The loss of whole files must always be noticed. The loss of an end must be noticed for entries
 //! older than a second. That time counts only while the member could write: it was not paused,
@@ -19,6 +20,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_member::driver::recovery::{Booted, boot};
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp};
 
+use super::bad_disk::places::witness;
 use crate::cluster::Cluster;
 use crate::cluster::member::panic_message;
 use crate::cluster::shown_entries::{ShownEntries, is_segment};
@@ -33,7 +35,10 @@ pub(super) fn start_with_lost_log(member: usize, cluster: &mut Cluster, cx: &mut
     let slot = &mut cluster[member];
     let shown = std::mem::take(&mut slot.shown);
     let mut rng = slot.rng.fork(slot.process_number);
-    if !rng.chance(DAMAGED_PERCENT) || !shown.had_room {
+    if !rng.chance(DAMAGED_PERCENT) || !shown.had_room || slot.is_damaged {
+        return;
+    }
+    if !slot.disk.is_whole(&witness()) {
         return;
     }
     let copy = slot.disk.copied(rng.fork(0));
@@ -46,6 +51,10 @@ pub(super) fn start_with_lost_log(member: usize, cluster: &mut Cluster, cx: &mut
             let last = booted.wal.last().index;
             let starts = format!("member {member} starts with the entries up to {last}");
             cx.broke("D2", format!("{what}, and {starts}; it has shown {needed}"));
+        }
+        Ok(Ok(booted)) if booted.node.status().term < shown.voted_in => {
+            let starts = format!("member {member} starts in {}", booted.node.status().term);
+            cx.broke("D2", format!("{what}, and {starts}; it has voted in {}", shown.voted_in));
         }
         Ok(_) => {}
         Err(panic) => {

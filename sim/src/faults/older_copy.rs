@@ -30,9 +30,10 @@ use std::time::Duration;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Position, Term};
 
-use super::schedule::Direction;
+use super::schedule::{Direction, FaultKind};
 use super::{FaultHandler, Faults, links_around};
 use crate::cluster::member::Slot;
+use crate::cluster::shown_entries::ShownEntries;
 use crate::config::{RngPurpose, member_id};
 use crate::context::event::{Event, Phase};
 use crate::hardware::disk::SimDisk;
@@ -68,7 +69,7 @@ impl Faults {
 impl FaultHandler<'_> {
     /// Copies a member's disk while it restarts after a power failure.
     pub(super) fn copy_disk(&mut self, member: usize) {
-        if self.cx.phase() != Phase::Chaos || !self.may_copy(member) {
+        if self.cx.phase() != Phase::Chaos || !self.may_copy(member) || self.faults.has_damage() {
             return;
         }
         self.crash(member, true, Duration::from_millis(50));
@@ -82,9 +83,30 @@ impl FaultHandler<'_> {
         self.cx.say(|| format!("m{member}'s disk is copied"));
     }
 
+    /// Cuts the power of a member whose disk has faked a flush. Its disk is then an older copy of the
+    /// disk that it should have.
+    pub(super) fn lose_flush(&mut self, member: usize, place: usize) {
+        let slot = &self.cluster[member];
+        let Some(status) = slot.process.as_ref().map(|process| process.driver.output.status) else {
+            return;
+        };
+        self.cx.say(|| format!("m{member} loses a write whose flush has succeeded"));
+        let disk = Arc::new(slot.disk.copied(slot.rng.fork(place as u64)));
+        let (voters, promised) = (self.who_votes(), Some((status.term, status.last)));
+        let (has_run, cuts, early) = (false, Vec::new(), false);
+        self.faults.older_copy =
+            Some(OlderCopy { member, disk, voters, promised, has_run, cuts, early });
+        self.cluster[member].power_failures_left = 0;
+        self.cluster[member].disk.admit_faked_flush();
+        // D2 would add a second fault, and does not hold for one that leaves no trace.
+        self.cluster[member].shown = ShownEntries::default();
+        self.crash(member, true, Duration::from_millis(50));
+        self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: true });
+    }
+
     /// Whether a member's disk may be copied. The member must be one of at least three voters, and
     /// must know the present membership. No other member may have lost data.
-    fn may_copy(&self, member: usize) -> bool {
+    pub(super) fn may_copy(&self, member: usize) -> bool {
         let slot = &self.cluster[member];
         let all = self.cx.model().members();
         let voters = all.values().filter(|member| !member.is_learner);
@@ -169,7 +191,8 @@ impl FaultHandler<'_> {
             copy.cuts = kept;
             self.cluster.mend(&others);
         }
-        self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: false });
+        let on = matches!(self.faults.schedule[place].kind, FaultKind::BadDisk { .. });
+        self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on });
     }
 
     fn replace_disk(&mut self, member: usize, place: usize) {

@@ -47,6 +47,10 @@ impl FaultHandler<'_> {
             self.cluster[member].disk.kill();
             return;
         }
+        if self.cluster[member].explains(fault) {
+            self.cx.counts.stopped_by_disk += 1;
+            return self.crash(member, false, Duration::from_millis(300));
+        }
         self.cx.broke("P1", format!("member {member} halts: {fault}"));
         self.fail(member);
     }

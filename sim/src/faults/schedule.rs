@@ -22,6 +22,9 @@ use holdfast_core::support::rng::Rng;
 
 use crate::config::{RATE_FASTEST, RngPurpose, SeedConfig};
 use crate::hardware::clock::{Moment, RATE_TRUE};
+pub use bad_disks::{BadDisk, Damage, Failure, Files};
+
+mod bad_disks;
 
 /// The member that a fault hits. Roles are looked up when the fault begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,6 +214,13 @@ pub enum FaultKind {
         /// The event that follows its return.
         then: Then,
     },
+    /// A disk damages durable data, or fails.
+    BadDisk {
+        /// The member, unless the fault hits all members.
+        target: Target,
+        /// What the disk does.
+        what: BadDisk,
+    },
 }
 
 /// The fate of a follower that needs a snapshot.
@@ -320,6 +330,7 @@ pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     if swarm.members > 1 {
         add_resets(&mut faults, swarm);
     }
+    bad_disks::add(&mut faults, swarm);
     let (ordinal, lasts) = (faults.len() as u32, Duration::from_millis(20));
     faults.push(Fault { ordinal, at: end, lasts, kind: FaultKind::FinalPowerCut });
     faults

@@ -16,10 +16,9 @@
 //!  - *Operations stall for seconds*, because of other users of a device or its garbage collection.
 //!    Operations end in any order.
 //!
-//! Only scripted tests damage durable data (`disk/damage.rs`). The disk leaves out false syncs, and
-//! errors of writes and syncs.
+//! A *bad* disk also damages durable data ([`damage`]), and fails or fakes writes ([`failure`]).
 //!
-//! Laws:
+//! Laws, unless the disk is bad:
 //!  1. Data that a successful sync covers survive every crash. A sync covers its own writes, and
 //!     the writes that had ended when it was *issued*. This is law 1 of [`Disk`], taken literally.
 //!  2. A read returns the last data that were completely written, durable or not.
@@ -33,10 +32,10 @@
 //! Worked example: two sectors are written without a sync. After a crash, each of them is old or
 //! new, at random.
 
-#[cfg(test)]
 pub(crate) mod damage;
+pub(crate) mod failure;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -46,6 +45,9 @@ use holdfast_storage::disk::{
     Buffer, Completion, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom, Owner, Token, room_beside,
 };
 use holdfast_storage::engine::files_behind;
+
+use damage::Mark;
+use failure::Failures;
 
 /// The bytes that a drive writes as a unit.
 pub const SECTOR: usize = 512;
@@ -124,8 +126,12 @@ struct State {
     /// The number of operations until the power fails.
     fuse: Option<u64>,
     cut: bool,
-    /// The files that a test has damaged.
+    /// The files that have ever been damaged.
     damaged: Vec<FileName>,
+    /// The files that were removed from under the running process. Its writes to them succeed.
+    unlinked: BTreeSet<FileName>,
+    failures: Failures,
+    has_failed_read: bool,
 }
 
 struct Pending {
@@ -140,8 +146,8 @@ struct File {
     undo: Vec<Replaced>,
     /// The durable length.
     len_durable: u64,
-    /// The sectors whose reads fail.
-    unreadable: Vec<usize>,
+    /// The damaged sectors that were not written again.
+    marks: BTreeMap<usize, Mark>,
 }
 
 /// The content of some sectors before a write.
@@ -170,6 +176,9 @@ impl SimDisk {
             fuse: None,
             cut: false,
             damaged: Vec::new(),
+            unlinked: BTreeSet::new(),
+            failures: Failures::default(),
+            has_failed_read: false,
         };
         SimDisk { state: Mutex::new(state) }
     }
@@ -221,9 +230,12 @@ impl SimDisk {
         let mut loss = Loss::default();
         for (_, pending) in std::mem::take(&mut state.pending) {
             loss.torn += 1;
-            state.tear(pending.op, &mut loss);
+            if !state.garble(&pending.op) {
+                state.tear(pending.op, &mut loss);
+            }
         }
         state.lose_unsynced(&mut loss);
+        state.unlinked.clear();
         state.fuse = None;
         state.cut = false;
         loss
@@ -238,6 +250,7 @@ impl SimDisk {
             loss.torn += 1;
             state.tear(pending.op, &mut loss);
         }
+        state.unlinked.clear();
         state.fuse = None;
         state.cut = false;
         loss
@@ -250,12 +263,13 @@ impl SimDisk {
             SimDisk::new(rng, state.latency.clone(), state.capacity).overwriting(state.overwrites);
         let copied = |file: &File| {
             let (bytes, len_durable) = (file.bytes.clone(), file.bytes.len() as u64);
-            File { bytes, len_durable, unreadable: file.unreadable.clone(), undo: Vec::new() }
+            File { bytes, len_durable, marks: file.marks.clone(), undo: Vec::new() }
         };
         let mut files = copy.lock();
         files.names = state.names.clone();
         files.files = state.files.iter().map(|(id, file)| (*id, copied(file))).collect();
         files.file_next = state.file_next;
+        files.damaged = state.damaged.clone();
         drop(files);
         copy
     }
@@ -294,6 +308,7 @@ impl SimDisk {
         };
         self.set_capacity(capacity.max(self.used()));
         self.set_slowdown(slowdown);
+        self.set_failure(None);
     }
 
     /// The capacity in bytes.
@@ -414,17 +429,18 @@ impl State {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, what));
         };
         let sectors = start / SECTOR..(start + into.len()).div_ceil(SECTOR);
-        if file.unreadable.iter().any(|sector| sectors.contains(sector)) {
-            return Err(io::Error::from_raw_os_error(EIO));
-        }
         into.copy_from_slice(bytes);
-        Ok(())
+        file.check_readable(sectors).inspect_err(|_| self.has_failed_read = true)
     }
 
     fn perform(&mut self, op: DiskOp, (begun, covers): (u64, Covers)) -> io::Result<Done> {
         let mut done = Done::default();
+        self.fail_or_fake(&op)?;
         match op {
             DiskOp::Create { file, len } => self.create(&file, len)?,
+            DiskOp::Write { file, parts, .. } if self.unlinked.contains(&file) => {
+                done.buffers = parts.into_iter().map(|(_, buffer)| buffer).collect();
+            }
             DiskOp::Write { file, parts, sync } => {
                 if let Err(error) = self.write(&file, &parts, sync) {
                     return Err(NoRoom::error(error, file, parts));
@@ -436,6 +452,7 @@ impl State {
             }
             DiskOp::Rename { from, to } => {
                 let id = self.names.remove(&from).ok_or_else(|| not_found(&from))?;
+                self.unlinked.remove(&to);
                 if let Some(replaced) = self.names.insert(to, id) {
                     self.files.remove(&replaced);
                 }
@@ -460,12 +477,14 @@ impl State {
         self.reserve(len + room_beside(name, len, self.capacity / 8, log))?;
         let file = File { bytes: vec![0; len as usize], len_durable: len, ..File::default() };
         self.file_next += 1;
+        self.unlinked.remove(name);
         self.names.insert(name.clone(), self.file_next);
         self.files.insert(self.file_next, file);
         Ok(())
     }
 
     fn remove(&mut self, name: &FileName) {
+        self.unlinked.remove(name);
         if let Some(id) = self.names.remove(name) {
             self.files.remove(&id);
         }
@@ -594,35 +613,37 @@ impl State {
     }
 
     fn lose_unsynced(&mut self, loss: &mut Loss) {
-        for file in self.files.values_mut() {
-            let undo = std::mem::take(&mut file.undo);
-            let mut sectors: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
-            for Replaced { sector, old, .. } in &undo {
-                for (i, old) in old.chunks(SECTOR).enumerate() {
-                    sectors.entry(sector + i).or_default().push(old);
-                }
-            }
-            for (sector, versions) in sectors {
-                // The medium may have any version since the last sync.
-                let kept = self.rng.below(versions.len() as u64 + 1) as usize;
-                match versions.get(kept) {
-                    Some(old) => {
-                        loss.bytes_lost += SECTOR as u64;
-                        file.put(sector, old);
-                    }
-                    None => loss.bytes_kept += SECTOR as u64,
-                }
-            }
-            if (file.bytes.len() as u64) > file.len_durable && self.rng.chance(50) {
-                let len = self.rng.between(file.len_durable, file.bytes.len() as u64);
-                file.bytes.truncate(len as usize / SECTOR * SECTOR);
-            }
-            file.len_durable = file.bytes.len() as u64;
-        }
+        self.files.values_mut().for_each(|file| file.lose_unsynced(&mut self.rng, loss));
     }
 }
 
 impl File {
+    fn lose_unsynced(&mut self, rng: &mut Rng, loss: &mut Loss) {
+        let undo = std::mem::take(&mut self.undo);
+        let mut sectors: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
+        for Replaced { sector, old, .. } in &undo {
+            for (i, old) in old.chunks(SECTOR).enumerate() {
+                sectors.entry(sector + i).or_default().push(old);
+            }
+        }
+        for (sector, versions) in sectors {
+            // The medium may have any version since the last sync.
+            let kept = rng.below(versions.len() as u64 + 1) as usize;
+            match versions.get(kept) {
+                Some(old) => {
+                    loss.bytes_lost += SECTOR as u64;
+                    self.put(sector, old);
+                }
+                None => loss.bytes_kept += SECTOR as u64,
+            }
+        }
+        if (self.bytes.len() as u64) > self.len_durable && rng.chance(50) {
+            let len = rng.between(self.len_durable, self.bytes.len() as u64);
+            self.bytes.truncate(len as usize / SECTOR * SECTOR);
+        }
+        self.len_durable = self.bytes.len() as u64;
+    }
+
     /// Writes at a sector. With a `step`, it keeps the old data, because the write is not durable.
     /// A write that its own operation syncs has no step.
     fn write(&mut self, sector: usize, bytes: &[u8], step: Option<u64>) {
@@ -640,7 +661,7 @@ impl File {
                 self.len_durable = self.len_durable.max(end as u64);
             }
         }
-        self.unreadable.retain(|bad| !(sector..end / SECTOR).contains(bad));
+        self.marks.retain(|marked, _| !(sector..end / SECTOR).contains(marked));
         self.put(sector, bytes);
     }
 

@@ -9,10 +9,10 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 133] = [
+pub const MUTANTS: [Mutant; 140] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 739, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 114_000_000_000_739, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
     // seeds there are also two leaders in one term (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -27,9 +27,9 @@ pub const MUTANTS: [Mutant; 133] = [
     // A leader that was cut off does not know the writes of its successor.
     row(Bug::LeaderReadsAlone, "K1", 32, "a leader answers reads without asking the other members"),
     // Like M6, one layer below.
-    row(Bug::ReadIndexWithoutHeartbeats, "K1", 51, "a leader takes its commit index as read index without a round of heartbeats"),
+    row(Bug::ReadIndexWithoutHeartbeats, "K1", 54, "a leader takes its commit index as read index without a round of heartbeats"),
     // A follower answers from a state that is older than acknowledged writes.
-    row(Bug::ReadBeforeApplied, "K1", 0, "a read is answered before its read index is applied"),
+    row(Bug::ReadBeforeApplied, "K1", 4_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
     row(Bug::SnapshotFateNotReported, "V3", 325, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
@@ -48,7 +48,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // Each run numbers its requests from the start. So an entry of an earlier run answers another
     // request. Messages of an earlier run cannot reach consensus: a connection ends with the
     // process, and followers acknowledge nothing that a crash can lose.
-    row(Bug::AnswersEarlierRun, "K1", 129, "requests of an earlier run count as requests of this run"),
+    row(Bug::AnswersEarlierRun, "K1", 1_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
     // proposal that nobody in this cluster has made.
     row(Bug::OtherClusterAccepted, "R8", 40, "a member accepts messages of another cluster"),
@@ -57,9 +57,9 @@ pub const MUTANTS: [Mutant; 133] = [
     // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
     // A batch of several sectors that was only partly written counts as whole.
-    row(Bug::LogChecksumsIgnored, "R2", 208, "the checksums of the log are not checked"),
+    row(Bug::LogChecksumsIgnored, "R2", 6_000_000_000_208, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
-    row(Bug::ConflictNotCut, "R2", 50, "a conflicting append does not cut the log"),
+    row(Bug::ConflictNotCut, "R2", 51, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
     // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
@@ -78,10 +78,10 @@ pub const MUTANTS: [Mutant; 133] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions run in slices of one record, and members crash between them. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 1_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
-    row(Bug::LastTombstoneDropped, "W3", 27, "a watch misses the deletion of a key whose row was compacted"),
+    row(Bug::LastTombstoneDropped, "W3", 1_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
     // Like M41. It imitates <https://github.com/etcd-io/etcd/issues/19179>.
     row(Bug::CompactedRevisionMissed, "W3", 8, "a watch that starts at the compacted revision misses that revision"),
     // Transactions write several keys. It imitates <https://github.com/etcd-io/etcd/issues/17247>.
@@ -115,13 +115,13 @@ pub const MUTANTS: [Mutant; 133] = [
     row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 10_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 101, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 3_000_000_000_101, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
-    row(Bug::FollowerRenewsLease, "L5", 54, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 3_000_000_000_054, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // Like M70, for another table.
@@ -131,7 +131,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // The members' tables differ.
     row(Bug::AuthAppliedByOne, "R5", 2, "only one member applies a change of users"),
     // Two followers are behind at the same time.
-    row(Bug::SnapshotOfOtherPages, "R5", 577, "of two snapshots that are sent at once, the second has the files of the first"),
+    row(Bug::SnapshotOfOtherPages, "R5", 1_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
     // The simulated disk checks all files behind a superblock when it is written, even without a
     // power failure. Files are never rewritten in place, so this is the only way in which
     // reclaiming space could lose a page. It imitates
@@ -141,7 +141,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
     row(Bug::ReadJoinsEarlierRound, "K1", 120, "a read is served by a round of heartbeats that began before it"),
     // An operator adds a removed member with its old URLs.
-    row(Bug::MemberIdReused, "R10", 22, "the id of a removed member is used again"),
+    row(Bug::MemberIdReused, "R10", 1_000_000_000_022, "the id of a removed member is used again"),
     // The member that raised it refuses commands in the log, long after it has room again.
     row(Bug::AlarmNotReplicated, "A3", 19, "an alarm is not replicated"),
     // Members have different quotas, and one leaves out what the others write.
@@ -168,7 +168,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // Half of a deletion and the whole deletion have the same log entry.
     row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
     // The next leader gives the lease only the time in the note.
-    row(Bug::RenewedDespiteNote, "L1", 13, "a renewal is confirmed while the log still has an older note of the time left"),
+    row(Bug::RenewedDespiteNote, "L1", 3_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
     // Watching clients have tokens of users whose permissions change.
     row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
     // Members lose their disks and come back under their old ids.
@@ -189,10 +189,10 @@ pub const MUTANTS: [Mutant; 133] = [
     row(Bug::LocalReadWithoutPermission, "A5", 1, "a serializable read does not check permissions"),
     // The member goes on with its old users, and refuses commands that the others carry out. It
     // imitates <https://github.com/etcd-io/etcd/issues/14571>.
-    row(Bug::PermissionsNotReloaded, "R5", 9, "permissions are not loaded again when a snapshot is installed"),
+    row(Bug::PermissionsNotReloaded, "R5", 1_000_000_000_009, "permissions are not loaded again when a snapshot is installed"),
     // The next offer deletes them, and the member cannot start any more. It imitates
     // <https://github.com/etcd-io/etcd/issues/18055>.
-    row(Bug::SnapshotFilesLost, "R6", 561, "the receiver of a snapshot keeps its files on its own list after the installation"),
+    row(Bug::SnapshotFilesLost, "R6", 562, "the receiver of a snapshot keeps its files on its own list after the installation"),
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
@@ -200,16 +200,16 @@ pub const MUTANTS: [Mutant; 133] = [
     // Like M65. In most seeds a piece has one or two pages, so many files end that way.
     row(Bug::WholePieceNotSynced, "D1", 3, "a file that ends with a full piece is not synced"),
     // The next batch says that it was durable, and a start finds that it is missing.
-    row(Bug::RefusedWriteCounted, "R6", 11, "a log write that a full disk has refused counts as done"),
+    row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 314, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 96_000_000_000_314, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
-    row(Bug::VoteDespiteLostEntry, "R7", 327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 3_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 52, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes the hash of the same history.
@@ -217,7 +217,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // The member that answers still has the rows of deleted keys.
     row(Bug::PhysicalCompactionAnsweredEarly, "K10", 3, "a physical compaction is answered when it is decided"),
     // Clients that have asked them wait for ever.
-    row(Bug::EdgesMissCompaction, "K10", 12, "edges on other threads are not told that a compaction is finished"),
+    row(Bug::EdgesMissCompaction, "K10", 1_000_000_000_012, "edges on other threads are not told that a compaction is finished"),
     // Passwords change while their users go on sending requests. Each change is in the log, so the
     // checker knows when it happened.
     row(Bug::OldTokensStayValid, "A7", 1, "a user's tokens stay valid after a change of the password"),
@@ -231,13 +231,13 @@ pub const MUTANTS: [Mutant; 133] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 414, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 130_000_000_000_414, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send one every second once the faults have stopped.
-    row(Bug::ProgressQuestionIgnored, "V5", 0, "a progress request on a watch stream gets no answer"),
+    row(Bug::ProgressQuestionIgnored, "V5", 2, "a progress request on a watch stream gets no answer"),
     // Nobody renews them once the clients are quiet.
-    row(Bug::LeasesExpireLate, "L2", 0, "leases expire five seconds late"),
+    row(Bug::LeasesExpireLate, "L2", 1, "leases expire five seconds late"),
     // Compactions have made room, and the alarm is still raised at the end.
     row(Bug::AlarmNotCleared, "A3", 92, "an alarm stays when there is room again"),
     // The same member has answered a write in a later term.
@@ -248,30 +248,30 @@ pub const MUTANTS: [Mutant; 133] = [
     // The pairs are in key order, and those of Range are not.
     row(Bug::SortTargetIgnored, "K3", 1, "RangeStream ignores a sort target that comes without a sort order"),
     // An entry has several changes, and the revision of the first one is restored.
-    row(Bug::RestoreGoesTooFar, "B1", 12, "a restore applies the whole log entry that contains the wanted revision"),
+    row(Bug::RestoreGoesTooFar, "B1", 4_000_000_000_012, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 57, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 3_000_000_000_057, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
     row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 73, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 45_000_000_000_073, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
     row(Bug::ProposedAgainAfterSnapshot, "R9", 10, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 178, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 24_000_000_000_178, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
-    row(Bug::SegmentNotWitnessed, "D2", 11, "batches in a new segment are acknowledged before the witness names it"),
+    row(Bug::SegmentNotWitnessed, "D2", 3_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 21_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 4, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 6_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // It starts again while no peer can reach it.
@@ -296,7 +296,7 @@ pub const MUTANTS: [Mutant; 133] = [
     // A member that catches up applies entries faster than its checkpoints save them.
     row(Bug::AppliedBeyondUnsavedLimit, "U1", 0, "entries are applied although the unsaved records have reached their limit"),
     // The member counts too few bytes, and applies entries beyond the limit.
-    row(Bug::LaterRecordsCountAsSaved, "U1", 0, "records that were applied during a checkpoint count as saved by it"),
+    row(Bug::LaterRecordsCountAsSaved, "U1", 3_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
     row(Bug::EntriesUndated, "B1", 7, "an entry is dated when a member applies it"),
@@ -307,15 +307,29 @@ pub const MUTANTS: [Mutant; 133] = [
     // All clocks jump, and a snapshot of the last 40 seconds is deleted.
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
     // A second process claims the place of a running member.
-    row(Bug::LivingMemberReplaced, "R23", 33, "a member is replaced although it is connected"),
+    row(Bug::LivingMemberReplaced, "R23", 3_000_000_000_033, "a member is replaced although it is connected"),
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
-    row(Bug::ArchiveSkipsOldLog, "B5", 12, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 4_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
+    // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
+    row(Bug::DamagedLogCut, "D2", 1, "a damaged log is cut, and the lost entries are forgotten"),
+    // One follower lags, the other loses the end of its log, and the leader crashes.
+    row(Bug::ShortLogVotes, "D3", 2, "a member with a damaged log votes as its short log allows"),
+    // A member with damage that it has not found yet sends a snapshot.
+    row(Bug::DamagedBlockSent, "D4", 4_000_000_000_000, "a snapshot is sent without verifying its blocks"),
+    // A start from a copy of the disk still cannot read the block.
+    row(Bug::DamagedFileKept, "D5", 0, "a value file whose records were fetched is never written anew"),
+    // The log submits the next batch.
+    row(Bug::FailedFlushBelieved, "D6", 2, "a batch whose write or flush has failed counts as durable"),
+    // All writes outside the log fail for some seconds.
+    row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
+    // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
+    row(Bug::VoteNotWitnessed, "D2", 18, "a vote is sent before the witness has it"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

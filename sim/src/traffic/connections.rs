@@ -191,7 +191,8 @@ impl Connections {
     fn accept_connection(&mut self, number: u64, cluster: &mut Cluster, cx: &mut Context) {
         let Some(connection) = self.all.get_mut(&number) else { return };
         let slot = &mut cluster[connection.member];
-        let open = matches!(&slot.process, Some(process) if !process.is_stopping());
+        let open =
+            matches!(&slot.process, Some(process) if !process.is_stopping() && process.has_state());
         if !open || connection.phase != Acceptance::No {
             // No process is listening. The client's library tries for some time before it reports
             // that.

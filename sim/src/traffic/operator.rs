@@ -97,6 +97,12 @@ impl Operator {
         self.steps.is_empty() && self.waits_for.is_none()
     }
 
+    /// Whether a removal is the next step, or a goal of its own.
+    pub fn may_shrink_cluster(&self) -> bool {
+        matches!(self.steps.front(), Some(Step::Remove(_)))
+            || self.goals.iter().any(|goal| matches!(goal, Goal::Remove(_)))
+    }
+
     /// Handles the outcome of the operator's request.
     pub(super) fn take_outcome(
         &mut self,

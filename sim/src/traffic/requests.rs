@@ -83,7 +83,7 @@ impl TrafficHandler<'_> {
     pub(crate) fn request_arrives(&mut self, op: OpId, by: Credential) {
         let record = self.cx.history().record(op);
         let (member, query) = (record.member, record.query.clone());
-        let process = self.cluster[member].process.as_mut();
+        let process = self.cluster[member].process.as_mut().filter(|process| process.has_state());
         // In the server, the sessions in front of the edge refuse this.
         if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
             let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);

@@ -8,6 +8,7 @@ use holdfast_member::auth::Credential;
 
 use super::{Traffic, TrafficHandler};
 use crate::clients::workload::KnownRevisions;
+use crate::clients::workload::watch::is_for_damage;
 use crate::cluster::Cluster;
 use crate::cluster::endpoint::{Direct, Endpoint};
 use crate::context::Context;
@@ -120,7 +121,10 @@ impl TrafficHandler<'_> {
         }
         let member = self.traffic.watchers[client].member;
         let id = WatchStreamId((client as u64) << 32 | stream);
-        let process = self.cluster[member].process.as_mut().filter(|process| !process.is_learner());
+        let process = self.cluster[member]
+            .process
+            .as_mut()
+            .filter(|process| !process.is_learner() && process.has_state());
         let place =
             process.as_ref().map_or(0, |process| process.edges.place_of(client + stream as usize));
         match process.map(|process| process.edges.endpoint(place)) {
@@ -170,6 +174,10 @@ impl TrafficHandler<'_> {
         }
         if !response.events.is_empty() {
             self.traffic.streams[client].last_events = Some(self.cx.now());
+        }
+        let member = self.traffic.watchers[client].member;
+        if is_for_damage(response) && !self.cluster[member].disk.has_had_damage() {
+            self.cx.broke("W0", format!("member {member} ends a watcher for damage, and has none"));
         }
         let mut notices = Vec::new();
         if let Err(breach) = self.traffic.watchers[client].receive(response, &mut notices) {

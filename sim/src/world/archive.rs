@@ -193,6 +193,11 @@ impl SimArchive {
         for order in self.store.borrow().printed.iter().flatten() {
             cx.say(|| format!("m{member} orders from the archive: {order}"));
         }
+        // A snapshot that meets damage is made again later.
+        let unreadable = self.store.borrow_mut().unreadable.take();
+        if let Some(name) = unreadable.filter(|_| !cluster[member].disk.has_had_damage()) {
+            cx.broke("B3", format!("the values for {name} could not be read"));
+        }
         self.observe_losses(member, process, cluster, cx);
         self.empty_archive(member, process, cx);
         self.store.borrow().due
@@ -211,10 +216,6 @@ impl SimArchive {
         });
         if let Some(lag) = lags.max().filter(|lag| *lag > LAG_MAX) {
             return cx.broke("B3", format!("the archive has lacked something for {lag:?}"));
-        }
-        let unreadable = self.store.borrow().unreadable;
-        if let Some(name) = unreadable {
-            return cx.broke("B3", format!("the values for {name} could not be read"));
         }
         let missed = self.store.borrow().missed;
         if let Some(name) = missed {

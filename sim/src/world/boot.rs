@@ -26,6 +26,7 @@ impl World {
         }
         let slot = &mut self.cluster[member];
         slot.started = true;
+        slot.failures_at_start = slot.disk.failures();
         let config = slot.config(&self.cx.config, &self.cx.genesis);
         if slot.power_failures_left > 0 {
             slot.power_failures_left -= 1;

@@ -43,8 +43,14 @@ impl World {
                     self.cx.counts.snapshots_chunked += u64::from(self.cluster[member].chunks > 1);
                     self.cluster[member].chunks = 0;
                 }
-                Fact::EntriesLost { .. } => self.faults().reminded(member),
-                Fact::Damaged { .. } => self.cx.counts.damage_found += 1,
+                Fact::EntriesLost { .. } => {
+                    self.faults().reminded(member);
+                    self.faults().noticed_damage(member);
+                }
+                Fact::Damaged { .. } => {
+                    self.cx.counts.damage_found += 1;
+                    self.faults().noticed_damage(member);
+                }
                 Fact::Unrepaired { .. } => self.cx.counts.damage_unrepaired += 1,
                 Fact::LeaseExpired { .. } => self.cx.counts.leases_expired += 1,
                 Fact::CheckpointSaved { .. } => self.cx.counts.checkpoints += 1,

@@ -5,7 +5,7 @@
 //! replaced by these rules:
 //!  1. A state that can be read equals the model.
 //!  2. Within 30 s each member has the model's state, and files that open without a repair.
-//!  3. A member may refuse to start only if it has lost its superblock or the end of its log.
+//!  3. No member refuses to start.
 //!
 //! `DAMAGE_SEEDS=0..5000 cargo test -p holdfast-sim --lib damage -- --nocapture` runs more seeds, and
 //! prints how often each kind of damage was noticed.
@@ -14,6 +14,7 @@
 //! needs the block, so the leader fetches it. The next checkpoint replaces the file.
 
 mod entries;
+mod failing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,15 +24,19 @@ use holdfast_core::api::request::{Op, Put};
 use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
-use holdfast_storage::disk::{BLOCK, Disk, FileName};
 use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::RunOptions;
 use super::scenario::{Scenario, Verdict, quiet};
 use crate::cluster::member::OWN_CALL;
 use crate::config::SeedConfig;
+use crate::faults::bad_disk::places::Place;
 use crate::hardware::disk::damage::Damage;
 use crate::laws::state_comparison::{digest, equals_model};
+
+/// The ends of the names of all kinds of files.
+const KINDS: [&str; 8] =
+    [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end", "reserve"];
 
 const MEMBERS: usize = 3;
 const ROUNDS: usize = 4;
@@ -45,8 +50,8 @@ const CONFIRMED: Duration = Duration::from_millis(1_500);
 /// each request comes from a client.
 const LEFT_OUT: [&str; 8] = ["R5", "R6", "A2", "A3", "L3", "K7", "U1", "R8"];
 
-/// For each kind of file and damage: how often it was done, noticed, and refused.
-type Tally = BTreeMap<(String, Damage), [u64; 3]>;
+/// For each kind of file and damage: how often it was done and noticed.
+type Tally = BTreeMap<(&'static str, Damage), [u64; 2]>;
 
 impl Scenario {
     fn with_damage(config: SeedConfig) -> Scenario {
@@ -130,38 +135,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Selects a kind of file, a file, and a byte that is in use if the file has one.
-    fn select_place(&self, member: usize, rng: &mut Rng) -> (String, FileName, usize) {
-        let disk = &self.world.cluster[member].disk;
-        let mut kinds = BTreeMap::<String, Vec<FileName>>::new();
-        for (file, len) in
-            ["data", "wal"].into_iter().flat_map(|folder| disk.list(folder).expect("is listed"))
-        {
-            let kind: String = file
-                .name()
-                .rsplit('.')
-                .next()
-                .into_iter()
-                .flat_map(|end| end.split('-').next())
-                .collect();
-            if len > 0 && !["new", "tmp"].contains(&&*kind) {
-                kinds.entry(kind).or_default().push(file);
-            }
-        }
-        let (kind, files) =
-            kinds.iter().nth(rng.below(kinds.len() as u64) as usize).expect("there are files");
-        let file = files[rng.below(files.len() as u64) as usize].clone();
-        let content = disk.content(&file);
-        let used: Vec<usize> = (0..content.len()).filter(|at| content[*at] != 0).collect();
-        (
-            kind.clone(),
-            file,
-            used.get(rng.below(used.len().max(1) as u64) as usize).copied().unwrap_or(0),
-        )
-    }
-
-    /// Damages a file, and waits for the repair. `Ok(false)` if the member rightly refuses to start.
-    fn damage_round(&mut self, rng: &mut Rng, tally: &mut Tally) -> Result<bool, String> {
+    /// Damages a file, and waits for the repair.
+    fn damage_round(&mut self, rng: &mut Rng, tally: &mut Tally) -> Verdict {
         self.write_some(rng.between(20, 150), rng)?;
         let (member, stops) = (rng.below(MEMBERS as u64) as usize, rng.chance(60));
         self.run_for(CONFIRMED);
@@ -172,18 +147,19 @@ impl Scenario {
                 Duration::from_millis(rng.between(20, 2_000)),
             );
         }
-        let (kind, file, at) = self.select_place(member, rng);
-        let is_log = file.folder() == "wal";
-        // A running member has the files of its log and its superblock open.
-        let kinds = if !stops && (is_log || kind == "superblock") { 5 } else { Damage::ALL.len() };
-        let damage = Damage::ALL[rng.below(kinds as u64) as usize];
-        self.world.cx.say(|| format!("m{member}: {damage:?} in {file} at {at}"));
-        self.world.cluster[member].disk.damage(&file, at, damage);
+        let (kind, disk) =
+            (KINDS[rng.below(KINDS.len() as u64) as usize], &self.world.cluster[member].disk);
+        let damage = Damage::ALL[rng.below(Damage::ALL.len() as u64) as usize];
+        let Some(place) = Place::draw((disk, None), kind, damage, rng) else { return Ok(()) };
+        self.world.cx.say(|| format!("m{member}: {place}"));
+        place.inflict(disk);
+        if stops {
+            disk.close_files();
+        }
         let (found, counts) =
-            (self.world.cx.counts.damage_found, tally.entry((kind.clone(), damage)).or_default());
+            (self.world.cx.counts.damage_found, tally.entry((kind, damage)).or_default());
         counts[0] += 1;
-        let what =
-            |why| format!("{damage:?} in {file} at {at} of m{member}, stopped: {stops}: {why}");
+        let what = |why| format!("{place} of m{member}, stopped: {stops}: {why}");
         for _ in 0..rng.below(3) {
             self.write_some(rng.below(40), rng).map_err(what)?;
             if rng.chance(50) {
@@ -201,19 +177,14 @@ impl Scenario {
         }
         self.run_for(SCRUB_INTERVAL * 2);
         if self.world.cluster[member].failures > 0 {
-            counts[2] += 1;
-            let is_gone =
-                damage == Damage::Deleted || damage == Damage::Cut && (is_log || at < BLOCK);
-            let why = format!("the member refuses to start: {:?}", self.world.cluster[member].halt);
-            return if is_gone && (is_log || kind == "superblock") {
-                Ok(false)
-            } else {
-                Err(what(why))
-            };
+            return Err(what(format!(
+                "the member refuses to start: {:?}",
+                self.world.cluster[member].halt
+            )));
         }
         self.must_heal().map_err(what)?;
         counts[1] += u64::from(self.world.cx.counts.damage_found > found);
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -223,9 +194,7 @@ fn run(seed: u64, tally: &mut Tally) -> Verdict {
     let (mut scenario, mut rng) = (Scenario::with_damage(config), Rng::new(seed));
     scenario.know_births(0..MEMBERS)?;
     for _ in 0..ROUNDS {
-        if !scenario.damage_round(&mut rng, tally)? {
-            return Ok(());
-        }
+        scenario.damage_round(&mut rng, tally)?;
     }
     (0..MEMBERS).try_for_each(|member| scenario.write(member, &format!("last/{member}")))?;
     scenario.must_heal()
@@ -245,10 +214,8 @@ fn a_cluster_heals_each_damaged_file() {
     let failures: Vec<_> = seeds
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)))
         .collect();
-    for ((kind, damage), [done, noticed, refused]) in &tally {
-        println!(
-            "{kind} {damage:?}: {done} done, {noticed} noticed and repaired, {refused} refused"
-        );
+    for ((kind, damage), [done, noticed]) in &tally {
+        println!("{kind} {damage:?}: {done} done, {noticed} noticed and repaired");
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     for damage in Damage::ALL {

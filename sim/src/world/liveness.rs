@@ -8,6 +8,8 @@
 //! | V4 | At the end, no member has owed an answer for longer than a second. |
 //! | V5 | At the end, each watcher has all its events, and progress requests are answered. |
 //!
+//! D5 is checked here, too: at the end, no member has damage that a start would notice.
+//!
 //! V1 also requires that a member that is told to campaign does so at once. The time of V2 starts
 //! again with each chunk of a snapshot.
 
@@ -144,6 +146,9 @@ impl LivenessHandler<'_> {
             let (applied, log) = (status.applied.index.0, self.cx.log().len());
             if applied as usize != log {
                 self.cx.broke("V3", format!("member {member} has applied {applied} of {log}"));
+            }
+            if self.cluster[member].is_damaged {
+                self.cx.broke("D5", format!("member {member} has not repaired its files"));
             }
             if open_requests.is_overdue(self.cx.now()) {
                 let pending = status.pending;

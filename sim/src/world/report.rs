@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 pub use crate::context::counts::Counts;
+use crate::context::counts::OPERATIONS_MIN;
 pub use crate::context::races::{Race, Races, Trouble};
 use crate::faults::schedule::Mask;
 use crate::laws::Violation;
@@ -30,9 +31,6 @@ pub struct Report {
     /// The first violation of each law, if the run continued after violations.
     pub broken: BTreeMap<&'static str, Violation>,
 }
-
-/// A run must answer at least this many requests.
-pub(crate) const OPERATIONS_MIN: u64 = 200;
 
 impl Report {
     /// Adds the result of a cluster that was restored from this cluster's archive.

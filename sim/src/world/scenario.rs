@@ -89,7 +89,7 @@ impl Scenario {
         let Some(member) = member else { return };
         let slot = &mut self.world.cluster[member];
         let now = slot.clock.read(self.world.cx.now());
-        if let Some(process) = &mut slot.process {
+        if let Some(process) = slot.process.as_mut().filter(|process| process.has_state()) {
             let inbox = &mut process.inbox;
             process.edges.first.with_edge(|edge| ask(edge, now, inbox));
             self.world.cluster.wake_soon(member, &mut self.world.cx);

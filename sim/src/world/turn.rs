@@ -38,7 +38,8 @@ impl World {
         }
         let Some(mut process) = slot.process.take() else { return };
         let ran = catch_unwind(AssertUnwindSafe(|| self.run_process(member, &mut process)));
-        self.cluster[member].process = Some(process);
+        let slot = &mut self.cluster[member];
+        (slot.process, slot.failed_log) = (Some(process), slot.failed_log.map(|_| true));
         match ran {
             Ok(Ok(next)) => {
                 let World { cluster, cx, .. } = self;
@@ -145,6 +146,7 @@ impl Surroundings for SimTurn<'_> {
                 DriverOrder::Disk(token, op) => cluster.submit(member, token, op, cx),
                 DriverOrder::Send { to, message } => {
                     if cluster.send(member, to, &message, cx) && hands_over_leadership(&message) {
+                        cx.counts.handovers += 1;
                         faults.count_race(Race::Transfer, cluster, cx);
                     }
                 }

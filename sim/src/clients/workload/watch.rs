@@ -343,6 +343,11 @@ impl WatchClient {
     }
 }
 
+/// Whether a member ends a watcher because a value stays damaged.
+pub(crate) fn is_for_damage(response: &WatchResponse) -> bool {
+    response.canceled && response.cancel_reason.contains("code = DataLoss")
+}
+
 impl Watcher {
     fn receive(
         &mut self,
@@ -366,6 +371,8 @@ impl Watcher {
                 let notice = Notice::Compacted { begins, owed: self.next };
                 notices.push((self.spec.clone(), notice));
                 self.next = self.next.max(begins);
+                self.ended = true;
+            } else if is_for_damage(response) {
                 self.ended = true;
             } else if !self.unwanted {
                 let (id, reason) = (self.spec.id, &response.cancel_reason);

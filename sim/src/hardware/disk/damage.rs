@@ -1,25 +1,37 @@
 //! Damage to data that are durable on a simulated disk.
 //!
+//! The disk marks each damaged sector until that sector is written again. So the simulator knows which
+//! damage is left without asking the member.
+//!
 //! Worked example: [`Damage::Unreadable`] at byte 700 makes each read of the bytes 512 to 1,023 fail
 //! with EIO, until that sector is written again.
 
+use std::io;
+use std::ops::Range;
+
 use holdfast_storage::disk::{BLOCK, FileName};
 
-use super::{SECTOR, SimDisk};
+use super::{EIO, File, SECTOR, SimDisk};
 
 /// A kind of damage at one place of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Damage {
+pub enum Damage {
     /// One bit flips.
     Bit,
     /// The sector is zeroed.
     Zeroes,
     /// The block of 4 KiB has random bytes.
     Garbage,
+    /// The whole file has random bytes.
+    GarbageFile,
     /// The sector has the content of another one, as after a write to the wrong place.
     Misdirected,
+    /// The block of 4 KiB has an earlier content, as after a write that the drive has dropped.
+    Stale,
     /// Reads of the sector fail.
     Unreadable,
+    /// The next read of the sector fails.
+    UnreadableOnce,
     /// The file ends before the sector.
     Cut,
     /// The file is gone.
@@ -27,48 +39,162 @@ pub(crate) enum Damage {
 }
 
 impl Damage {
-    /// The kinds that leave the file its length come first.
-    pub(crate) const ALL: [Damage; 7] = [
+    /// All kinds.
+    pub const ALL: [Damage; 10] = [
         Damage::Bit,
         Damage::Zeroes,
         Damage::Garbage,
+        Damage::GarbageFile,
         Damage::Misdirected,
+        Damage::Stale,
         Damage::Unreadable,
+        Damage::UnreadableOnce,
         Damage::Cut,
         Damage::Deleted,
     ];
 }
 
+/// The state of a damaged sector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mark {
+    /// It has bytes that no member has ever written.
+    Invented,
+    /// It has other wrong bytes, or is cut off.
+    Wrong,
+    Unreadable,
+    UnreadableOnce,
+}
+
 impl SimDisk {
-    /// Damages a file at a byte that it has.
+    /// Damages a file at a byte that it has. [`Damage::Stale`] brings back zeroes.
     pub(crate) fn damage(&self, name: &FileName, at: usize, damage: Damage) {
         let mut state = self.lock();
         state.damaged.push(name.clone());
         let mut rng = state.rng.fork(at as u64);
         let file = state.file(name).expect("the caller has listed the file");
-        let (sector, len) = (at / SECTOR, file.bytes.len());
+        let (sector, len) = (at / SECTOR * SECTOR, file.bytes.len());
+        let block = at / BLOCK * BLOCK..len.min(at / BLOCK * BLOCK + BLOCK);
+        let (range, mark) = match damage {
+            Damage::Bit => (at..at + 1, Mark::Invented),
+            Damage::Garbage => (block, Mark::Invented),
+            Damage::GarbageFile => (0..len, Mark::Invented),
+            Damage::Zeroes | Damage::Misdirected => (sector..sector + SECTOR, Mark::Wrong),
+            Damage::Stale => (block, Mark::Wrong),
+            Damage::Unreadable => (at..at + 1, Mark::Unreadable),
+            Damage::UnreadableOnce => (at..at + 1, Mark::UnreadableOnce),
+            Damage::Cut | Damage::Deleted => (sector..len, Mark::Wrong),
+        };
+        file.mark(&range, mark);
         match damage {
             Damage::Bit => file.bytes[at] ^= 1 << rng.below(8),
-            Damage::Zeroes => file.put(sector, &[0; SECTOR]),
-            Damage::Garbage => {
-                let block = file.bytes.iter_mut().skip(at / BLOCK * BLOCK).take(BLOCK);
-                block.for_each(|byte| *byte = rng.below(256) as u8);
+            Damage::Zeroes | Damage::Stale => file.bytes[range].fill(0),
+            Damage::Garbage | Damage::GarbageFile => {
+                file.bytes[range].fill_with(|| rng.next() as u8)
             }
             Damage::Misdirected => {
                 let from = rng.below((len / SECTOR) as u64) as usize * SECTOR;
-                file.bytes.copy_within(from..from + SECTOR, sector * SECTOR);
+                file.bytes.copy_within(from..from + SECTOR, sector);
             }
-            Damage::Unreadable => file.unreadable.push(sector),
+            Damage::Unreadable | Damage::UnreadableOnce => {}
             Damage::Cut => {
-                file.bytes.truncate(sector * SECTOR);
+                file.bytes.truncate(sector);
                 file.len_durable = file.bytes.len() as u64;
             }
-            Damage::Deleted => state.remove(name),
+            Damage::Deleted => {
+                state.remove(name);
+                state.unlinked.insert(name.clone());
+            }
+        }
+    }
+
+    /// Gives the block with the byte `at` the content that it has in `earlier`, an older content of the
+    /// same file.
+    pub(crate) fn bring_back(&self, name: &FileName, at: usize, earlier: &[u8]) {
+        self.damage(name, at, Damage::Stale);
+        let start = at / BLOCK * BLOCK;
+        if let (Some(block), Ok(file)) = (earlier.get(start..start + BLOCK), self.lock().file(name))
+        {
+            file.put(start / SECTOR, block);
         }
     }
 
     /// The bytes of a file, also those that cannot be read.
     pub(crate) fn content(&self, name: &FileName) -> Vec<u8> {
         self.lock().file(name).map(|file| file.bytes.clone()).unwrap_or_default()
+    }
+
+    /// The process has ended, so it has no file open any more.
+    pub(crate) fn close_files(&self) {
+        self.lock().unlinked.clear();
+    }
+
+    /// The files with their lengths. Unlike a member's listing, this one cannot fail.
+    pub(crate) fn files(&self) -> Vec<(FileName, usize)> {
+        let state = self.lock();
+        state.names.iter().map(|(name, id)| (name.clone(), state.files[id].bytes.len())).collect()
+    }
+
+    /// Whether a read has met an unreadable sector since the last call.
+    pub(crate) fn take_failed_read(&self) -> bool {
+        std::mem::take(&mut self.lock().has_failed_read)
+    }
+
+    /// The sectors that were to fail once can be read from now on.
+    pub(crate) fn end_transient_errors(&self) {
+        for file in self.lock().files.values_mut() {
+            file.marks.retain(|_, mark| *mark != Mark::UnreadableOnce);
+        }
+    }
+
+    /// Whether any file has ever been damaged.
+    pub(crate) fn has_had_damage(&self) -> bool {
+        !self.lock().damaged.is_empty()
+    }
+
+    /// Whether the running process may write to a file of the log that is cut or gone.
+    pub(crate) fn has_lost_log_file(&self) -> bool {
+        let state = self.lock();
+        let is_cut = |file: &File| file.marks.keys().any(|at| at * SECTOR >= file.bytes.len());
+        state.unlinked.iter().any(|name| name.folder() == "wal")
+            || state
+                .names
+                .iter()
+                .any(|(name, id)| name.folder() == "wal" && is_cut(&state.files[id]))
+    }
+
+    /// Whether a file exists, and has no damage.
+    pub(crate) fn is_whole(&self, name: &FileName) -> bool {
+        self.lock().file(name).is_ok_and(|file| file.marks.is_empty())
+    }
+
+    /// A file that has invented bytes, if `data` has the same bytes at the same offset.
+    pub(crate) fn source_of_damage(&self, offset: u64, data: &[u8]) -> Option<FileName> {
+        let state = self.lock();
+        let has_it = |file: &File| {
+            let invented = file.marks.iter().filter(|(_, mark)| **mark == Mark::Invented);
+            invented.map(|(sector, _)| sector * SECTOR).any(|start| {
+                let sent =
+                    start.checked_sub(offset as usize).and_then(|at| data.get(at..at + SECTOR));
+                sent.is_some() && sent == file.bytes.get(start..start + SECTOR)
+            })
+        };
+        state.names.iter().find(|(_, id)| has_it(&state.files[id])).map(|(name, _)| name.clone())
+    }
+}
+
+impl File {
+    /// Marks the sectors that have these bytes.
+    pub(super) fn mark(&mut self, bytes: &Range<usize>, mark: Mark) {
+        self.marks.extend((bytes.start / SECTOR..bytes.end.div_ceil(SECTOR)).map(|at| (at, mark)));
+    }
+
+    /// The result of a read of these sectors.
+    pub(super) fn check_readable(&mut self, sectors: Range<usize>) -> io::Result<()> {
+        let is_once = |_: &usize, mark: &mut Mark| *mark == Mark::UnreadableOnce;
+        let once = self.marks.extract_if(sectors.clone(), is_once).count();
+        match once > 0 || self.marks.range(sectors).any(|(_, mark)| *mark == Mark::Unreadable) {
+            true => Err(io::Error::from_raw_os_error(EIO)),
+            false => Ok(()),
+        }
     }
 }

@@ -1,0 +1,402 @@
+//! Carries out the faults of bad disks, within what a cluster promises to survive.
+//!
+//! Errors of writes and flushes lose nothing that was acknowledged, so they may hit any member at any
+//! time. All other faults are *episodes*, and only one runs at a time. It ends when a start from a copy
+//! of each damaged disk would lack nothing. These rules keep one good copy of each thing:
+//!  1. The cluster has three voters or more, and no member has lost data in another way.
+//!  2. Only one member is damaged, except in values of which another member keeps a good copy.
+//!  3. No member loses both its witness and its log, or its superblock and anything else.
+//!  4. Damage to a log waits until the witness names the damaged batch. Earlier damage leaves no trace.
+//!  5. After a faked flush, the member returns like one with an older copy of its disk.
+//!
+//! [`BadDisk::Ruin`] keeps only rule 4, and spares the witness. The cluster need not recover from it,
+//! but no client may get a wrong answer.
+//!
+//! Worked example: a bit is to flip in the log of m1. The fault selects a byte, and flips it 400 ms
+//! later, when the witness has been written. m1 crashes, starts with a virtual tail, and gets its
+//! entries again. The next episode may begin.
+
+pub(crate) mod places;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::id::{Position, WalSeq};
+use holdfast_core::support::rng::Rng;
+
+use super::schedule::{BadDisk, Damage, Failure, FaultKind, Files};
+use super::{FaultHandler, Faults, resolve};
+use crate::cluster::member::PlannedCrash;
+use crate::config::{RngPurpose, member_id, place_of};
+use crate::context::Context;
+use crate::context::counts::OPERATIONS_MIN;
+use crate::context::event::{Event, Phase};
+use crate::hardware::disk::SimDisk;
+use crate::laws::Seen;
+use places::{Place, starts_whole, superblock, witness};
+
+/// The time between two steps of an episode, and between two checks whether a member has healed.
+const STEP: Duration = Duration::from_millis(10);
+const HEALING_STEP: Duration = Duration::from_millis(500);
+
+/// The faults of bad disks that have begun.
+#[derive(Default)]
+pub(super) struct BadDisks {
+    episode: Option<Episode>,
+    /// The members whose writes or flushes fail: the fault, and the failures of the disk before it.
+    failing: Vec<(usize, usize, u64)>,
+    is_ruined: bool,
+}
+
+struct Episode {
+    fault: usize,
+    what: BadDisk,
+    victims: Vec<Victim>,
+    rng: Rng,
+    has_mattered: bool,
+}
+
+struct Victim {
+    member: usize,
+    stage: Stage,
+}
+
+enum Stage {
+    /// The disk as it was when the episode began. Some of its content will come back.
+    Ageing(Arc<SimDisk>),
+    /// Rule 4: this process must have synced `seq`, and then its witness must name `batch`.
+    Proving { places: Vec<Place>, process: u64, seq: WalSeq, batch: Option<u64> },
+    /// The disk will fake a flush or garble a write. It has had so many failures before.
+    Armed { failures: u64, process: u64 },
+    /// The member is damaged. Its log went up to this entry.
+    Healing(Position),
+}
+
+impl Episode {
+    fn mattered(&mut self, cx: &mut Context) {
+        let is_first = !std::mem::replace(&mut self.has_mattered, true);
+        cx.counts.bad_disks.entry(self.what.name()).or_default().1 += u64::from(is_first);
+    }
+}
+
+impl Faults {
+    /// Whether a member has damage, or will soon have.
+    pub(crate) fn has_damage(&self) -> bool {
+        self.bad_disks.episode.is_some()
+    }
+
+    /// Whether the cluster may have lost the last good copy of something.
+    pub(crate) fn is_ruined(&self) -> bool {
+        self.bad_disks.is_ruined
+    }
+}
+
+impl FaultHandler<'_> {
+    pub(super) fn begin_bad_disk(&mut self, place: usize) {
+        let fault = self.faults.schedule[place];
+        let FaultKind::BadDisk { target, what } = fault.kind else { return };
+        let member = resolve(target, self.cluster);
+        let is_failing = self.faults.bad_disks.failing.iter().any(|(one, ..)| *one == member);
+        match what {
+            BadDisk::Failure(Failure::FakedFlush | Failure::GarbledWrite) if is_failing => {}
+            BadDisk::Failure(Failure::FakedFlush | Failure::GarbledWrite)
+            | BadDisk::Damage { .. }
+            | BadDisk::EveryMember(_)
+            | BadDisk::Ruin => self.begin_episode(place, member, what),
+            BadDisk::Failure(_) if is_failing || self.is_armed(member) => {}
+            BadDisk::Failure(failure) => {
+                let slot = &mut self.cluster[member];
+                slot.disk.set_failure(Some(failure));
+                slot.failed_writes = 0;
+                self.faults.bad_disks.failing.push((member, place, slot.disk.failures()));
+                self.cx.counts.bad_disks.entry(what.name()).or_default().0 += 1;
+                self.cx.after(fault.lasts, Event::FaultStep { fault: place, on: false });
+            }
+        }
+    }
+
+    fn is_armed(&self, member: usize) -> bool {
+        let mut victims = self.faults.bad_disks.episode.iter().flat_map(|episode| &episode.victims);
+        victims.any(|victim| victim.member == member && matches!(victim.stage, Stage::Armed { .. }))
+    }
+
+    /// Ends the errors of a disk, or continues the episode.
+    pub(super) fn step_bad_disk(&mut self, place: usize, what: BadDisk) {
+        let bad = &mut self.faults.bad_disks;
+        if let Some(nth) = bad.failing.iter().position(|(_, fault, _)| *fault == place) {
+            let (member, _, before) = bad.failing.remove(nth);
+            let disk = &self.cluster[member].disk;
+            disk.set_failure(None);
+            self.cx.counts.bad_disks.entry(what.name()).or_default().1 +=
+                u64::from(disk.failures() > before);
+        } else if let Some(mut episode) = bad.episode.take_if(|episode| episode.fault == place) {
+            for Victim { member, stage } in std::mem::take(&mut episode.victims) {
+                let stage = self.advance(&mut episode, member, stage);
+                episode.victims.extend(stage.map(|stage| Victim { member, stage }));
+            }
+            let heals = episode.victims.iter().all(|one| matches!(one.stage, Stage::Healing(_)));
+            if !episode.victims.is_empty() {
+                let pause = if heals { HEALING_STEP } else { STEP };
+                self.cx.after(pause, Event::FaultStep { fault: place, on: false });
+                self.faults.bad_disks.episode = Some(episode);
+            }
+        }
+    }
+
+    /// A member reports damage, or a loss of entries.
+    pub(crate) fn noticed_damage(&mut self, member: usize) {
+        let is_victim = |episode: &&mut Episode| {
+            episode
+                .victims
+                .iter()
+                .any(|one| one.member == member && matches!(one.stage, Stage::Healing(_)))
+        };
+        if let Some(episode) = self.faults.bad_disks.episode.as_mut().filter(is_victim) {
+            episode.mattered(self.cx);
+        }
+    }
+
+    /// The members of the cluster whose processes run.
+    fn running_members(&self) -> Vec<usize> {
+        let members = self.cx.model().members().keys().filter_map(|id| place_of(*id));
+        members.filter(|member| self.cluster[*member].process.is_some()).collect()
+    }
+
+    /// Rule 1.
+    fn has_spare_copies(&self) -> bool {
+        let all = self.cx.model().members();
+        let has_lost = self
+            .cluster
+            .iter()
+            .any(|slot| slot.forced || slot.wiped && all.contains_key(&member_id(slot.number)));
+        all.values().filter(|member| !member.is_learner).count() >= 3
+            && !has_lost
+            && self.faults.older_copy.is_none()
+            && !self.traffic.may_shrink_cluster()
+    }
+
+    fn begin_episode(&mut self, place: usize, member: usize, what: BadDisk) {
+        let is_harmless = what == BadDisk::Failure(Failure::GarbledWrite);
+        let may_begin = match what {
+            BadDisk::Ruin => {
+                // A ruined run cannot go on until it has tested enough.
+                let has_tested = self.cx.history().completed() as u64 >= OPERATIONS_MIN
+                    && self.cx.counts.crashes_dirty > 0;
+                has_tested
+                    && self.faults.older_copy.is_none()
+                    && self.cluster.iter().all(|slot| !slot.forced)
+            }
+            _ => {
+                (is_harmless || self.has_spare_copies()) && self.running_members().contains(&member)
+            }
+        };
+        if self.faults.has_damage() || !may_begin {
+            return;
+        }
+        let mut rng = RngPurpose::BadDisks.rng(self.cx.config.seed).fork(1_000 + place as u64);
+        let victims = match what {
+            BadDisk::Damage { damage: Damage::Stale, .. } => {
+                let earlier = Arc::new(self.cluster[member].disk.copied(rng.fork(0)));
+                vec![Victim { member, stage: Stage::Ageing(earlier) }]
+            }
+            BadDisk::Damage { damage, files, .. } => {
+                self.select(member, (damage, files), None, &mut rng).into_iter().collect()
+            }
+            BadDisk::Failure(failure) => self.arm(member, failure).into_iter().collect(),
+            BadDisk::EveryMember(damage) => self.select_values(damage, &mut rng),
+            BadDisk::Ruin => {
+                let victim = |member: usize| {
+                    let places = places::anywhere(&self.cluster[member], &mut rng);
+                    self.proving(member, places)
+                };
+                self.running_members().into_iter().filter_map(victim).collect()
+            }
+        };
+        if !victims.is_empty() {
+            let waits = matches!(victims[0].stage, Stage::Ageing(_));
+            let episode = Episode { fault: place, what, victims, rng, has_mattered: false };
+            self.faults.bad_disks.episode = Some(episode);
+            let pause = if waits { self.faults.schedule[place].lasts } else { Duration::ZERO };
+            self.cx.after(pause, Event::FaultStep { fault: place, on: false });
+        }
+    }
+
+    /// Selects the places of a damage, if rule 3 allows it.
+    fn select(
+        &mut self,
+        member: usize,
+        (damage, files): (Damage, Files),
+        earlier: Option<&SimDisk>,
+        rng: &mut Rng,
+    ) -> Option<Victim> {
+        let slot = &mut self.cluster[member];
+        let has_identity = slot.disk.is_whole(&witness()) && slot.disk.is_whole(&superblock());
+        let needs_whole_log = matches!(files, Files::Superblock | Files::Witness);
+        if !has_identity
+            || needs_whole_log && !starts_whole(slot, self.cx, Position::default(), true)
+        {
+            return None;
+        }
+        let places = places::select(slot, (damage, files), earlier, rng);
+        self.proving(member, places)
+    }
+
+    /// Rule 2. Nobody is removed in these seeds, so the good copies stay.
+    fn select_values(&self, damage: Damage, rng: &mut Rng) -> Vec<Victim> {
+        let members = self.running_members();
+        if self.cx.config.spares > 0 {
+            return Vec::new();
+        }
+        let slots: Vec<_> = members.iter().map(|member| &self.cluster[*member]).collect();
+        let places = places::values_with_good_copies(&slots, damage, self.cx, rng);
+        members
+            .into_iter()
+            .zip(places)
+            .filter_map(|(member, place)| self.proving(member, place))
+            .collect()
+    }
+
+    fn proving(&self, member: usize, places: Vec<Place>) -> Option<Victim> {
+        let slot = &self.cluster[member];
+        let seq = WalSeq(slot.process.as_ref()?.driver.wal().next_seq().0 - 1);
+        let process = slot.process_number;
+        (!places.is_empty()).then_some(Victim {
+            member,
+            stage: Stage::Proving { places, process, seq, batch: None },
+        })
+    }
+
+    fn arm(&mut self, member: usize, failure: Failure) -> Option<Victim> {
+        let fakes = failure == Failure::FakedFlush;
+        let may_lose = !fakes || self.may_copy(member);
+        let slot = &mut self.cluster[member];
+        let has_identity = slot.disk.is_whole(&witness()) && slot.disk.is_whole(&superblock());
+        if !may_lose || !has_identity {
+            return None;
+        }
+        slot.disk.set_failure(Some(failure));
+        if !fakes {
+            let lasts = Duration::from_millis(200);
+            slot.planned_crash = Some(PlannedCrash { power: true, lasts, receiving: false });
+        }
+        let stage = Stage::Armed { failures: slot.disk.failures(), process: slot.process_number };
+        Some(Victim { member, stage })
+    }
+
+    /// The next stage of a victim. `None` if the episode is over for it.
+    fn advance(&mut self, episode: &mut Episode, member: usize, stage: Stage) -> Option<Stage> {
+        let is_late = self.cx.phase() != Phase::Chaos;
+        match (stage, episode.what) {
+            (Stage::Healing(last), _) => self.heal(episode, member, last),
+            (Stage::Armed { failures, process }, what) => {
+                self.fire(episode, member, (failures, process), what)
+            }
+            _ if is_late => None,
+            (Stage::Ageing(earlier), BadDisk::Damage { damage, files, .. }) => {
+                Some(self.select(member, (damage, files), Some(&earlier), &mut episode.rng)?.stage)
+            }
+            (Stage::Ageing(_), _) => None,
+            (Stage::Proving { places, process, seq, mut batch }, _) => {
+                let slot = &self.cluster[member];
+                let wal = slot.process.as_ref().filter(|_| slot.is_running(process))?.driver.wal();
+                batch = batch.or((wal.synced() >= seq).then(|| wal.to_witness()));
+                let is_proven = batch.is_some_and(|batch| wal.is_witnessed(batch));
+                if is_proven || places.iter().all(Place::leaves_a_trace) {
+                    return self.inflict(episode, member, &places);
+                }
+                Some(Stage::Proving { places, process, seq, batch })
+            }
+        }
+    }
+
+    fn heal(&mut self, episode: &mut Episode, member: usize, last: Position) -> Option<Stage> {
+        let is_removed = !self.cx.model().members().contains_key(&member_id(member));
+        if self.cluster[member].disk.take_failed_read() {
+            episode.mattered(self.cx);
+        }
+        let slot = &mut self.cluster[member];
+        let has_healed = !self.faults.is_ruined()
+            && self.faults.member_on_older_copy().is_none()
+            && slot.is_up_without_damage()
+            && starts_whole(slot, self.cx, last, false);
+        if has_healed {
+            slot.is_damaged = false;
+            slot.disk.end_transient_errors();
+            self.cx.say(|| format!("m{member} has healed"));
+            self.cx.see(&Seen::Healed { member });
+        }
+        let goes_on = !has_healed && (!is_removed || self.faults.is_ruined());
+        goes_on.then_some(Stage::Healing(last))
+    }
+
+    fn inflict(&mut self, episode: &mut Episode, member: usize, places: &[Place]) -> Option<Stage> {
+        let slot = &self.cluster[member];
+        let (last, disk) = (slot.process.as_ref()?.driver.node().durable_last(), slot.disk.clone());
+        let stops = match episode.what {
+            BadDisk::Damage { stops, .. } => stops,
+            _ => episode.rng.chance(50),
+        };
+        if stops {
+            let lasts = self.faults.schedule[episode.fault].lasts;
+            self.crash(member, episode.rng.chance(50), lasts);
+        }
+        let mut files = BTreeSet::new();
+        for place in places.iter().filter(|place| place.is_unchanged(&disk)) {
+            if files.insert(&place.file) {
+                self.cx.say(|| format!("m{member}: {place}"));
+                place.inflict(&disk);
+            }
+        }
+        if stops {
+            disk.close_files();
+        }
+        self.faults.bad_disks.is_ruined |= episode.what == BadDisk::Ruin && !files.is_empty();
+        (!files.is_empty()).then(|| self.damaged(episode, member, last))
+    }
+
+    fn damaged(&mut self, episode: &mut Episode, member: usize, last: Position) -> Stage {
+        if self.cluster.iter().all(|slot| !slot.is_damaged || slot.over) {
+            self.cx.counts.bad_disks.entry(episode.what.name()).or_default().0 += 1;
+        }
+        self.cluster[member].is_damaged = true;
+        self.cluster[member].disk.take_failed_read();
+        self.cx.see(&Seen::Damaged { member });
+        if episode.what == BadDisk::Ruin {
+            self.cx.see(&Seen::Ruined);
+        }
+        // A leader may replace the entries that are not committed.
+        let committed = self.cx.log().last().map_or(Position::default(), |entry| entry.at);
+        Stage::Healing(last.min(committed))
+    }
+
+    /// Cuts the power after a faked flush, and waits for the power cut that garbles a write.
+    fn fire(
+        &mut self,
+        episode: &mut Episode,
+        member: usize,
+        (failures, process): (u64, u64),
+        what: BadDisk,
+    ) -> Option<Stage> {
+        let disk = self.cluster[member].disk.clone();
+        let is_running = self.cluster[member].is_running(process);
+        if is_running && self.cx.phase() == Phase::Chaos {
+            if !disk.has_faked_flush() || episode.rng.chance(30) {
+                return Some(Stage::Armed { failures, process });
+            }
+            if self.may_copy(member) {
+                self.lose_flush(member, episode.fault);
+            }
+        }
+        disk.set_failure(None);
+        if disk.failures() == failures {
+            return None;
+        }
+        if what == BadDisk::Failure(Failure::GarbledWrite) {
+            let counts = self.cx.counts.bad_disks.entry(what.name()).or_default();
+            *counts = (counts.0 + 1, counts.1 + 1);
+            return None;
+        }
+        Some(self.damaged(episode, member, Position::default()))
+    }
+}

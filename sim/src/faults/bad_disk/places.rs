@@ -1,0 +1,182 @@
+//! Selects the places that a bad disk damages, and finds out whether a damaged disk has healed.
+//!
+//! Worked example: the kinds of files in the state are values, pages and a manifest. One kind is
+//! drawn, then one of its files, and then one of the bytes in it that are not zero.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use holdfast_core::id::{Position, RevSub};
+use holdfast_core::store::View;
+use holdfast_core::support::rng::Rng;
+use holdfast_member::driver::recovery::boot;
+use holdfast_storage::disk::{BLOCK, FileName};
+use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::wal::RecoveryNote;
+
+use crate::cluster::member::Slot;
+use crate::context::Context;
+use crate::faults::schedule::{Damage, Files};
+use crate::hardware::disk::SimDisk;
+use crate::laws::state_comparison::digest;
+
+/// The ends of the names of the state's files.
+const STATE: [&str; 6] = [".values", ".values", ".values", ".pages", ".changes", ".manifest"];
+
+/// A byte of a file, and the damage for it.
+pub(crate) struct Place {
+    pub file: FileName,
+    at: usize,
+    damage: Damage,
+    /// The block with that byte when it was selected.
+    block: Vec<u8>,
+    /// An earlier content of the file.
+    earlier: Vec<u8>,
+}
+
+pub(crate) fn witness() -> FileName {
+    FileName::new("wal", "end")
+}
+
+pub(super) fn superblock() -> FileName {
+    FileName::new("data", "superblock")
+}
+
+fn block_of(content: &[u8], at: usize) -> &[u8] {
+    content.chunks(BLOCK).nth(at / BLOCK).unwrap_or_default()
+}
+
+impl Place {
+    /// A byte that is in use, in one of the files whose names end with `end`. With an `earlier` copy of
+    /// the disk, it is a byte that has changed since.
+    pub(crate) fn draw(
+        (disk, earlier): (&SimDisk, Option<&SimDisk>),
+        end: &str,
+        damage: Damage,
+        rng: &mut Rng,
+    ) -> Option<Place> {
+        let mut files = disk.files();
+        files.retain(|(file, len)| file.name().ends_with(end) && *len > 0);
+        let (file, _) = files.get(rng.below(files.len().max(1) as u64) as usize)?.clone();
+        let (content, earlier) = (disk.content(&file), earlier.map(|disk| disk.content(&file)));
+        let earlier = earlier.unwrap_or_default();
+        let is_new = |at: &usize| content[*at] != 0 && earlier.get(*at) != Some(&content[*at]);
+        let used: Vec<usize> = (0..content.len()).filter(is_new).collect();
+        let at = *used.get(rng.below(used.len().max(1) as u64) as usize)?;
+        Some(Place { file, at, damage, block: block_of(&content, at).to_vec(), earlier })
+    }
+
+    /// Whether a start notices the damage even if it hits the newest write.
+    pub(super) fn leaves_a_trace(&self) -> bool {
+        !self.file.name().ends_with(".seg")
+            || matches!(self.damage, Damage::Deleted | Damage::GarbageFile | Damage::Cut)
+    }
+
+    /// Whether the file still has the selected block.
+    pub(super) fn is_unchanged(&self, disk: &SimDisk) -> bool {
+        block_of(&disk.content(&self.file), self.at) == self.block
+    }
+
+    pub(crate) fn inflict(&self, disk: &SimDisk) {
+        match self.damage {
+            Damage::Stale => disk.bring_back(&self.file, self.at, &self.earlier),
+            damage => disk.damage(&self.file, self.at, damage),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} in {} at {}", self.damage, self.file, self.at)
+    }
+}
+
+/// One or several places in files of a kind.
+pub(super) fn select(
+    slot: &Slot,
+    (damage, files): (Damage, Files),
+    earlier: Option<&SimDisk>,
+    rng: &mut Rng,
+) -> Vec<Place> {
+    let mut of_state = || STATE[rng.below(STATE.len() as u64) as usize];
+    let ends = match files {
+        Files::State => vec![of_state(), of_state()],
+        Files::Log => vec![".seg", ".seg"],
+        Files::EndOfLog => slot.shown.written.iter().map(FileName::name).collect(),
+        Files::LogAndState => vec![".seg", of_state()],
+        Files::Superblock => vec!["superblock"],
+        Files::Witness => vec!["end"],
+    };
+    let count = if files == Files::LogAndState || rng.chance(25) { 2 } else { 1 };
+    let draw = |end| Place::draw((&slot.disk, earlier), end, damage, rng);
+    ends.into_iter().take(count).filter_map(draw).collect()
+}
+
+/// Some places in any files but the witness.
+pub(super) fn anywhere(slot: &Slot, rng: &mut Rng) -> Vec<Place> {
+    let ends = [&STATE[..], &[".seg", ".seg", ".seg", "superblock"]].concat();
+    let count = rng.between(1, 4);
+    let draw = |_| {
+        let end = ends[rng.below(ends.len() as u64) as usize];
+        let damage = Damage::ALL[rng.below(Damage::ALL.len() as u64) as usize];
+        Place::draw((&slot.disk, None), end, damage, rng)
+    };
+    (0..count).filter_map(draw).collect()
+}
+
+/// A place in the values of each member, so that another member can still read each lost record.
+/// Empty if some attempts find no such places.
+pub(super) fn values_with_good_copies(
+    slots: &[&Slot],
+    damage: Damage,
+    cx: &Context,
+    rng: &mut Rng,
+) -> Vec<Vec<Place>> {
+    let before: Vec<_> = slots.iter().map(|slot| readable(&slot.disk, None, cx)).collect();
+    let mut attempt = |_| {
+        let draw = |slot: &&Slot| Place::draw((&slot.disk, None), ".values", damage, rng);
+        let places: Vec<Place> = slots.iter().map(draw).collect::<Option<_>>()?;
+        let left = slots.iter().zip(&places).map(|(slot, one)| readable(&slot.disk, Some(one), cx));
+        let left: BTreeSet<RevSub> =
+            left.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+        let has_all = before.iter().all(|had| had.as_ref().is_some_and(|had| had.is_subset(&left)));
+        has_all.then(|| places.into_iter().map(|place| vec![place]).collect())
+    };
+    (0..3).find_map(&mut attempt).unwrap_or_default()
+}
+
+/// The records that can be read from the checkpoint on a copy of a disk, after a damage.
+fn readable(disk: &SimDisk, place: Option<&Place>, cx: &Context) -> Option<BTreeSet<RevSub>> {
+    let copy = Arc::new(disk.copied(Rng::new(0)));
+    place.into_iter().for_each(|place| place.inflict(&copy));
+    let whose = Engine::identity(&*copy).ok()?;
+    let view = Engine::open(copy, whose, EngineOptions::default()).ok()?.snapshot();
+    let changes = cx.model().changes().iter().map(|change| change.at);
+    let saved = changes.take_while(|at| at.main <= view.mark().revision);
+    Some(saved.filter(|at| view.record(*at).is_ok()).collect())
+}
+
+/// Whether a start from a copy of the member's disk has all its data, and a log up to `last`. With
+/// `is_strict`, the log must not even have damage in entries that are not needed any more.
+pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_strict: bool) -> bool {
+    if is_strict && slot.disk.has_lost_log_file() {
+        return false;
+    }
+    let copy = slot.disk.copied(Rng::new(0));
+    copy.set_capacity(u64::MAX / 2);
+    let (config, now) = (slot.config(&cx.config, &cx.genesis), slot.clock.read(cx.now()));
+    boot(Arc::new(copy), &config, now).is_ok_and(|booted| {
+        let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
+        let state = booted.engine.snapshot();
+        booted.node.virtual_tail().is_none()
+            && booted.wal.last() >= last
+            && !booted.engine.lacks_state()
+            && !booted.engine.must_mend()
+            && !(is_strict && booted.notes.iter().any(is_damage))
+            && state
+                .records(RevSub::default(), &mut |_| std::ops::ControlFlow::Continue(()))
+                .is_ok()
+            && digest(&state).is_ok()
+    })
+}

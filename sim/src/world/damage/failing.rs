@@ -1,0 +1,92 @@
+//! Scripts for a leader whose disk fails, and for a member that a leader tells of lost entries.
+//!
+//! Worked example: the next flush of the leader m1 fails. m2 is a candidate in the next term before m1
+//! stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::id::Position;
+use holdfast_core::support::rng::Rng;
+
+use super::MEMBERS;
+use crate::config::SeedConfig;
+use crate::faults::links_around;
+use crate::faults::schedule::{Direction, Failure};
+use crate::laws::Seen;
+use crate::world::scenario::{PATIENCE, Scenario, quiet};
+
+impl Scenario {
+    fn led(seed: u64) -> (Scenario, usize) {
+        let config = SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) };
+        let mut scenario = Scenario::with_damage(config);
+        scenario.know_births(0..MEMBERS).expect("the cluster starts");
+        let leads = |member: &usize| scenario.status(*member).role == Role::Leader;
+        let leader = (0..MEMBERS).find(leads).expect("one leads");
+        (scenario, leader)
+    }
+
+    fn status(&self, member: usize) -> Status {
+        self.world.cluster[member].process.as_ref().expect("it runs").driver.output.status
+    }
+
+    fn tail(&self, member: usize) -> Option<Position> {
+        self.world.cluster[member].process.as_ref()?.driver.node().virtual_tail()
+    }
+
+    /// Stops at the first event after which `is_done` holds.
+    fn run_until(&mut self, is_done: impl Fn(&Scenario) -> bool) {
+        let end = self.world.cx.now().after(PATIENCE);
+        while !is_done(self) {
+            let event = self.world.cx.next_event(end).expect("it happens in time");
+            self.world.handle(event);
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_fails_hands_over_before_it_stops() {
+    for failure in [Failure::Flush, Failure::AllWrites, Failure::AllWritesOfState] {
+        let (mut scenario, leader) = Scenario::led(1);
+        let (term, mut rng) = (scenario.status(leader).term, Rng::new(1));
+        scenario.world.cluster[leader].disk.set_failure(Some(failure));
+        let handed_over = |scenario: &Scenario| scenario.world.cx.counts.handovers > 0;
+        for _ in 0..5_000 {
+            if scenario.world.cx.counts.stopped_by_disk == 0 {
+                scenario.write_some(1, &mut rng).expect("no law is broken");
+            }
+        }
+        assert_eq!(scenario.world.cx.counts.stopped_by_disk, 1, "{failure:?}");
+        assert!(handed_over(&scenario), "{failure:?}");
+        assert!(scenario.status((leader + 1) % MEMBERS).term > term, "{failure:?}");
+        assert!(scenario.world.cx.model().alarms().is_empty(), "{failure:?} stops all writers");
+    }
+}
+
+#[test]
+fn a_tail_that_a_leader_has_named_survives_a_restart() {
+    let (mut scenario, leader) = Scenario::led(2);
+    let (member, pause) = ((leader + 1) % MEMBERS, Duration::from_millis(20));
+    let copy = Arc::new(scenario.world.cluster[member].disk.copied(Rng::new(1)));
+    scenario.write_some(200, &mut Rng::new(2)).expect("no law is broken");
+    scenario.world.faults().crash(member, true, pause);
+    scenario.world.cluster[member].disk = copy;
+    scenario.world.cx.see(&Seen::Restored { member });
+    scenario.run_until(|scenario| scenario.tail(member).is_some());
+
+    let (tail, world) = (scenario.tail(member), &mut scenario.world);
+    let cuts = links_around(member, Direction::Both, &world.cluster);
+    world.cluster.cut(&cuts);
+    world.cluster.disconnect_all(member, &mut world.cx);
+    scenario.run_for(Duration::from_secs(1));
+    scenario.world.faults().crash(member, true, pause);
+    scenario.run_for(Duration::from_secs(1));
+    assert_eq!(scenario.tail(member), tail);
+
+    scenario.world.cluster.mend(&cuts);
+    scenario.must_heal().expect("the leader sends the entries");
+    scenario.run_for(Duration::from_secs(1));
+    let files = scenario.world.cluster[member].disk.files();
+    assert!(files.iter().all(|(file, _)| !file.name().starts_with("lost")), "{files:?}");
+}
