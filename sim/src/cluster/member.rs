@@ -106,6 +106,8 @@ pub(crate) struct Slot {
     pub stalls: Option<usize>,
     /// The duration of a pause that begins when it next asks others to confirm a read.
     pub pause_after_read: Option<Duration>,
+    /// It sends no messages of repairs, like a member of an older release.
+    pub withholds_repairs: bool,
     /// The term in which it was told to campaign, until its next turn.
     pub ordered: Option<Term>,
     /// Whether the machine runs, so that it closes the connections of a process that has ended.
@@ -165,6 +167,7 @@ impl Slot {
             planned_crash: None,
             stalls: None,
             pause_after_read: None,
+            withholds_repairs: false,
             ordered: None,
             has_power: true,
             power_failures_left: 0,

@@ -173,7 +173,9 @@ impl Cluster {
             return false;
         };
         let connection = self.network.connection(from, place);
-        if !connection.up {
+        let is_withheld =
+            self.members[from].withholds_repairs && matches!(message, Message::Repair(_));
+        if !connection.up || is_withheld {
             return false;
         }
         let mut frame = BytesMut::new();

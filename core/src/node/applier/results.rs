@@ -121,6 +121,9 @@ impl Node {
             results.tokens.append(&mut applied.tokens);
         }
         let by = command.id.member;
+        if by == self.config.member && command.id.incarnation == self.config.incarnation {
+            self.own_command_committed(at);
+        }
         if let Op::Audit(audit) = &command.op
             && by != self.config.member
             && let Some(first) = self.auditor.compare(*now, by, audit)

@@ -13,6 +13,9 @@
 //!  3. The tail is given up if no other voter may have acknowledged a later entry than the last one
 //!     here, and the log has no pending change of the members. No majority has had the rest then.
 //!  4. A peer with damage names its own virtual tail. So its lost entries never count as absent.
+//!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
+//!     that command after all acknowledgements of earlier runs. This law needs no answer from the
+//!     leader, so it also works under a leader of an older release.
 //!
 //! An entry may also be left only in the checkpoint of a peer. That peer is asked for a snapshot.
 //!
@@ -163,6 +166,13 @@ impl Node {
             return self.ask_peer(peer, next, out);
         }
         self.refill_log(out);
+    }
+
+    /// Law 5.
+    pub(in crate::node) fn own_command_committed(&mut self, at: Position) {
+        if self.lost_tail().is_some_and(|tail| tail.term <= at.term) {
+            self.raft.lower_tail(at);
+        }
     }
 
     /// Continues the log with the gathered entries, if that ends the repair.

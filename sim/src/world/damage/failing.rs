@@ -1,4 +1,4 @@
-//! Scripts for a leader whose disk fails, and for a member that a leader tells of lost entries.
+//! Scripts for a leader whose disk fails, and for the files and entries that a member has lost.
 //!
 //! Worked example: the next flush of the leader m1 fails. m2 is a candidate in the next term before m1
 //! stops.
@@ -9,11 +9,13 @@ use std::time::Duration;
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::Position;
 use holdfast_core::support::rng::Rng;
+use holdfast_storage::disk::Disk;
 
 use super::MEMBERS;
 use crate::config::SeedConfig;
 use crate::faults::links_around;
 use crate::faults::schedule::{Direction, Failure};
+use crate::hardware::disk::damage::Damage;
 use crate::laws::Seen;
 use crate::world::scenario::{PATIENCE, Scenario, quiet};
 
@@ -89,4 +91,24 @@ fn a_tail_that_a_leader_has_named_survives_a_restart() {
     scenario.run_for(Duration::from_secs(1));
     let files = scenario.world.cluster[member].disk.files();
     assert!(files.iter().all(|(file, _)| !file.name().starts_with("lost")), "{files:?}");
+}
+
+#[test]
+fn a_lost_end_of_the_log_is_repaired_under_a_leader_of_an_older_release() {
+    let (mut scenario, leader) = Scenario::led(3);
+    let (member, term) = ((leader + 1) % MEMBERS, scenario.status(leader).term);
+    (0..MEMBERS).for_each(|one| scenario.world.cluster[one].withholds_repairs = true);
+    scenario.write(leader, "before").expect("is written");
+    scenario.world.faults().crash(member, false, Duration::from_millis(20));
+    let disk = &scenario.world.cluster[member].disk;
+    for (file, _) in disk.list("wal").expect("is listed") {
+        if file.name().ends_with(".seg") {
+            disk.damage(&file, 0, Damage::Deleted);
+        }
+    }
+    scenario.run_until(|scenario| scenario.tail(member).is_some());
+
+    scenario.write(member, "after").expect("is written");
+    scenario.run_for(Duration::from_secs(2));
+    assert_eq!((scenario.tail(member), scenario.status(member).term), (None, term));
 }
