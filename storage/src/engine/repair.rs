@@ -11,9 +11,10 @@ use holdfast_core::store::View;
 
 use super::{Durable, Engine};
 use crate::data_files::DataFile;
-use crate::disk::{DiskOp, Owner, Token};
+use crate::disk::{DiskOp, FileName, Owner, Token};
 use crate::repair::{Context, Damage, RepairOutput, Repairs};
 use crate::state_files::checked::StateFile;
+use crate::state_files::superblock::Superblock;
 
 impl Engine {
     /// Whether [`Engine::mend`] has work.
@@ -57,6 +58,13 @@ impl Engine {
     /// Whether a snapshot from a peer is arriving, or is being verified or installed.
     pub fn is_receiving(&self) -> bool {
         self.installing.is_some() || self.receiver.is_active()
+    }
+
+    /// The files that a start needs for the last durable checkpoint. All are in one folder.
+    #[doc(hidden)]
+    pub fn needed_files(&self) -> Vec<FileName> {
+        let files = self.durable.state_files();
+        files.iter().map(|file| file.file().name.clone()).chain([Superblock::file()]).collect()
     }
 
     /// Begins a pass of the scrubber over the files of the state.

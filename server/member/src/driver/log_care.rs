@@ -1,4 +1,5 @@
-//! Looks after a running log: keeps its virtual tail on the disk, and notices files that are lost.
+//! Looks after a running log: keeps its virtual tail on the disk, and notices lost files of the
+//! log and of the state.
 //!
 //! Recovery saves a virtual tail that it finds itself. A leader may name a later one
 //! (`core/src/raft/older_copy.rs`), which this file saves.
@@ -8,6 +9,7 @@
 //! Worked example: a leader tells n3 that it has acknowledged 9@4. n3 writes `data/lost-tail`, and
 //! loses its power. After the start it still refuses a candidate whose log ends at 8@4.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use holdfast_core::id::Position;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
-use holdfast_storage::disk::{DiskOp, Job, Owner, Token};
+use holdfast_storage::disk::{Disk, DiskOp, FileName, Job, Owner, Token};
 use holdfast_storage::wal::{FileCheck, Salvage};
 
 use super::{Driver, RETRY};
@@ -23,7 +25,7 @@ use super::{Driver, RETRY};
 /// The token of this file's disk operations.
 pub(super) const TOKEN: Token = Token { owner: Owner::Check, number: u64::MAX };
 
-/// The time between two looks at the log's files.
+/// The time between two looks at the files.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct LogCare {
@@ -38,13 +40,24 @@ pub(super) struct LogCare {
 
 enum Operation {
     Saving(Option<Position>),
-    Checking(Receiver<FileCheck>),
+    /// The result also names the missing files of the state.
+    Checking(Receiver<(FileCheck, Vec<FileName>)>),
 }
 
 impl LogCare {
     pub(super) fn new(saved: Option<Position>, now: Instant) -> LogCare {
         LogCare { saved, running: None, next_attempt: now, next_check: now + CHECK_PERIOD }
     }
+}
+
+/// Those of the files of one folder that the disk does not list.
+fn missing(disk: &dyn Disk, mut files: Vec<FileName>) -> Vec<FileName> {
+    let Some(Ok(listed)) = files.first().map(|file| disk.list(file.folder())) else {
+        return Vec::new();
+    };
+    let listed: BTreeSet<_> = listed.into_iter().map(|(file, _)| file).collect();
+    files.retain(|file| !listed.contains(file));
+    files
 }
 
 impl Driver {
@@ -70,9 +83,10 @@ impl Driver {
         } else {
             care.next_check = now + CHECK_PERIOD;
             let (mut check, (sender, receiver)) = (self.wal.file_check(), channel());
+            let needed = self.engine.needed_files();
             let job = Job::new(move || {
                 check.perform(&*disk);
-                drop(sender.send(check));
+                drop(sender.send((check, missing(&*disk, needed))));
                 DiskOp::Finished(Ok(()))
             });
             (Operation::Checking(receiver), job)
@@ -86,7 +100,8 @@ impl Driver {
         match self.log_care.running.take() {
             Some(Operation::Saving(tail)) if has_succeeded => self.log_care.saved = tail,
             Some(Operation::Checking(receiver)) => {
-                let Ok(check) = receiver.try_recv() else { return };
+                let Ok((check, missing)) = receiver.try_recv() else { return };
+                self.state_files_missing(now, missing);
                 for (fault, had_entries) in self.wal.files_checked(check, &mut self.ops) {
                     if had_entries {
                         self.log_lost(fault);

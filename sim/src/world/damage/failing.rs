@@ -112,3 +112,23 @@ fn a_lost_end_of_the_log_is_repaired_under_a_leader_of_an_older_release() {
     scenario.run_for(Duration::from_secs(2));
     assert_eq!((scenario.tail(member), scenario.status(member).term), (None, term));
 }
+
+#[test]
+fn a_running_member_replaces_the_removed_files_of_its_state() {
+    let mut config = SeedConfig { archives: false, ..quiet(4, MEMBERS, 0) };
+    config.limits.scrub_interval = None;
+    let mut scenario = Scenario::with_damage(config);
+    scenario.know_births(0..MEMBERS).expect("the cluster starts");
+    scenario.write_some(200, &mut Rng::new(4)).expect("no law is broken");
+    scenario.run_for(Duration::from_secs(1));
+    let disk = scenario.world.cluster[0].disk.clone();
+    for (file, _) in disk.list("data").expect("is listed") {
+        disk.damage(&file, 0, Damage::Deleted);
+    }
+    scenario.run_for(Duration::from_secs(30));
+    let files = disk.list("data").expect("is listed");
+    for end in ["superblock", ".manifest", ".values"] {
+        assert!(files.iter().any(|(file, _)| file.name().ends_with(end)), "{end}: {files:?}");
+    }
+    scenario.must_heal().expect("nothing is lost");
+}
