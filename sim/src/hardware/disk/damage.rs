@@ -151,6 +151,11 @@ impl SimDisk {
         !self.lock().damaged.is_empty()
     }
 
+    /// Whether a file with log entries has ever been damaged.
+    pub(crate) fn has_had_damaged_log(&self) -> bool {
+        self.lock().damaged.iter().any(|name| name.name().ends_with(".seg"))
+    }
+
     /// Whether the running process may write to a file of the log that is cut or gone.
     pub(crate) fn has_lost_log_file(&self) -> bool {
         let state = self.lock();

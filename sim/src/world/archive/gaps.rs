@@ -3,8 +3,8 @@
 //!
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
-//!    A member loses its log by a snapshot from the leader, by a full disk, or by the small limit
-//!    that some seeds set.
+//!    A member loses its log by a snapshot from the leader, by a full disk, by damage in the log,
+//!    or by the small limit that some seeds set.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
 //!    gap. A follower that writes the archive may notice it before the leader.
 //!
@@ -90,7 +90,10 @@ impl SimArchive {
         let (driver, losses) = (&process.driver, &mut self.losses);
         let is_small = cluster[member].disk.capacity() < cx.config.storage.capacity
             || losses.waiting_bytes < PACE.waiting_bytes;
-        let is_losing = is_small || driver.wal().is_full() || driver.node().is_installing();
+        let is_losing = is_small
+            || cluster[member].disk.has_had_damaged_log()
+            || driver.wal().is_full()
+            || driver.node().is_installing();
         if losses.losing.remove(&member) || is_losing {
             let last = driver.node().durable_last().index.max(driver.output.status.applied.index);
             let kept_after = losses.kept_after.entry(member).or_default();
