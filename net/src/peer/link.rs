@@ -384,7 +384,7 @@ impl Link {
         self.question
     }
 
-    /// Answers a [`Link::question`], and ends the link.
+    /// Sends the list of members in answer to a [`Link::question`], and closes the link.
     #[doc(hidden)]
     pub fn tell_listing(&mut self, listing: &Listing) {
         self.phase = Phase::Closed;

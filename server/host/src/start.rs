@@ -486,7 +486,7 @@ fn member_identity(
 /// What the files of a member without a superblock show.
 ///
 /// # Errors
-/// There are data files without a log. The log is made first, so the member has lost it.
+/// Data files exist without a log. A first start creates the log before them, so the log is lost.
 fn past(config: &Config, disk: &FileDisk) -> Result<Past, Fault> {
     let list =
         |folder| disk.list(folder).map_err(|error| Fault::new("listing files", folder, error));

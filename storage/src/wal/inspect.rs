@@ -31,7 +31,7 @@ use crate::numbers::Reader;
 
 const CHECKING: &str = "check the log";
 
-/// The content of a log, for a range of wanted entries.
+/// The entries and the damage that a read-only check finds in a range of the log.
 #[derive(Debug, Default)]
 pub struct LogInspection {
     /// The damaged places that cost no wanted entry.

@@ -93,7 +93,7 @@ impl Wal {
         used.chain(self.spares.ready().iter().copied()).collect()
     }
 
-    /// Writes nothing further to a segment. Returns whether it is in use.
+    /// Stops all writes to a lost segment file. Returns `false` if the file was only a spare.
     fn give_up(&mut self, sequence: u64, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         if self.spares.remove(sequence) {
             self.order(Purpose::Discard, DiskOp::Remove { file: file_name(sequence) }, ops);

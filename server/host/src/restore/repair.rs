@@ -39,7 +39,7 @@ use super::archived::Archived;
 use super::stopped::log_identity;
 use crate::config::ArchiveFlags;
 
-/// The entries before the wanted ones in which an anchor is looked for.
+/// How many earlier entries are compared, to find one that the log and the archive share.
 const ANCHOR_ENTRIES: u64 = 64;
 
 /// The beginning of the name of the temporary folder.
@@ -114,7 +114,7 @@ pub(crate) struct ArchivedState {
 
 /// The member whose values are damaged.
 pub(crate) struct Patient {
-    /// A long restore must not keep the directory locked after the member has stopped.
+    /// A weak reference, so that a repair does not keep a stopped member's directory locked.
     pub disk: Weak<dyn Disk>,
     /// Its last applied entry.
     pub applied: Index,
