@@ -42,6 +42,7 @@
 //! Worked example, one voter: `Request(put)`, `Drained` → `Append(w7)`; `Synced(w7)`, `Drained` →
 //! `Publish`, `Reply`.
 
+use crate::api::membership::Membership;
 use crate::api::membership::Started;
 use crate::api::response::{Body, Response};
 use crate::api::status::{Role, Status};
@@ -349,6 +350,12 @@ impl Node {
     /// A restore by a build with a peer protocol below 5 leaves no marker in the state.
     pub fn log_began_late(&mut self) {
         self.disputes.log_began_late();
+    }
+
+    /// Tells a new node that lacks its state the births and the removed ids of that state.
+    #[doc(hidden)]
+    pub fn recall_peers(&mut self, lost: Membership) {
+        self.disputes.recall(lost);
     }
 
     /// The member's bounds and periods.

@@ -305,6 +305,22 @@ pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u
     }
 }
 
+/// Gives a file a new content in one step. An error comes with the name of the temporary file.
+pub(crate) fn replace_file(
+    disk: &dyn Disk,
+    to: FileName,
+    content: Buffer,
+) -> Result<(), (FileName, io::Error)> {
+    let file = FileName(format!("{to}.new").into());
+    let ops = [
+        DiskOp::Remove { file: file.clone() },
+        DiskOp::Create { file: file.clone(), len: 0 },
+        DiskOp::Write { file: file.clone(), parts: vec![(0, content)], sync: true },
+        DiskOp::Rename { from: file.clone(), to },
+    ];
+    ops.into_iter().try_for_each(|op| disk.perform(op).map(drop)).map_err(|error| (file, error))
+}
+
 /// Performs disk operations in the background, and wakes its owner when one has ended.
 pub trait DiskQueue {
     /// Takes an operation. Its completion has the same token.

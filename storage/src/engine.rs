@@ -57,6 +57,7 @@ mod confirm;
 mod import;
 mod inspect;
 mod install;
+mod known_peers;
 mod open;
 mod repair;
 mod rescue;
@@ -68,6 +69,8 @@ pub use confirm::files_behind;
 pub use import::Import;
 #[doc(hidden)]
 pub use inspect::{Findings, Inspection, Summary};
+#[doc(hidden)]
+pub use known_peers::KnownPeers;
 use state::{State, forward_lookups};
 
 /// The failed checkpoints and transfers in a row after which the member stops.

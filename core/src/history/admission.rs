@@ -21,7 +21,7 @@
 //! Worked example: n1 was forced to go on alone, and has added n5. The old cluster has added n4,
 //! which dials n1. n4 lacks the marker of the forced start, so n1 refuses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::newcomer::Listing;
 use super::{History, Introduction, ListedMember, Standing};
@@ -33,8 +33,11 @@ use crate::id::{ClusterId, MemberId};
 /// applies its log after a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
-    /// The first birth of each member in the entries that were found at the start.
+    /// The first birth of each member in the entries that were found at the start. A member that has
+    /// lost its state also has the births of that state here.
     pub(crate) births: BTreeMap<MemberId, u64>,
+    /// The removed ids of a lost state.
+    pub(crate) removed: BTreeSet<MemberId>,
     /// The checkpoint at the start had data and no births, as after a restore. Restores of releases
     /// before peer protocol 5 leave no other trace.
     pub(crate) is_imported: bool,
@@ -175,7 +178,7 @@ impl Admission {
     /// The reason to refuse a peer, if there is one. [`PeerRefusal::Unknown`] means "not yet".
     pub fn objection(&mut self, intro: &Introduction) -> Option<PeerRefusal> {
         let own = &self.own;
-        if own.known.removed.contains(&intro.peer) {
+        if own.known.removed.contains(&intro.peer) || own.log.removed.contains(&intro.peer) {
             return Some(PeerRefusal::Removed);
         }
         let recorded = own.birth_of(intro.peer);

@@ -38,7 +38,7 @@ use holdfast_core::node::{self, Node, Replacement};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
-use holdfast_storage::engine::{Engine, EngineEvent, Formats};
+use holdfast_storage::engine::{Engine, EngineEvent, Formats, KnownPeers};
 use holdfast_storage::wal::Wal;
 
 use recovery::{Booted, old_copy};
@@ -110,7 +110,9 @@ impl Driver {
         let saved_tail =
             repairs.has_lost_entries().then(|| node.virtual_tail().unwrap_or_default());
         let mut formats = PeerFormats::new(member);
-        formats.set_members(&machine::membership(&engine));
+        let membership = machine::membership(&engine);
+        formats.set_members(&membership);
+        let peers = KnownPeers::of(&membership, (member, engine.birth()));
         let mut driver = Driver {
             output: TurnOutput::default(),
             node,
@@ -127,7 +129,7 @@ impl Driver {
             archiving: Archiving::default(),
             formats,
             repairs,
-            log_care: LogCare::new(saved_tail, now),
+            log_care: LogCare::new(saved_tail, peers, now),
             shipments: Shipments::default(),
             failure: None,
             installing: None,
@@ -549,6 +551,8 @@ impl Driver {
                 {
                     self.known.push_back(Input::CheckpointUnusable);
                 }
+                let own = (self.member, self.engine.birth());
+                self.log_care.set_peers(KnownPeers::of(&membership, own), now);
                 self.formats.set_members(&membership);
                 self.choose_formats();
                 self.output.orders.push(DriverOrder::Membership(membership));

@@ -35,8 +35,8 @@ use crate::hardware::disk::damage::Damage;
 use crate::laws::state_comparison::{digest, equals_model};
 
 /// The ends of the names of all kinds of files.
-const KINDS: [&str; 8] =
-    [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end", "reserve"];
+const KINDS: [&str; 9] =
+    [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end", "reserve", "peers"];
 
 const MEMBERS: usize = 3;
 const ROUNDS: usize = 4;

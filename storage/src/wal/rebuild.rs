@@ -225,11 +225,8 @@ fn fragment_of(record: &[u8]) -> Option<Fragment> {
 }
 
 fn replace_file(disk: &dyn Disk, to: FileName, content: Buffer) -> Result<(), Fault> {
-    let file = FileName(format!("{to}.new").into());
-    perform(disk, DiskOp::Remove { file: file.clone() })?;
-    perform(disk, DiskOp::Create { file: file.clone(), len: 0 })?;
-    perform(disk, DiskOp::Write { file: file.clone(), parts: vec![(0, content)], sync: true })?;
-    perform(disk, DiskOp::Rename { from: file, to })
+    crate::disk::replace_file(disk, to, content)
+        .map_err(|(file, error)| Fault::new(REBUILDING, file.to_string(), error))
 }
 
 fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {

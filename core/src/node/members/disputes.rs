@@ -133,6 +133,7 @@ impl Disputes {
         }
         let log = LogFacts {
             births,
+            removed: BTreeSet::new(),
             is_imported: checkpoint > Index(0) && known.births.is_empty(),
             has_entries: boot.last().index > checkpoint,
             is_forcing: forced > checkpoint,
@@ -160,6 +161,12 @@ impl Disputes {
     /// sent it that checkpoint, so it was restored.
     pub fn log_began_late(&mut self) {
         self.own.log.is_imported |= self.own.is_only_voter() && self.own.known.removed.is_empty();
+    }
+
+    /// Takes the births and the removed ids of a state that is lost.
+    pub fn recall(&mut self, lost: Membership) {
+        self.own.log.births.extend(lost.births);
+        self.own.log.removed = lost.removed;
     }
 
     /// The table of members has changed.

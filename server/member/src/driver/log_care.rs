@@ -1,5 +1,5 @@
 //! Looks after a running log: keeps its virtual tail on the disk, and notices lost files of the
-//! log and of the state.
+//! log and of the state. Each look at the files also brings `data/peers` up to date.
 //!
 //! Recovery saves a virtual tail that it finds itself. A leader may name a later one
 //! (`core/src/raft/older_copy.rs`), which this file saves.
@@ -18,6 +18,7 @@ use holdfast_core::id::Position;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Disk, DiskOp, FileName, Job, Owner, Token};
+use holdfast_storage::engine::KnownPeers;
 use holdfast_storage::wal::{FileCheck, Salvage};
 
 use super::{Driver, RETRY};
@@ -32,6 +33,8 @@ pub(super) struct LogCare {
     /// The virtual tail that a start would find. A tail at the default position stands for files
     /// whose tail the log has reached.
     saved: Option<Position>,
+    /// The wanted content of `data/peers`.
+    peers: KnownPeers,
     running: Option<Operation>,
     /// The earliest time for the next operation, after a failure.
     next_attempt: Instant,
@@ -40,13 +43,25 @@ pub(super) struct LogCare {
 
 enum Operation {
     Saving(Option<Position>),
-    /// The result also names the missing files of the state.
-    Checking(Receiver<(FileCheck, Vec<FileName>)>),
+    Checking(Receiver<Checked>),
+}
+
+/// The result of a look at the files.
+struct Checked {
+    log: FileCheck,
+    missing_of_state: Vec<FileName>,
+    has_repaired_peers: bool,
 }
 
 impl LogCare {
-    pub(super) fn new(saved: Option<Position>, now: Instant) -> LogCare {
-        LogCare { saved, running: None, next_attempt: now, next_check: now + CHECK_PERIOD }
+    pub(super) fn new(saved: Option<Position>, peers: KnownPeers, now: Instant) -> LogCare {
+        LogCare { saved, peers, running: None, next_attempt: now, next_check: now + CHECK_PERIOD }
+    }
+
+    pub(super) fn set_peers(&mut self, peers: KnownPeers, now: Instant) {
+        if self.peers != peers {
+            (self.peers, self.next_check) = (peers, now);
+        }
     }
 }
 
@@ -82,11 +97,14 @@ impl Driver {
             (Operation::Saving(tail), job)
         } else {
             care.next_check = now + CHECK_PERIOD;
-            let (mut check, (sender, receiver)) = (self.wal.file_check(), channel());
-            let needed = self.engine.needed_files();
+            let (mut log, (sender, receiver)) = (self.wal.file_check(), channel());
+            let (needed, peers) = (self.engine.needed_files(), care.peers.clone());
             let job = Job::new(move || {
-                check.perform(&*disk);
-                drop(sender.send((check, missing(&*disk, needed))));
+                log.perform(&*disk);
+                let missing_of_state = missing(&*disk, needed);
+                // After an error, the next look tries again.
+                let has_repaired_peers = peers.keep(&*disk).unwrap_or(false);
+                drop(sender.send(Checked { log, missing_of_state, has_repaired_peers }));
                 DiskOp::Finished(Ok(()))
             });
             (Operation::Checking(receiver), job)
@@ -100,19 +118,27 @@ impl Driver {
         match self.log_care.running.take() {
             Some(Operation::Saving(tail)) if has_succeeded => self.log_care.saved = tail,
             Some(Operation::Checking(receiver)) => {
-                let Ok((check, missing)) = receiver.try_recv() else { return };
-                self.state_files_missing(now, missing);
-                for (fault, had_entries) in self.wal.files_checked(check, &mut self.ops) {
+                let Ok(checked) = receiver.try_recv() else { return };
+                self.state_files_missing(now, checked.missing_of_state);
+                for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
                     if had_entries {
                         self.log_lost(fault);
                     } else {
-                        let (place, how) = (fault.place.clone(), "the log writes it anew".into());
-                        let found = Fact::Damaged { place: fault.place, cause: fault.cause };
-                        self.output.facts.extend([found, Fact::Repaired { place, how }]);
+                        self.written_anew(fault.place, fault.cause, "the log writes it anew");
                     }
+                }
+                if checked.has_repaired_peers {
+                    let (place, cause) = (KnownPeers::file().to_string(), "its checksum is wrong");
+                    self.written_anew(place, cause.into(), "it was written anew from the state");
                 }
             }
             _ => self.log_care.next_attempt = now + RETRY,
         }
+    }
+
+    /// Reports damage together with its repair.
+    fn written_anew(&mut self, place: String, cause: String, how: &str) {
+        let found = Fact::Damaged { place: place.clone(), cause };
+        self.output.facts.extend([found, Fact::Repaired { place, how: how.into() }]);
     }
 }

@@ -16,7 +16,7 @@ use holdfast_core::raft::Boot;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::Disk;
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
 use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
 
 mod damaged;
@@ -120,6 +120,9 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     let mut node = Node::with_losses(node, boot, losses, &engine, now)?;
     if engine.log_restart() != Position::default() {
         node.log_began_late();
+    }
+    if engine.lacks_state() {
+        node.recall_peers(KnownPeers::recall(&*disk, engine.birth()));
     }
     let (incarnation, notes) = (config.incarnation, recovered.notes);
     let member = config.member;

@@ -132,3 +132,27 @@ fn a_running_member_replaces_the_removed_files_of_its_state() {
     }
     scenario.must_heal().expect("nothing is lost");
 }
+
+#[test]
+fn a_member_without_its_state_refuses_a_peer_that_has_lost_its_disk() {
+    let (mut scenario, leader) = Scenario::led(5);
+    let (damaged, wiped) = ((leader + 1) % MEMBERS, (leader + 2) % MEMBERS);
+    scenario.write_some(400, &mut Rng::new(5)).expect("no law is broken");
+    scenario.run_for(Duration::from_secs(1));
+    let world = &mut scenario.world;
+    let checkpoint = world.cluster[damaged].process.as_ref().expect("it runs").driver.engine();
+    assert!(checkpoint.checkpoint().0.at.index.0 > 20, "the log still has the births");
+    world.faults().crash(leader, false, PATIENCE);
+    world.faults().crash(damaged, false, Duration::from_millis(20));
+    let disk = &world.cluster[damaged].disk;
+    for (file, _) in disk.list("data").expect("is listed") {
+        if file.name().ends_with(".pages") {
+            disk.damage(&file, 0, Damage::Deleted);
+        }
+    }
+    world.faults().lose_disk(wiped, Duration::from_millis(20));
+    scenario.run_for(Duration::from_secs(10));
+    let process = scenario.world.cluster[damaged].process.as_ref().expect("it runs");
+    assert!(process.driver.node().lacks_state());
+    scenario.laws_hold().expect("law R12 holds");
+}
