@@ -193,11 +193,14 @@ impl Slot {
         self.process.is_some() && self.process_number == process
     }
 
-    /// Whether it runs, and knows of no damage.
+    /// Whether it runs, and knows of no damage. A snapshot that is arriving may have damage that the
+    /// member notices only after the installation.
     pub(crate) fn is_up_without_damage(&self) -> bool {
         self.process.as_ref().is_some_and(|process| {
             let driver = &process.driver;
-            driver.node().virtual_tail().is_none() && driver.engine().damage().places == 0
+            driver.node().virtual_tail().is_none()
+                && driver.engine().damage().places == 0
+                && !driver.engine().is_receiving()
         })
     }
 
