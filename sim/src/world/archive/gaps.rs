@@ -3,7 +3,7 @@
 //!
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
-//!    A member loses its log by a snapshot from the leader, by a full disk, by damage in the log,
+//!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log,
 //!    or by the small limit that some seeds set.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
 //!    gap. A follower that writes the archive may notice it before the leader.
@@ -93,7 +93,9 @@ impl SimArchive {
         let is_losing = is_small
             || cluster[member].disk.has_had_damaged_log()
             || driver.wal().is_full()
-            || driver.node().is_installing();
+            || driver.node().is_installing()
+            // A snapshot that replaces a damaged state skips entries, although the log stays.
+            || cluster[member].is_damaged && driver.engine().is_receiving();
         if losses.losing.remove(&member) || is_losing {
             let last = driver.node().durable_last().index.max(driver.output.status.applied.index);
             let kept_after = losses.kept_after.entry(member).or_default();
