@@ -8,10 +8,12 @@
 //!
 //! Leaves out clients (`traffic.rs`), and the decision when something fails (`faults.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::MemberId;
+use holdfast_core::entry::Entry;
+use holdfast_core::id::{MemberId, Position};
 
 use crate::config::{RngPurpose, SeedConfig, member_id, place_of};
 use crate::context::Context;
@@ -38,6 +40,8 @@ pub(crate) struct Cluster {
     network: Network,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
+    /// The entries that leaders have sent, and that no member has applied yet.
+    pub sent_entries: BTreeMap<Position, Entry>,
 }
 
 impl Cluster {
@@ -53,7 +57,12 @@ impl Cluster {
             Slot::new(n, disk, clocks.fork(n as u64), config.rates[n], seed)
         });
         let network = Network::new(places, &RngPurpose::Links.rng(seed), &config.peers);
-        Cluster { members: members.collect(), network, last_chunk: None }
+        Cluster {
+            members: members.collect(),
+            network,
+            last_chunk: None,
+            sent_entries: BTreeMap::new(),
+        }
     }
 
     /// Schedules the starts of the first members, and the first attempts of all members to connect.

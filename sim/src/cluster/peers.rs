@@ -155,6 +155,10 @@ impl Cluster {
     ) -> bool {
         cx.see(&Seen::Said { member: from, to, message });
         self.members[from].shown.sent(message);
+        if let Message::Raft(RaftMessage { kind: RaftKind::Append, entries, .. }) = message {
+            let open = entries.iter().filter(|entry| entry.at.index.0 > cx.log().len() as u64);
+            self.sent_entries.extend(open.map(|entry| (entry.at, entry.clone())));
+        }
         if let Message::Transfer(Transfer::Chunk { offset, data, .. }) = message
             && let Some(file) = self.members[from].disk.source_of_damage(*offset, data)
         {

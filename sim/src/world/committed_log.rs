@@ -94,6 +94,10 @@ impl World {
     fn extend_log(&mut self, member: usize, driver: &Driver, at: Position, digest: u32) {
         let disk = self.cluster[member].disk.clone();
         let entry = LogOf { driver, disk: &disk }.entry(at.index);
+        // A damaged log may not have the entry any more, but a leader has sent it.
+        let sent = self.cluster.sent_entries.remove(&at);
+        self.cluster.sent_entries.retain(|other, _| other.index > at.index);
+        let entry = entry.or(sent.filter(|_| self.cluster[member].is_damaged));
         let Some(entry) = entry.filter(|entry| entry.at == at) else {
             return self
                 .cx

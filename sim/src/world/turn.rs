@@ -190,7 +190,10 @@ impl Surroundings for SimTurn<'_> {
     fn after_routing(&mut self, _: &TurnOutput, edge_warnings: &[String]) {
         let (cx, member) = (&mut self.world.cx, self.member);
         self.edges.end_routing(member, cx);
-        edge_warnings.iter().for_each(|text| cx.see(&Seen::Warned { member, text }));
+        for text in edge_warnings {
+            cx.say(|| format!("m{member} warns: {text}"));
+            cx.see(&Seen::Warned { member, text });
+        }
     }
 
     fn send_answers(&mut self) {
