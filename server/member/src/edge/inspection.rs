@@ -336,6 +336,12 @@ impl Inspection {
                         && self.pause.1 < PAUSES_MAX =>
                 {
                     self.pause = (now + REPAIR_PAUSE, self.pause.1 + 1);
+                    // A peer's records may lack history that only an older snapshot can read.
+                    let history =
+                        |of: &Snapshot| (of.mark().compacted, machine::compaction_cursor(of));
+                    if history(state.snapshot()) != history(&job.snapshot) {
+                        return self.hash_newest(now, state);
+                    }
                     return self.jobs.push_back(job);
                 }
                 Err(_) => None,
