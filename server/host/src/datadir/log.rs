@@ -130,6 +130,19 @@ pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
     }
 }
 
+/// Refuses a `folder` whose linked log directory has no log.
+pub(crate) fn check_mounted(folder: &Path) -> Result<(), String> {
+    match fs::read_link(folder.join("wal")) {
+        Ok(place) if !has_log(&folder.join("wal")).unwrap_or(true) => Err(unmounted(&place)),
+        _ => Ok(()),
+    }
+}
+
+fn unmounted(place: &Path) -> String {
+    let place = place.display();
+    format!("the log of this data directory is in {place}, but there is none: is its disk mounted?")
+}
+
 /// The steps that give `folder` and its linked log directory the same id, where one is missing.
 pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, String> {
     let link = folder.join("wal");
@@ -194,12 +207,7 @@ pub(super) fn settle(holdfast: &Path, wal_dir: Option<&Path>) -> Result<(), Stri
     let is_same = are_same(place, wal_dir);
     match (has_log(place)?, has_log(wal_dir)?) {
         (true, _) if !is_same => return Err(moved(place, wal_dir)),
-        (false, false) if matches!(log, Log::Elsewhere(_)) => {
-            return Err(format!(
-                "the log of this data directory is in {}, but there is none: is its disk mounted?",
-                place.display()
-            ));
-        }
+        (false, false) if matches!(log, Log::Elsewhere(_)) => return Err(unmounted(place)),
         _ if is_same && matches!(log, Log::Elsewhere(_)) => {
             return claim(holdfast, wal_dir).map_err(|error| unusable(wal_dir, &error));
         }

@@ -25,7 +25,7 @@ use holdfast_storage::wal::{LogInspection, RecoveryNote, WalOptions};
 
 use super::salvage::log::inspect_log;
 use super::stopped::{MemberFiles, engine_options};
-use crate::datadir::log::check_id;
+use crate::datadir::log::{check_id, check_mounted};
 use crate::datadir::refuse_disowned;
 
 /// The state of a member's files.
@@ -130,7 +130,8 @@ enum Start {
 
 impl Start {
     fn tried(files: &MemberFiles, owner: Option<EngineIdentity>) -> Start {
-        if let Err(why) = refuse_disowned(&files.folder).and_then(|()| check_id(&files.folder)) {
+        let checks = [refuse_disowned, check_mounted, check_id];
+        if let Err(why) = checks.iter().try_for_each(|check| check(&files.folder)) {
             return Start::Refused(why);
         }
         let Some(EngineIdentity { cluster, member }) = owner else {

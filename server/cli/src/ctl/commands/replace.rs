@@ -163,9 +163,18 @@ impl Replacement {
             let learner = members.iter().find(has_urls).filter(|member| member.is_learner);
             return learner.map(|learner| learner.id).ok_or_else(|| failure.into());
         }
+        let mut remedy = "remove the cause".to_owned();
+        if is(&failure, Rejection::TooManyLearners) {
+            // An earlier run with other URLs has left such a learner.
+            let members = self.list().await?.members;
+            if let Some(unused) = members.iter().find(|one| one.is_learner && one.name.is_empty()) {
+                let (id, urls) = (unused.id, unused.peer_ur_ls.join(","));
+                remedy = format!("if no process will start at {urls}, run member remove {id:x}");
+            }
+        }
         let (name, urls) = (&self.name, urls.join(","));
         refuse(format!(
-            "{}. {name} is no member now: remove the cause, and run member replace {name} \
+            "{}. {name} is no member now: {remedy}, and run member replace {name} \
              --peer-urls={urls}",
             error_text(&failure.status)
         ))

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
-use holdfast_core::node::repair::UNKNOWN_END;
+use holdfast_core::message::repair::Fragment;
+use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
 use holdfast_core::store::{Fault, Mark};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::EngineIdentity;
@@ -92,6 +93,13 @@ impl ReadableLog {
             for entry in left.fragments.from(after.index.next()).map(|one| &one.entry) {
                 self.unverified.insert(entry.at.index, entry.data.clone());
             }
+            for entry in entries_before(left.tail.unwrap_or_default(), &left.fragments) {
+                if entry.at.index > after.index {
+                    self.unverified.remove(&entry.at.index);
+                    self.last = self.last.max(entry.at.index);
+                    self.entries.entry(entry.at.index).or_insert(entry);
+                }
+            }
             for entry in left.entries {
                 self.last = self.last.max(entry.at.index);
                 self.entries.entry(entry.at.index).or_insert(entry);
@@ -103,6 +111,20 @@ impl ReadableLog {
         }
         Ok(())
     }
+}
+
+/// The fragments that certainly belong to the log that ends at `tail`. One leader has made all entries
+/// of a term, so an entry is in that log if a later one of its term is.
+fn entries_before(tail: Position, fragments: &Fragments) -> Vec<Entry> {
+    let all: Vec<_> = fragments.from(Index(0)).collect();
+    let (mut entries, mut last) = (Vec::new(), tail);
+    for Fragment { prev_term, entry } in all.into_iter().rev() {
+        if entry.at.term == last.term && entry.at.index <= last.index {
+            last = Position { term: *prev_term, index: Index(entry.at.index.0 - 1) };
+            entries.push(entry.clone());
+        }
+    }
+    entries
 }
 
 /// Verifies the log for the checkpoint at `after`. The log of other data counts as lost.
@@ -124,5 +146,27 @@ pub(in crate::restore) fn inspect_log(
         Ok(log) => Ok(log),
         Err(fault) if fault.cause.contains("this program reads") => Err(fault.to_string()),
         Err(fault) => lost(format!("{}: {}", fault.place, fault.cause)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::entry::EntryKind;
+    use holdfast_core::id::Term;
+
+    use super::*;
+
+    #[test]
+    fn entries_behind_a_gap_count_unless_they_may_have_been_replaced() {
+        let mut fragments = Fragments::default();
+        // 3@1 lies before a gap at which the term changes, and a leader has replaced 6@2.
+        for (index, term, prev_term) in [(3, 1, 1), (5, 2, 2), (6, 2, 2), (6, 3, 2), (8, 3, 3)] {
+            let (at, kind) = (Position::new(index, term), EntryKind::Normal);
+            let entry = Entry { at, kind, data: Bytes::new() };
+            fragments.add(Fragment { prev_term: Term(prev_term), entry });
+        }
+        let entries = entries_before(Position::new(9, 3), &fragments);
+        let positions: Vec<_> = entries.iter().map(|entry| entry.at.to_string()).collect();
+        assert_eq!(positions, ["8@3", "6@3", "5@2"]);
     }
 }
