@@ -370,6 +370,15 @@ impl Raft {
     /// Hands leadership to the voter that has acknowledged most of the log, among those heard from
     /// recently. Its part of the log must reach `least`. Returns that voter.
     pub fn transfer_leadership(&mut self, least: Index) -> Option<MemberId> {
+        self.transfer_to_another(least, &[])
+    }
+
+    /// The same, but takes one of the voters in `tried` only if there is no other.
+    pub(crate) fn transfer_to_another(
+        &mut self,
+        least: Index,
+        tried: &[MemberId],
+    ) -> Option<MemberId> {
         if self.role() != Role::Leader {
             return None;
         }
@@ -379,7 +388,9 @@ impl Raft {
         let heir = heir
             .filter(|(id, progress)| **id != own && voters.contains(id) && progress.recent_active)
             .filter(|(_, progress)| progress.matched >= least.0);
-        let heir = heir.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| *id)?;
+        let is_new = |id: u64| !tried.contains(&MemberId(id));
+        let (&heir, _) =
+            heir.max_by_key(|(id, progress)| (is_new(**id), progress.matched, **id))?;
         self.call(|raw| raw.transfer_leader(heir));
         Some(MemberId(heir))
     }

@@ -217,7 +217,12 @@ impl Repairs {
         let replaced =
             self.files.extract_if(.., |name, _| *name != Superblock::file() && !is_used(name));
         replaced.for_each(|(_, place)| self.work.repaired(place, "another file has replaced it"));
+        let places = self.fetcher.damage().places;
         self.fetcher.advance(context, &mut self.work);
+        if self.fetcher.damage().places < places {
+            // A checkpoint has replaced a file, so the next file need not wait.
+            self.checkpoint_pause = (0, 1);
+        }
         self.scrubber.advance(self.fetcher.files_to_examine(), context, &mut self.work);
         let is_ready = !self.files.is_empty() || self.file_to_rewrite(context.state).is_some();
         self.checkpoint_pause = match self.checkpoint_pause {
@@ -281,9 +286,9 @@ impl Repairs {
         }
         let floor = state.floor();
         let is_ready = |file: &&Arc<Sealed>| {
-            let gaps = file.gaps.all();
-            let are_patched = gaps.iter().all(|(number, gap)| file.is_patched(*number, gap, floor));
-            !gaps.is_empty() && are_patched && self.scrubber.has_examined(&file.file.name)
+            self.scrubber.has_examined(&file.file.name)
+                && !file.gaps.is_empty()
+                && file.gaps.each(|number, gap| file.is_patched(number, gap, floor))
         };
         state.values().sealed.iter().find(is_ready).cloned()
     }

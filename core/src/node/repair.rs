@@ -67,6 +67,8 @@ pub(super) struct Repairs {
     next_report: Option<Instant>,
     /// When a leader next tries to hand over, and the pause after that. `None` without damage.
     hand_over: Option<(Instant, Duration)>,
+    /// The voters that this member has asked to take over. A voter with damage refuses silently.
+    heirs: Vec<MemberId>,
 }
 
 impl Repairs {
@@ -80,6 +82,7 @@ impl Repairs {
             rounds: 0,
             next_report: None,
             hand_over: None,
+            heirs: Vec::new(),
         }
     }
 
@@ -179,7 +182,11 @@ impl Node {
             return;
         }
         self.proposer.propose_gathered(&mut self.raft);
-        if let Some(to) = self.raft.transfer_leadership(Index(0)) {
+        if let Some(to) = self.raft.transfer_to_another(Index(0), &self.repairs.heirs) {
+            if self.repairs.heirs.contains(&to) {
+                self.repairs.heirs.clear();
+            }
+            self.repairs.heirs.push(to);
             self.repairs.hand_over = Some((now + pause, pause * 2));
             let what = format!("this leader has damaged data, and hands over to {to}");
             out.facts.push(Fact::Unrepaired { what });

@@ -5,12 +5,16 @@
 //! Worked example: the log ends at 4@2, and peers have sent 5@2 and 6@2. After
 //! [`Raft::continue_log`] the next `Ready` has both entries, and no acknowledgement.
 
+use std::collections::BTreeSet;
+
 use raft::eraftpb::{ConfChangeType, EntryType};
 use raft::{GetEntriesContext, INVALID_ID};
 
 use super::{Raft, message};
-use crate::entry::Entry;
-use crate::id::{Index, MemberId, Position, Term};
+use crate::api::membership::MemberChange;
+use crate::api::request::Op;
+use crate::entry::{Entry, codec};
+use crate::id::{MemberId, Position, Term};
 use crate::message::SnapshotMeta;
 
 impl Raft {
@@ -20,8 +24,8 @@ impl Raft {
         self.raw.raft.raft_log.append(&entries);
         // A leader proposes a change of the members only when the one before is committed. A member
         // that had forgotten this could be elected by voters that are two changes behind.
-        if let [.., committed, _] = self.unapplied_changes()[..] {
-            self.raw.raft.raft_log.commit_to(committed.0);
+        if let [.., committed, _] = &self.unapplied_changes()[..] {
+            self.raw.raft.raft_log.commit_to(committed.at.index.0);
         }
     }
 
@@ -43,18 +47,36 @@ impl Raft {
         Position::new(index, term)
     }
 
-    /// Whether the log has a change of the members that is not applied.
-    pub(crate) fn has_unapplied_change(&self) -> bool {
-        !self.unapplied_changes().is_empty()
+    /// The other voters, and the members that the unapplied changes in the log make voters. `None` if
+    /// these changes may leave this member as the only voter.
+    pub(crate) fn possible_other_voters(&self) -> Option<BTreeSet<MemberId>> {
+        let mut others: BTreeSet<_> = self.voters().into_iter().collect();
+        let (mut removals, own) = (0, MemberId(self.raw.raft.id));
+        let staying = others.len() - usize::from(others.contains(&own));
+        for change in self.unapplied_changes() {
+            let Op::Member(change) = codec::decode_change(&change.data).ok()?.op else { continue };
+            match change {
+                MemberChange::Add { id, is_learner: false, .. } | MemberChange::Promote { id } => {
+                    others.insert(id);
+                }
+                MemberChange::Remove { id } => {
+                    removals += usize::from(id != own && others.contains(&id));
+                }
+                MemberChange::ForceNew { .. } => return None,
+                MemberChange::Add { .. } | MemberChange::Update { .. } => {}
+            }
+        }
+        others.remove(&own);
+        (removals < staying).then_some(others)
     }
 
-    fn unapplied_changes(&self) -> Vec<Index> {
+    fn unapplied_changes(&self) -> Vec<Entry> {
         let log = &self.raw.raft.raft_log;
         let entries = log.entries(log.applied + 1, None, GetEntriesContext::empty(false));
         let entries = entries.expect("the entries above the applied index are in memory");
         let changes =
             entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
-        changes.map(|entry| Index(entry.index)).collect()
+        changes.map(message::entry_from_raft).collect()
     }
 
     /// Whether the log has this entry, or begins directly after it.

@@ -543,12 +543,10 @@ impl Driver {
                     let warning = format!("cannot check or remove data/old-copy: {error}");
                     self.output.warnings.push(warning);
                 }
-                // Only a checkpoint with peers lets a member start that has lost its log.
+                // A start with a damaged log asks the checkpoint whether there are peers to wait for.
                 let (saved, _) = self.engine.checkpoint();
-                if membership.members.len() > 1
-                    && saved.voters == [self.member]
-                    && saved.learners.is_empty()
-                {
+                let was_alone = saved.voters == [self.member] && saved.learners.is_empty();
+                if was_alone != membership.members.keys().eq([&self.member]) {
                     self.known.push_back(Input::CheckpointUnusable);
                 }
                 let own = (self.member, self.engine.birth());

@@ -15,6 +15,7 @@
 
 mod entries;
 mod failing;
+mod stuck;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -210,7 +211,7 @@ fn range_from(variable: &str) -> Option<std::ops::Range<u64>> {
 #[test]
 fn a_cluster_heals_each_damaged_file() {
     let mut tally = Tally::new();
-    let seeds = range_from("DAMAGE_SEEDS").unwrap_or(0..40);
+    let seeds = range_from("DAMAGE_SEEDS").unwrap_or(0..60);
     let failures: Vec<_> = seeds
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)))
         .collect();

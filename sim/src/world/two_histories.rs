@@ -246,7 +246,7 @@ impl Scenario {
         listed.map(|listed| !listed.is_learner)
     }
 
-    fn force(&mut self, member: usize) -> Verdict {
+    pub(super) fn force(&mut self, member: usize) -> Verdict {
         self.world.cluster[member].forced = true;
         self.world.faults().crash(member, true, STEP);
         self.write(member, "forced")?;

@@ -28,8 +28,9 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::vec::IntoIter;
 
+use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::RevSub;
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Fault, Record, View};
 
 use crate::row::{self, KEYS, TreeKey};
 use crate::sizes::Sizes;
@@ -225,9 +226,9 @@ impl ReclaimSearch {
 
     /// Reads some records, beginning at `from`. Returns where to continue, if there are more.
     fn read(&mut self, from: RevSub) -> Result<Option<RevSub>, Fault> {
-        let (mut items, mut bytes, mut next) = (0, 0, None);
+        let (mut items, mut bytes, mut next, mut deletions) = (0, 0, None, Vec::new());
         let ReclaimSearch { values, usages, predecessors, bound, behind, .. } = self;
-        let Sizes { step_items, step_bytes, .. } = self.sizes;
+        let Sizes { step_items, step_bytes, value_block_bytes, .. } = self.sizes;
         values.scan(from, &mut |record| {
             if items == step_items || bytes >= step_bytes {
                 next = Some(record.at);
@@ -238,9 +239,17 @@ impl ReclaimSearch {
                 usage.add(record.kv.len() as u64);
             }
             let predecessor = record.prev.filter(|prev| prev < bound && record.at >= *behind);
-            predecessors.extend(predecessor);
+            if predecessor.is_some() && creates_its_key(record) {
+                deletions.extend(predecessor);
+                bytes += value_block_bytes;
+            } else {
+                predecessors.extend(predecessor);
+            }
             ControlFlow::Continue(())
         })?;
+        // Members reclaim a deletion at different times. So a repaired block may name a deletion that
+        // this member lacks, or lack one that this member names. No read needs that record.
+        predecessors.extend(deletions.into_iter().filter(|at| !is_absent(values, *at)));
         Ok(next)
     }
 
@@ -299,6 +308,20 @@ impl ReclaimSearch {
             self.keep(at, 0);
         }
     }
+}
+
+fn creates_its_key(record: &Record) -> bool {
+    !record.tombstone && KeyValue::decode(&record.kv).is_some_and(|pair| pair.version == 1)
+}
+
+/// Whether the place of a record can be read, and does not have it.
+fn is_absent(values: &Values, at: RevSub) -> bool {
+    let mut first = None;
+    let scanned = values.scan(at, &mut |record| {
+        first = Some(record.at);
+        ControlFlow::Break(())
+    });
+    scanned.is_ok() && first != Some(at)
 }
 
 impl Usage {

@@ -151,6 +151,15 @@ impl Engine {
     pub(super) fn received(&mut self, serial: u64, result: io::Result<Done>) {
         let (receiver, mut context) = self.receiving();
         receiver.completed(serial, result, &mut context);
+        // A snapshot may name an index file that this member has already. If that file fails the
+        // verification, the damage is this member's, and the next transfer must bring the file.
+        let Engine { events, durable, repairs, .. } = self;
+        events.retain(|event| {
+            let EngineEvent::SnapshotRefused { cause, .. } = event else { return true };
+            let mut names = durable.index_files.iter().map(|file| &file.name);
+            let own = names.find(|name| cause.place.starts_with(&*name.0));
+            own.inspect(|name| repairs.note_file((*name).clone(), cause.clone())).is_none()
+        });
     }
 
     fn receiving(&mut self) -> (&mut crate::transfer::Receiver, Context<'_>) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_core::id::MemberId;
 use holdfast_core::message::repair::Repair;
-use holdfast_core::store::View;
+use holdfast_core::store::{Fault, View};
 
 use super::{Durable, Engine};
 use crate::data_files::DataFile;
@@ -65,6 +65,31 @@ impl Engine {
     pub fn needed_files(&self) -> Vec<FileName> {
         let files = self.durable.state_files();
         files.iter().map(|file| file.file().name.clone()).chain([Superblock::file()]).collect()
+    }
+
+    /// Begins the repair of those of these files that the state needs. They are gone from the disk, but
+    /// the member has them open, so no read would notice that.
+    #[doc(hidden)]
+    pub fn files_missing(&mut self, missing: &[FileName]) {
+        if missing.is_empty() || self.lacks_state() {
+            return;
+        }
+        let gone = |name: &FileName| Fault::damage(name.to_string(), "the file is gone");
+        for file in self.durable.state_files() {
+            let name = &file.file().name;
+            match &file {
+                _ if !missing.contains(name) => {}
+                // With a gap at its footer, the scrubber reads the whole file at once.
+                StateFile::Values(values) => {
+                    let footer = values.footer.blocks.len();
+                    values.note_gap(&self.state.values.source, footer, gone(name));
+                }
+                StateFile::Other(..) => self.repairs.note_file(name.clone(), gone(name)),
+            }
+        }
+        if missing.contains(&Superblock::file()) {
+            self.repairs.note_file(Superblock::file(), gone(&Superblock::file()));
+        }
     }
 
     /// Begins a pass of the scrubber over the files of the state.

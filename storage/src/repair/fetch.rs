@@ -35,7 +35,8 @@ const PATCH_BYTES: usize = 256 << 20;
 /// The most bytes for one gap. A peer that sends more has not reclaimed its garbage yet.
 const GAP_BYTES_MAX: usize = 1 << 30;
 
-/// The periods that a peer has for its answer, and the most periods between two rounds.
+/// The periods that a peer has for its answer in the first round, and the most periods between two
+/// rounds. Each round gives a peer more time.
 const ANSWER_PERIODS: u32 = 2;
 const PAUSE_PERIODS_MAX: u32 = 8;
 
@@ -50,7 +51,7 @@ pub(super) struct Fetcher {
     gaps: Vec<Fetch>,
     /// The compacted revision at which the last search has begun, and whether it runs.
     search: (Option<Revision>, bool),
-    /// The periods for which values have been missing.
+    /// The periods for which values have been missing, and none has arrived.
     periods: u32,
     must_report: bool,
 }
@@ -169,6 +170,9 @@ impl Fetcher {
             return;
         }
         self.review(context, work);
+        if work.out.has_mended {
+            self.periods = 0;
+        }
         let mut held: BTreeMap<FileName, usize> = BTreeMap::new();
         for gap in self.gaps.iter().filter(|gap| gap.bytes > 0) {
             *held.entry(gap.name.clone()).or_default() += gap.bytes;
@@ -215,9 +219,8 @@ impl Fetcher {
                 work.repaired(fetch.place.clone(), how);
             }
             let Some(file) = fetch.file.upgrade() else { return false };
-            let gap = file.gaps.get(fetch.number);
-            if fetch.phase != Phase::Patched
-                && gap.is_some_and(|gap| file.is_patched(fetch.number, &gap, floor))
+            let is_patched = |gap| file.is_patched(fetch.number, &gap, floor);
+            if fetch.phase != Phase::Patched && file.gaps.get(fetch.number).is_some_and(is_patched)
             {
                 fetch.phase = Phase::Patched;
             }
@@ -271,13 +274,14 @@ impl Fetcher {
         if !is_sound {
             return;
         }
+        // The last peer of the list is asked first. A silent peer must not delay each block.
+        self.peers.sort_by_key(|other| *other == peer);
         gap.bytes += records.iter().map(|record| record.kv.len()).sum::<usize>();
         gap.records.extend(records);
         (gap.next, gap.compacted) = (below, gap.compacted.max(compacted));
         if below < wanted.end && gap.bytes <= GAP_BYTES_MAX {
             // Each peer may have another part of the rest.
-            gap.unasked =
-                self.peers.iter().copied().filter(|other| *other != peer).chain([peer]).collect();
+            gap.unasked = self.peers.clone();
             return;
         }
         let patch =
@@ -375,7 +379,7 @@ impl Fetch {
         };
         let (from, below) = (self.next, file.revisions(self.number).end);
         work.out.messages.push((peer, Repair::AskRecords { number, from, below }));
-        self.phase = Phase::Waiting(peer, number, ANSWER_PERIODS);
+        self.phase = Phase::Waiting(peer, number, ANSWER_PERIODS + self.rounds.min(REPORT_PERIODS));
     }
 
     /// Puts a patch to use, unless the gap has one with more history.

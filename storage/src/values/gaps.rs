@@ -89,6 +89,12 @@ impl Gaps {
         self.lock().iter().map(|(number, gap)| (*number, gap.clone())).collect()
     }
 
+    /// Whether `holds` is true of each gap and its number.
+    pub(crate) fn each(&self, holds: impl Fn(usize, &Gap) -> bool) -> bool {
+        // Repairs go through a file from its beginning, so the open gaps are at its end.
+        self.lock().iter().rev().all(|(number, gap)| holds(*number, gap))
+    }
+
     /// Whether the file has no known damage.
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()

@@ -3,8 +3,10 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_core::id::RevSub;
-use holdfast_core::store::{Batch, Fault, Mark, Store, View};
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
+use holdfast_core::node::output::Reclaim;
+use holdfast_core::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::FileName;
 use holdfast_storage::engine::{Engine, Formats};
@@ -198,4 +200,24 @@ fn who_wants_one_of_many_large_values_does_not_wait_for_all() {
     };
     let (one, all) = (reads(1), reads(at.len()));
     assert!(one * 10 <= all, "{one} reads for one, {all} for all");
+}
+
+/// A peer that has kept a deletion longer may have sent such a record.
+#[test]
+fn a_put_may_name_a_deletion_that_this_member_has_reclaimed() {
+    let mut rig = Rig::empty(1, 3);
+    let (at, compacted) = (RevSub::new(9, 0), Revision(7));
+    let mark = Mark { applied: Position::new(9, 1), revision: at.main, compacted };
+    let kv = KeyValue { key: b"a", version: 1, ..KeyValue::default() }.encode();
+    let record = Record { at, prev: Some(RevSub::new(5, 0)), tombstone: false, kv };
+    let row =
+        Row { modified: at, created: at.main, version: 1, lease: LeaseId::NONE, value_len: 0 };
+    let progress = [&7_u64.to_be_bytes()[..], &[0; 4]].concat().into();
+    let mut batch = Batch::new(mark);
+    batch.push(Change::Write { key: "a".into(), row, record: record.clone() });
+    batch.push(Change::Set { table: Table::Meta, key: "compaction".into(), value: progress });
+    rig.engine.absorb(&mut batch);
+    rig.twin.mark = mark;
+    rig.save(Reclaim::SparseFiles);
+    assert_eq!(rig.open(1).record(at), Ok(record));
 }

@@ -597,3 +597,33 @@ fn a_silent_peer_ends_the_transfer() {
     assert_eq!(events, [EngineEvent::Shipped { to: RECEIVER, complete: false }]);
     assert!(out.len() > 3 && out.iter().all(|(_, m)| matches!(m, Transfer::Offer { .. })));
 }
+
+#[test]
+fn a_receiver_asks_for_an_index_file_that_has_rotted_on_its_own_disk() {
+    let rng = &mut Rng::new(70);
+    let mut pair = Pair::new(rng);
+    // The options of this seed allow many change files, so the page file stays.
+    pair.rigs[0] = Rig::empty(1, 98);
+    for _ in 0..2 {
+        (0..40).for_each(|_| pair.rigs[0].absorb(rng));
+        pair.rigs[0].checkpoint();
+    }
+    pair.ship(5);
+    pair.run_until_staged(rng);
+    pair.install();
+    let pages = pair.rigs[1].disk.find(".pages");
+    pair.rigs[1].disk.damage(&pages, |bytes| bytes[100] ^= 1);
+    pair.rigs[0].absorb(rng);
+    pair.rigs[0].checkpoint();
+    assert_eq!(pair.rigs[0].disk.find(".pages"), pages);
+
+    for _attempt in 0..2 {
+        pair.shipped = None;
+        pair.ship(5);
+        while pair.shipped.is_none() {
+            pair.step(rng);
+        }
+    }
+    assert_eq!((pair.shipped, pair.refused), (Some(true), 0), "the sender is not blamed");
+    pair.install();
+}

@@ -11,7 +11,7 @@
 //!  2. The tail is lowered to the end of a leader's log, if that leader's term is at least this
 //!     member's. Such a leader has every entry that is committed, or can still be.
 //!  3. The tail is given up if no other voter may have acknowledged a later entry than the last one
-//!     here, and the log has no pending change of the members. No majority has had the rest then.
+//!     here. No majority has had the rest then. Members that a pending change makes voters count, too.
 //!  4. A peer with damage names its own virtual tail. So its lost entries never count as absent.
 //!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
 //!     that command after all acknowledgements of earlier runs. This law needs no answer from the
@@ -208,18 +208,25 @@ impl Node {
             }
         }
         answers.values().for_each(|answer| self.raft.learn_commit(answer.commit));
-        let has_all = of_others.is_some_and(|of_others| of_others <= self.raft.last());
-        if has_all && !self.raft.has_unapplied_change() && !self.repairs.health.is_lost() {
-            self.raft.lower_tail(self.raft.last());
+        let last = self.raft.last();
+        let has_no_more =
+            |voter: &MemberId| answers.get(voter).is_some_and(|told| told.tail <= last);
+        let others = self.raft.possible_other_voters();
+        let has_all = others.is_some_and(|others| others.iter().all(has_no_more));
+        if has_all && !self.repairs.health.is_lost() {
+            self.raft.lower_tail(last);
         }
     }
 
     /// A peer whose state includes entries that no peer has sent, and the last entry of that state.
     pub(super) fn peer_ahead(&self) -> Option<(MemberId, Index)> {
         let answers = &self.repairs.refill.answers;
+        let has_ended = |(peer, answer): (&MemberId, &LogAnswer)| {
+            answer.next.is_none() || !self.members.is_connected(*peer)
+        };
         let is_stuck = self.lost_tail().is_some()
             && self.raft.leader().is_none()
-            && answers.values().all(|answer| answer.next.is_none());
+            && answers.iter().all(has_ended);
         let last = self.raft.last().index;
         let is_ahead = |(peer, answer): &(&MemberId, &LogAnswer)| {
             is_stuck && answer.applied > last && self.members.is_connected(**peer)
@@ -241,10 +248,13 @@ impl Node {
             }
             end => format!("the entries {first} to {end}"),
         };
+        let of_peers = self.repairs.refill.answers.iter().map(|(peer, told)| (told.last, *peer));
+        let (end, longest) = of_peers.fold((last, self.config.member), Ord::max);
         Some(format!(
             "this member has lost log entries that it may have acknowledged, and no member has sent \
              them yet. In question are {entries}. Start all members. If none has these entries, restore \
-             a backup, or give them up with --force-new-cluster on the member that has applied most"
+             a backup, or run `util salvage`, which also saves later entries. Or give up all entries \
+             after {end} with --force-new-cluster on member {longest}, which has the longest log"
         ))
     }
 }

@@ -119,7 +119,7 @@ impl Driver {
             Some(Operation::Saving(tail)) if has_succeeded => self.log_care.saved = tail,
             Some(Operation::Checking(receiver)) => {
                 let Ok(checked) = receiver.try_recv() else { return };
-                self.state_files_missing(now, checked.missing_of_state);
+                self.engine.files_missing(&checked.missing_of_state);
                 for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
                     if had_entries {
                         self.log_lost(fault);

@@ -156,8 +156,8 @@ fn first_log(
         return Err(Fault::new(
             "starting a new member",
             file.to_string(),
-            "there is a log, but data/superblock is missing; restore it, or remove the data directory \
-             to let the member start over",
+            "there is a log, but data/superblock is missing; restore it, or save what the log has \
+             with `holdfast util salvage`. Removing the data directory lets the member start over",
         ));
     }
     Wal::recover(disk, identity, options, Position::default())

@@ -20,7 +20,6 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
-use holdfast_storage::disk::FileName;
 use holdfast_storage::wal::RecoveryNote;
 
 use super::{Driver, DriverOrder, RETRY};
@@ -44,8 +43,6 @@ pub(super) struct Repairs {
     reported: (usize, bool, bool),
     pass: Pass,
     next_pass: Instant,
-    /// The files of the state that were missing at the last look.
-    missing: Vec<FileName>,
 }
 
 /// The progress of the scrubber.
@@ -73,8 +70,8 @@ impl Repairs {
             found.extend((!has_lost).then_some(Fact::Repaired { place, how }));
         }
         let next_pass = interval.map_or(Instant::NEVER, |interval| now + interval.min(FIRST_PASS));
-        let ((peers, log, reported, missing), pass) = (Default::default(), Pass::Idle);
-        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass, missing }
+        let ((peers, log, reported), pass) = (Default::default(), Pass::Idle);
+        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass }
     }
 
     /// Whether the start has found a file with a virtual tail.
@@ -138,20 +135,6 @@ impl Driver {
         self.repairs.log.0 = self.wal.last().index;
         self.repairs.log.1.push(fault.place.clone());
         self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
-    }
-
-    /// Begins a pass of the scrubber if a file of the state has newly disappeared. The member still
-    /// has the file open, so no read would notice the loss.
-    pub(super) fn state_files_missing(&mut self, now: Instant, mut missing: Vec<FileName>) {
-        if !missing.is_empty() {
-            // A checkpoint may have replaced a file since the look.
-            let needed = self.engine.needed_files();
-            missing.retain(|file| needed.contains(file));
-        }
-        if missing.iter().any(|file| !self.repairs.missing.contains(file)) {
-            self.repairs.next_pass = now;
-        }
-        self.repairs.missing = missing;
     }
 
     /// The periodic work.

@@ -21,7 +21,10 @@ use crate::world::scenario::{PATIENCE, Scenario, quiet};
 
 impl Scenario {
     fn led(seed: u64) -> (Scenario, usize) {
-        let config = SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) };
+        Scenario::led_with(SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) })
+    }
+
+    pub(super) fn led_with(config: SeedConfig) -> (Scenario, usize) {
         let mut scenario = Scenario::with_damage(config);
         scenario.know_births(0..MEMBERS).expect("the cluster starts");
         let leads = |member: &usize| scenario.status(*member).role == Role::Leader;
@@ -29,7 +32,7 @@ impl Scenario {
         (scenario, leader)
     }
 
-    fn status(&self, member: usize) -> Status {
+    pub(super) fn status(&self, member: usize) -> Status {
         self.world.cluster[member].process.as_ref().expect("it runs").driver.output.status
     }
 
@@ -100,12 +103,7 @@ fn a_lost_end_of_the_log_is_repaired_under_a_leader_of_an_older_release() {
     (0..MEMBERS).for_each(|one| scenario.world.cluster[one].withholds_repairs = true);
     scenario.write(leader, "before").expect("is written");
     scenario.world.faults().crash(member, false, Duration::from_millis(20));
-    let disk = &scenario.world.cluster[member].disk;
-    for (file, _) in disk.list("wal").expect("is listed") {
-        if file.name().ends_with(".seg") {
-            disk.damage(&file, 0, Damage::Deleted);
-        }
-    }
+    scenario.damage_all(member, ".seg", Damage::Deleted);
     scenario.run_until(|scenario| scenario.tail(member).is_some());
 
     scenario.write(member, "after").expect("is written");
@@ -144,13 +142,8 @@ fn a_member_without_its_state_refuses_a_peer_that_has_lost_its_disk() {
     assert!(checkpoint.checkpoint().0.at.index.0 > 20, "the log still has the births");
     world.faults().crash(leader, false, PATIENCE);
     world.faults().crash(damaged, false, Duration::from_millis(20));
-    let disk = &world.cluster[damaged].disk;
-    for (file, _) in disk.list("data").expect("is listed") {
-        if file.name().ends_with(".pages") {
-            disk.damage(&file, 0, Damage::Deleted);
-        }
-    }
     world.faults().lose_disk(wiped, Duration::from_millis(20));
+    scenario.damage_all(damaged, ".pages", Damage::Deleted);
     scenario.run_for(Duration::from_secs(10));
     let process = scenario.world.cluster[damaged].process.as_ref().expect("it runs");
     assert!(process.driver.node().lacks_state());

@@ -12,7 +12,11 @@
 
 use std::sync::Arc;
 
-use holdfast_core::entry::EntryKind;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::entry::codec::decode_change;
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
@@ -185,15 +189,18 @@ impl Opening<'_> {
 
     /// Whether the checkpoint has other members, or the log may add some.
     fn has_peers(&self, checkpoint: &SnapshotMeta) -> bool {
-        let changes_members = |left: Salvage| {
+        let adds = |entry: &Entry| {
+            let change = (entry.kind != EntryKind::Normal).then(|| decode_change(&entry.data));
+            matches!(change, Some(Ok(Command { op: Op::Member(MemberChange::Add { .. }), .. })))
+        };
+        let adds_members = |left: Salvage| {
             let loose = left.fragments.from(Index(0)).map(|fragment| &fragment.entry);
-            left.entries.iter().chain(loose).any(|entry| entry.kind != EntryKind::Normal)
+            left.entries.iter().chain(loose).any(adds)
         };
         checkpoint.voters.iter().chain(&checkpoint.learners).any(|id| *id != self.log.0.member)
             || self.find(Salvage::file()).is_some()
             || matches!(
-                salvage(&**self.disk, self.log.0, checkpoint.at)
-                    .map(|left| left.map(changes_members)),
+                salvage(&**self.disk, self.log.0, checkpoint.at).map(|left| left.map(adds_members)),
                 Ok(Some(true))
             )
     }

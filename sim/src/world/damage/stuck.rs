@@ -1,0 +1,100 @@
+//! Scripts for repairs that could wait for ever, although the cluster has all it needs.
+//!
+//! Worked example: m0 and m1 are the voters. m1 loses its log while the addition of a learner is not
+//! committed. m1 gets the entries from m0, and then the two elect a leader.
+
+use std::time::Duration;
+
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::status::Role;
+use holdfast_core::support::rng::Rng;
+
+use super::{MEMBERS, SCRUB_INTERVAL};
+use crate::cluster::member::OWN_CALL;
+use crate::config::{SeedConfig, member_id};
+use crate::faults::links_around;
+use crate::faults::schedule::Direction;
+use crate::hardware::disk::damage::Damage;
+use crate::world::scenario::{PATIENCE, Scenario, quiet};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+impl Scenario {
+    /// Damages each of the member's files whose name has this end.
+    pub(super) fn damage_all(&self, member: usize, end: &str, damage: Damage) {
+        let disk = &self.world.cluster[member].disk;
+        let files = disk.files().into_iter().filter(|(file, _)| file.name().ends_with(end));
+        assert!(files.map(|(file, _)| disk.damage(&file, 50, damage)).count() > 0, "no {end}");
+    }
+}
+
+#[test]
+fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
+    let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(6, 2, 1) });
+    scenario.know_births(0..2).expect("the cluster starts");
+    scenario.run_for(SECOND * 6);
+    let leader = usize::from(scenario.status(1).role == Role::Leader);
+    let (member, peer_urls) = (1 - leader, vec!["http://m2:2380".to_owned()]);
+    let cuts = links_around(member, Direction::Both, &scenario.world.cluster);
+    scenario.world.cluster.cut(&cuts);
+    let add = MemberChange::Add { id: member_id(2), peer_urls, is_learner: true, learners_max: 1 };
+    scenario
+        .ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, Op::Member(add), inbox));
+    scenario.run_for(SECOND / 10);
+    scenario.world.faults().crash(member, false, SECOND * 5);
+    scenario.damage_all(member, ".seg", Damage::Deleted);
+    scenario.world.cluster.mend(&cuts);
+
+    scenario.run_for(SECOND * 6);
+    scenario.write(leader, "after").expect("one of them leads");
+    assert_eq!(scenario.world.cx.model().members().len(), 3, "the change was in the log");
+    scenario.laws_hold().expect("no law is broken");
+}
+
+#[test]
+fn a_forced_member_does_not_wait_for_the_peers_that_it_has_given_up() {
+    let mut config = SeedConfig { archives: false, ..quiet(7, MEMBERS, 0) };
+    (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
+    let mut scenario = Scenario::with_damage(config);
+    scenario.know_births(0..MEMBERS).expect("the cluster starts");
+    (1..MEMBERS).for_each(|member| scenario.world.faults().crash(member, true, PATIENCE * 9));
+    scenario.force(0).expect("it goes on alone");
+    scenario.run_for(SECOND * 2);
+
+    scenario.world.faults().crash(0, false, SECOND / 10);
+    scenario.damage_all(0, ".pages", Damage::Deleted);
+    scenario.run_for(SECOND);
+    assert!(scenario.world.cluster[0].process.is_none(), "a refused start names the way out");
+}
+
+#[test]
+fn a_damaged_leader_tries_another_heir_if_the_first_one_refuses() {
+    let mut config = SeedConfig { archives: false, ..quiet(8, MEMBERS, 0) };
+    (config.limits.scrub_interval, config.limits.checkpoint_entries) = (Some(SCRUB_INTERVAL), 50);
+    let (mut scenario, leader) = Scenario::led_with(config);
+    scenario.write_some(200, &mut Rng::new(8)).expect("no law is broken");
+    let followers: Vec<usize> = (0..MEMBERS).filter(|member| *member != leader).collect();
+    (0..MEMBERS).for_each(|one| scenario.world.cluster[one].withholds_repairs = true);
+    // Of two equal followers, a leader prefers the higher id.
+    scenario.world.faults().crash(followers[1], false, SECOND / 10);
+    scenario.damage_all(followers[1], ".pages", Damage::Deleted);
+    scenario.run_for(SECOND * 2);
+
+    scenario.damage_all(leader, ".values", Damage::Bit);
+    let has_taken_over = |scenario: &Scenario| scenario.status(followers[0]).role == Role::Leader;
+    scenario.wait(PATIENCE, "the healthy follower to lead", has_taken_over).expect("it leads");
+}
+
+#[test]
+fn a_removed_key_index_is_written_anew_without_the_scrubber() {
+    let mut config = SeedConfig { archives: false, ..quiet(9, 1, 0) };
+    config.limits.scrub_bytes_per_second = 1;
+    let mut scenario = Scenario::with_damage(config);
+    scenario.know_births(0..1).expect("it starts");
+    (0..120).for_each(|key| scenario.write(0, &key.to_string()).expect("is written"));
+    scenario.run_for(SECOND);
+    scenario.damage_all(0, ".pages", Damage::Deleted);
+    scenario.run_for(SECOND * 10);
+    assert!(scenario.has_whole_files(0));
+}
