@@ -103,8 +103,11 @@ impl Scenario {
         {
             return Ok(false);
         }
-        equals_model(&view, self.world.cx.model())
-            .map_err(|what| format!("m{member} has wrong data: {what}"))?;
+        match equals_model(&view, self.world.cx.model()) {
+            // The digest may have found a value in the cache that this comparison reads from the disk.
+            Err(what) if what.contains("damaged on the disk") => return Ok(false),
+            compared => compared.map_err(|what| format!("m{member} has wrong data: {what}"))?,
+        }
         Ok(process.driver.node().virtual_tail().is_none()
             && process.driver.engine().damage().places == 0)
     }
