@@ -97,7 +97,7 @@ impl World {
         // A damaged log may not have the entry any more, but a leader has sent it.
         let sent = self.cluster.sent_entries.remove(&at);
         self.cluster.sent_entries.retain(|other, _| other.index > at.index);
-        let entry = entry.or(sent.filter(|_| self.cluster[member].is_damaged));
+        let entry = entry.or(sent.filter(|_| disk.has_had_damaged_log()));
         let Some(entry) = entry.filter(|entry| entry.at == at) else {
             return self
                 .cx
