@@ -161,6 +161,7 @@ impl<'a> Recovery<'a> {
         let history = self.replay(judgement)?;
         self.check(&history.replay)?;
         self.check_unwitnessed()?;
+        self.restore_witness(&history.newest)?;
         self.clean(judgement)?;
         self.notes.extend(self.witnessed.is_none().then_some(RecoveryNote::Unwitnessed));
         self.hand_out(history)
@@ -358,6 +359,20 @@ impl<'a> Recovery<'a> {
             scan.file
         );
         Err(Fault::new("recover the log", Witness::file().to_string(), cause))
+    }
+
+    /// Replaces a lost witness before any batch gets a descriptor. After a power failure, the next start
+    /// would take that descriptor for the sign of a lost file.
+    fn restore_witness(&mut self, newest: &Header) -> Result<(), Fault> {
+        let has_it = |scan: &&Scan| scan.found.contains_key(&newest.number);
+        let had_one = |scan: &&Scan| scan.head.as_ref().is_some_and(|head| head.has_witness);
+        let scan = self.live.iter().find(has_it).filter(had_one);
+        let Some(scan) = scan.filter(|_| self.witnessed.is_none()) else { return Ok(()) };
+        // A killed process may have written these files without a sync.
+        for Scan { file, .. } in self.live.iter().rev().take(2) {
+            perform(self.disk, DiskOp::Write { file: file.clone(), parts: vec![], sync: true })?;
+        }
+        self.witness.restore(self.disk, &self.identity, Reached::of(newest, scan.sequence))
     }
 
     /// The fault if the segment that the witness names is not part of the log.

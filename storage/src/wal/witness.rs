@@ -33,7 +33,7 @@ use holdfast_core::store::Fault;
 use super::batch::{Header, Reader, Writer};
 use super::segment::FOLDER;
 use super::{Purpose, Wal, WalIdentity};
-use crate::disk::{BLOCK, Disk, DiskOp, Done, FileName, Token, is_full, shows_damage};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token, is_full, shows_damage};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALEND");
 const FORMAT: u32 = 1;
@@ -191,6 +191,32 @@ impl Witness {
         // Without a valid copy, both are written at once.
         let len = Some(if best.is_some() { *len } else { 0 });
         Ok((Witness { len, copy, birth, ..Witness::default() }, reached))
+    }
+
+    /// Writes both copies during a recovery. On a full disk that is left to the running log.
+    pub(super) fn restore(
+        &mut self,
+        disk: &dyn Disk,
+        identity: &WalIdentity,
+        reached: Reached,
+    ) -> Result<(), Fault> {
+        let (file, owner) = (Witness::file(), (identity.cluster, identity.member));
+        let bytes = Content { owner, birth: 0, reached }.encode();
+        let copy = |copy| (copy * BLOCK as u64, Buffer::from_slice(&bytes));
+        let create = self.len.is_none().then(|| DiskOp::Create { file: file.clone(), len: 0 });
+        let write = DiskOp::Write { file, parts: (0..COPIES).map(copy).collect(), sync: true };
+        for op in create.into_iter().chain([write]) {
+            match disk.perform(op) {
+                // The running log writes both copies of a short file.
+                Ok(_) => self.len = Some(0),
+                Err(error) if is_full(&error) => break,
+                Err(error) => {
+                    let place = Witness::file().to_string();
+                    return Err(Fault::new("note the end of the log", place, error));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The cluster, the member and its birth, if a valid copy has them.

@@ -98,3 +98,17 @@ fn a_removed_key_index_is_written_anew_without_the_scrubber() {
     scenario.run_for(SECOND * 10);
     assert!(scenario.has_whole_files(0));
 }
+
+#[test]
+fn the_power_may_fail_at_each_step_of_a_start_without_the_witness() {
+    let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(10, 1, 0) });
+    for step in 1..80 {
+        scenario.write(0, &step.to_string()).expect("the member has started");
+        scenario.run_for(SECOND * 2);
+        scenario.world.faults().crash(0, true, SECOND / 10);
+        scenario.damage_all(0, "end", Damage::Deleted);
+        scenario.world.cluster[0].disk.cut_after(step);
+    }
+    let cut = scenario.world.cx.counts.recoveries_cut;
+    assert!((10..78).contains(&cut), "{cut} starts were cut off, so not each step was tried");
+}
