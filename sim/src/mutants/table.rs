@@ -12,7 +12,7 @@ use super::Mutant;
 pub const MUTANTS: [Mutant; 140] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 114_000_000_000_739, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 369_000_000_000_739, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
     // seeds there are also two leaders in one term (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -23,9 +23,9 @@ pub const MUTANTS: [Mutant; 140] = [
     // Then the leader loses its power.
     row(Bug::LeaderCountsUnflushedEntry, "R7", 142, "a leader counts its own entry before it is flushed"),
     // A later leader replaces an entry that was applied.
-    row(Bug::AppliedBeforeCommit, "R2", 2, "entries are applied before they are committed"),
+    row(Bug::AppliedBeforeCommit, "R2", 3, "entries are applied before they are committed"),
     // A leader that was cut off does not know the writes of its successor.
-    row(Bug::LeaderReadsAlone, "K1", 32, "a leader answers reads without asking the other members"),
+    row(Bug::LeaderReadsAlone, "K1", 33, "a leader answers reads without asking the other members"),
     // Like M6, one layer below.
     row(Bug::ReadIndexWithoutHeartbeats, "K1", 54, "a leader takes its commit index as read index without a round of heartbeats"),
     // A follower answers from a state that is older than acknowledged writes.
@@ -57,19 +57,19 @@ pub const MUTANTS: [Mutant; 140] = [
     // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
     // A batch of several sectors that was only partly written counts as whole.
-    row(Bug::LogChecksumsIgnored, "R2", 6_000_000_000_208, "the checksums of the log are not checked"),
+    row(Bug::LogChecksumsIgnored, "R2", 67_000_000_000_208, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
-    row(Bug::ConflictNotCut, "R2", 51, "a conflicting append does not cut the log"),
+    row(Bug::ConflictNotCut, "R2", 3_000_000_000_051, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
     // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
     // no reference counts that could be wrong. It imitates
     // <https://github.com/etcd-io/etcd/issues/20271>.
-    row(Bug::PublishedPageReused, "R5", 24, "a tree page that a published root still uses is overwritten"),
+    row(Bug::PublishedPageReused, "R5", 1_000_000_000_024, "a tree page that a published root still uses is overwritten"),
     // After a restart, the entries in between are never applied. Data and applied index are saved
     // together, so they can differ only between memory and disk. It imitates
     // <https://github.com/etcd-io/etcd/issues/13766>.
-    row(Bug::CheckpointMarkTooNew, "R5", 0, "a checkpoint names a later log entry than its data contain"),
+    row(Bug::CheckpointMarkTooNew, "R5", 1, "a checkpoint names a later log entry than its data contain"),
     // The only copy is lost. It imitates <https://github.com/etcd-io/etcd/issues/14370>.
     row(Bug::LoneVoterAnswersEarly, "R7", 38, "the only voter answers before the flush"),
     // The model counts revisions.
@@ -78,7 +78,7 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions run in slices of one record, and members crash between them. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 1_000_000_000_616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 2_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
     row(Bug::LastTombstoneDropped, "W3", 1_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
@@ -94,13 +94,13 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 59, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 16_000_000_000_059, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
     row(Bug::FutureWatchTooEarly, "W9", 4, "a watch from a future revision gets earlier events"),
     // The model refuses the transaction. It imitates
     // <https://github.com/etcd-io/etcd/issues/18667>.
-    row(Bug::CompactedReadInTxn, "K5", 1, "a transaction reads a compacted revision"),
+    row(Bug::CompactedReadInTxn, "K5", 2, "a transaction reads a compacted revision"),
     // Half of the watchers accept fragments, and fragments are small.
     row(Bug::FragmentNotMarked, "W4", 0, "a revision is split over several responses that are not marked as fragments"),
     // The checker compares it with the model's.
@@ -115,13 +115,13 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 10_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 20_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 3_000_000_000_101, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 103, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
-    row(Bug::FollowerRenewsLease, "L5", 3_000_000_000_054, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 55, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // Like M70, for another table.
@@ -131,7 +131,7 @@ pub const MUTANTS: [Mutant; 140] = [
     // The members' tables differ.
     row(Bug::AuthAppliedByOne, "R5", 2, "only one member applies a change of users"),
     // Two followers are behind at the same time.
-    row(Bug::SnapshotOfOtherPages, "R5", 1_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
+    row(Bug::SnapshotOfOtherPages, "R5", 5_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
     // The simulated disk checks all files behind a superblock when it is written, even without a
     // power failure. Files are never rewritten in place, so this is the only way in which
     // reclaiming space could lose a page. It imitates
@@ -203,13 +203,13 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 96_000_000_000_314, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 153_000_000_000_314, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
-    row(Bug::ReadIndexTwice, "K1", 125, "a request for a read index counts each time that it arrives"),
+    row(Bug::ReadIndexTwice, "K1", 1_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
-    row(Bug::VoteDespiteLostEntry, "R7", 3_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 18_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 52, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes the hash of the same history.
@@ -217,7 +217,7 @@ pub const MUTANTS: [Mutant; 140] = [
     // The member that answers still has the rows of deleted keys.
     row(Bug::PhysicalCompactionAnsweredEarly, "K10", 3, "a physical compaction is answered when it is decided"),
     // Clients that have asked them wait for ever.
-    row(Bug::EdgesMissCompaction, "K10", 1_000_000_000_012, "edges on other threads are not told that a compaction is finished"),
+    row(Bug::EdgesMissCompaction, "K10", 2_000_000_000_012, "edges on other threads are not told that a compaction is finished"),
     // Passwords change while their users go on sending requests. Each change is in the log, so the
     // checker knows when it happened.
     row(Bug::OldTokensStayValid, "A7", 1, "a user's tokens stay valid after a change of the password"),
@@ -231,7 +231,7 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 130_000_000_000_414, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 434, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send one every second once the faults have stopped.
@@ -250,28 +250,28 @@ pub const MUTANTS: [Mutant; 140] = [
     // An entry has several changes, and the revision of the first one is restored.
     row(Bug::RestoreGoesTooFar, "B1", 4_000_000_000_012, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 3_000_000_000_057, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 60, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
     row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 45_000_000_000_073, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 58_000_000_000_073, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
     row(Bug::ProposedAgainAfterSnapshot, "R9", 10, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
-    row(Bug::ChangeNotSaved, "R6", 0, "a checkpoint that saves the changes of the index forgets the removals"),
+    row(Bug::ChangeNotSaved, "R6", 1, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 24_000_000_000_178, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 58_000_000_000_178, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
     row(Bug::SegmentNotWitnessed, "D2", 3_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 21_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 48_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 6_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 12_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // It starts again while no peer can reach it.
@@ -296,7 +296,7 @@ pub const MUTANTS: [Mutant; 140] = [
     // A member that catches up applies entries faster than its checkpoints save them.
     row(Bug::AppliedBeyondUnsavedLimit, "U1", 0, "entries are applied although the unsaved records have reached their limit"),
     // The member counts too few bytes, and applies entries beyond the limit.
-    row(Bug::LaterRecordsCountAsSaved, "U1", 3_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
+    row(Bug::LaterRecordsCountAsSaved, "U1", 4_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
     row(Bug::EntriesUndated, "B1", 7, "an entry is dated when a member applies it"),
@@ -319,9 +319,9 @@ pub const MUTANTS: [Mutant; 140] = [
     // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
     row(Bug::DamagedLogCut, "D2", 1, "a damaged log is cut, and the lost entries are forgotten"),
     // One follower lags, the other loses the end of its log, and the leader crashes.
-    row(Bug::ShortLogVotes, "D3", 2, "a member with a damaged log votes as its short log allows"),
+    row(Bug::ShortLogVotes, "D3", 22_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
-    row(Bug::DamagedBlockSent, "D4", 4_000_000_000_000, "a snapshot is sent without verifying its blocks"),
+    row(Bug::DamagedBlockSent, "D4", 1, "a snapshot is sent without verifying its blocks"),
     // A start from a copy of the disk still cannot read the block.
     row(Bug::DamagedFileKept, "D5", 0, "a value file whose records were fetched is never written anew"),
     // The log submits the next batch.
@@ -329,7 +329,7 @@ pub const MUTANTS: [Mutant; 140] = [
     // All writes outside the log fail for some seconds.
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
-    row(Bug::VoteNotWitnessed, "D2", 18, "a vote is sent before the witness has it"),
+    row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_018, "a vote is sent before the witness has it"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {
