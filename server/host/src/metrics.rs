@@ -262,6 +262,12 @@ impl Metrics {
         Metrics { tls, ..self }
     }
 
+    /// Counts damage that was repaired before the start.
+    pub(crate) fn count_repairs(&self, places: u64) {
+        self.damage.found.add(places);
+        self.damage.repaired.add(places);
+    }
+
     /// The same metrics with those of the memory budget.
     pub fn with_memory(self, memory: MemorySources) -> Metrics {
         Metrics { memory: Some(memory), ..self }

@@ -13,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::api::response::Event;
@@ -277,6 +278,7 @@ async fn run_member(
         "starting a holdfast member",
     );
     let metrics = Metrics::new(member.boot.member).with_tls(tls.tallies());
+    metrics.count_repairs(control.has_repaired_log.load(Ordering::Relaxed).into());
     let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
     let memory = MemorySources { budget_bytes: budget.0, cache, answers };
     let metrics = Rc::new(metrics.with_config(config).with_memory(memory));

@@ -11,8 +11,8 @@ use holdfast_member::telemetry::series::{Counter, Page};
 /// The counters of damage.
 #[derive(Debug, Default)]
 pub struct Damage {
-    found: Counter,
-    repaired: Counter,
+    pub found: Counter,
+    pub repaired: Counter,
     places: Cell<u64>,
     pub lacks_data: Cell<bool>,
     passes: Counter,

@@ -6,7 +6,7 @@
 //! Worked example: the owner waits for [`Control::ready`], and calls the member over the stream of
 //! [`Control::connect`]. After [`Control::stop`] the member gives no more streams.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use holdfast_core::id::MemberId;
 use holdfast_core::store::Fault;
@@ -62,6 +62,8 @@ pub struct Control {
     id: AtomicU64,
     /// 0 without a leader, because no member has that id.
     leader: AtomicU64,
+    /// The archive has repaired the log, before there were metrics to count that.
+    pub(super) has_repaired_log: AtomicBool,
 }
 
 impl Control {

@@ -6,6 +6,7 @@
 //! Worked example: a lone member has lost entry 93, and its start is refused. The archive has the
 //! entry, so the log is made anew, and a second start succeeds.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::node;
@@ -54,6 +55,7 @@ pub(super) async fn run_with_help(
                     timeline.0
                 );
                 info!(place, how, "repaired damage");
+                control.has_repaired_log.store(true, Ordering::Relaxed);
                 ended = member().await;
             }
             Err(why) => fault.cause += &format!(". The archive cannot repair the log: {why}"),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{Damage, Lone, files, keys, run_util, served, text};
-use crate::rig::{ctl, has_all, scratch};
+use crate::rig::{ctl, has_all, http_get, scratch};
 
 const FLAG: &str = "--experimental-archive-url";
 
@@ -44,6 +44,8 @@ async fn the_archive_repairs_entries_and_values() {
     assert_eq!(served(&lone.server).await.expect("is read"), lone.pairs);
     has_all(&ctl(&lone.server, &["get", "old-003", "--rev", "21"]), &["old:"]);
     lone.server.says("the file is written again").await;
+    let metrics = http_get(lone.server.layout.ports[0].0, "/metrics");
+    has_all(&metrics, &["holdfast_damage_found_total 2\n"]);
     lone.server.stop().await;
     let (code, report) = run_util(&["check", &lone.data_dir()]);
     assert_eq!(code, 0, "{report}");
