@@ -139,6 +139,7 @@ pub enum Bug {
     ClockJumpStays = 232,
     RetentionTrustsClock = 233,
     LivingMemberReplaced = 234,
+    SuccessorStaysLearner = 235,
     LogNotKeptForArchive = 240,
     ArchiveSkipsOldLog = 241,
     EmptiedArchiveUnnoticed = 242,

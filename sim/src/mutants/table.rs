@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 140] = [
+pub const MUTANTS: [Mutant; 141] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 369_000_000_000_739, "messages are sent before the log is flushed"),
@@ -308,6 +308,8 @@ pub const MUTANTS: [Mutant; 140] = [
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
     // A second process claims the place of a running member.
     row(Bug::LivingMemberReplaced, "R23", 3_000_000_000_033, "a member is replaced although it is connected"),
+    // A member loses its disk, and its successor catches up.
+    row(Bug::SuccessorStaysLearner, "R24", 3, "the successor of a voter never gets its vote"),
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
