@@ -536,7 +536,9 @@ impl State {
     }
 
     fn inspect_superblock(&mut self, copy: &[u8]) -> Result<(), String> {
+        let mut manifest = String::new();
         let files = files_behind(copy, |file, len| {
+            manifest = file.to_string();
             let mut bytes = vec![0; len as usize];
             self.read(file, 0, &mut bytes).map(|()| bytes)
         });
@@ -550,7 +552,7 @@ impl State {
             Ok(files) => files
                 .iter()
                 .try_for_each(|(file, len)| self.is_durable(file, Some(*len)).or_else(excused)),
-            Err(what) => excused(what),
+            Err(what) => excused(format!("{manifest}: {what}")),
         }
     }
 
