@@ -163,12 +163,22 @@ pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_str
     if is_strict && slot.disk.has_lost_log_file() {
         return false;
     }
-    let copy = slot.disk.copied(Rng::new(0));
+    let copy = Arc::new(slot.disk.copied(Rng::new(0)));
     copy.set_capacity(u64::MAX / 2);
     let (config, now) = (slot.config(&cx.config, &cx.genesis), slot.clock.read(cx.now()));
-    boot(Arc::new(copy), &config, now).is_ok_and(|booted| {
+    boot(copy.clone(), &config, now).is_ok_and(|booted| {
         let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
         let state = booted.engine.snapshot();
+        // A start removes the files that no checkpoint names. The running member may still name them.
+        let kept = copy.files();
+        let may_be_named = |file: &(FileName, usize)| {
+            file.0.name().ends_with(".values")
+                && !slot.disk.is_whole(&file.0)
+                && !kept.contains(file)
+        };
+        if slot.disk.files().iter().any(may_be_named) {
+            return false;
+        }
         booted.node.virtual_tail().is_none()
             && booted.wal.last() >= last
             && !booted.engine.lacks_state()
