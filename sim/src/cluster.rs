@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     network: Network,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
-    /// The entries that leaders have sent, and that no member has applied yet.
+    /// The entries that leaders have sent or may lose, and that no member has applied yet.
     pub sent_entries: BTreeMap<Position, Entry>,
 }
 

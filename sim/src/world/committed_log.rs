@@ -9,7 +9,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::{EntryKind, codec};
-use holdfast_core::id::Position;
+use holdfast_core::id::{Index, Position};
 use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
 
@@ -89,6 +89,15 @@ impl World {
             _ => return,
         };
         self.faults.count_race(race, &self.cluster, &mut self.cx);
+    }
+
+    /// The only voter sends its entries to nobody, and its damaged log may lose them.
+    pub(super) fn keep_unapplied_entries(&mut self, member: usize, driver: &Driver) {
+        if self.faults.is_ruined() && self.cluster[member].disk.has_had_damaged_log() {
+            let indexes = (self.cx.log().len() as u64 + 1..).map(Index);
+            let entries = indexes.map_while(|index| driver.node().log_entry(index));
+            self.cluster.sent_entries.extend(entries.map(|entry| (entry.at, entry)));
+        }
     }
 
     fn extend_log(&mut self, member: usize, driver: &Driver, at: Position, digest: u32) {

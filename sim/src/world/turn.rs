@@ -73,6 +73,7 @@ impl World {
         }
         edges.first.collect(now, inbox, self.cx.verifier.requests_mut());
         edges.collect_offered(inbox);
+        self.keep_unapplied_entries(member, driver);
         driver.turn(now, inbox)?;
         open_requests.turned(self.cx.now(), driver.output.status.pending);
         self.observe_driver(member, driver, now);
