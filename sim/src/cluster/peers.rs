@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::MemberId;
+use holdfast_core::message::repair::{LogAnswer, Repair};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
@@ -224,7 +225,11 @@ impl Cluster {
         if let Message::Raft(raft) = &message {
             slot.reads.note(raft, (from, connection, frame));
         }
-        if self.members[from].wiped {
+        // A member that has just joined knows no births, and a lost disk has no entries to send.
+        let is_empty = |answer: &LogAnswer| answer.tail.index.0 == 0;
+        let is_harmless = process.driver.node().durable_last().index.0 == 0
+            && matches!(&message, Message::Repair(Repair::Entries { answer, .. }) if is_empty(answer));
+        if self.members[from].wiped && !is_harmless {
             cx.see(&Seen::AcceptedFromWiped { member: to, from });
         }
         let slot = &mut self.members[to];
