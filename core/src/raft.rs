@@ -91,6 +91,7 @@ pub struct Raft {
     durable_term: Term,
     installing: Option<Installing>,
     older_copies: OlderCopies,
+    change_to_pair: membership::ChangeToPair,
     read_requests: ReadRequests,
 }
 
@@ -158,6 +159,7 @@ impl Raft {
             durable_term,
             installing: None,
             older_copies: OlderCopies::default(),
+            change_to_pair: membership::ChangeToPair::default(),
             read_requests: ReadRequests::default(),
         };
         raft.draw_timeout();
@@ -263,7 +265,7 @@ impl Raft {
         propose.from = self.raw.raft.id;
         propose.commit_term = self.raw.raft.term;
         propose.set_entries(vec![eraftpb::Entry { data, ..Default::default() }].into());
-        self.call(|raw| raw.step(propose).is_ok())
+        !self.awaits_change() && self.call(|raw| raw.step(propose).is_ok())
     }
 
     /// Asks for a read index. The context identifies the request, and must never repeat.
@@ -503,6 +505,7 @@ impl Raft {
         {
             self.draw_timeout();
         }
+        self.find_change_to_pair();
         result
     }
 

@@ -123,6 +123,9 @@ impl Proposer {
     /// Proposes the commands that followers have forwarded. This is also done before this member
     /// gives up the leadership, because they would be lost otherwise.
     pub fn propose_gathered(&mut self, raft: &mut Raft) {
+        if raft.awaits_change() {
+            return;
+        }
         for mut proposal in self.gathering.take() {
             for entry in &mut proposal.entries {
                 entry.data = self.dater.dated(&entry.data, raft);
@@ -228,6 +231,7 @@ impl Proposer {
             are_waiting: !self.queue.is_empty() || !self.gathering.is_empty(),
             are_forwarded: !self.gathering.is_empty(),
             was_dropped: self.was_dropped,
+            await_change: raft.awaits_change(),
             can_join: raft.is_appending(),
             is_disk_busy: appends.in_flight() >= limits.batches_in_flight_max as u64,
             next_batch: self.gathering.next_from(durable, commit, self.queue.len(), limits),

@@ -1,6 +1,11 @@
 //! Passes membership changes to the crate `raft`, one at a time (thesis 4.1). A change takes effect
 //! when its entry is applied. In the thesis it does so when the entry is appended.
 //!
+//! Laws:
+//!  1. While a change that leaves two voters is unapplied, the leader appends no command. The former
+//!     voters could commit that command without one of the two. If the other then lost its log, it
+//!     would conclude that no majority has had the command (`node/repair/log.rs`).
+//!
 //! Leaves out the effect of a change on the replicated tables, and the permission to ask for one.
 
 use bytes::Bytes;
@@ -85,7 +90,41 @@ fn removes(entry: &Entry, member: MemberId) -> bool {
         && matches!(decoded(), Ok(Command { op: Op::Member(MemberChange::Remove { id }), .. }) if id == member)
 }
 
+/// The last change in a leader's log, if it leaves two voters (law 1).
+#[derive(Debug, Default)]
+pub(super) struct ChangeToPair {
+    /// The term and the crate's `pending_conf_index` at the last search.
+    searched: (u64, u64),
+    index: Option<Index>,
+}
+
 impl Raft {
+    /// Law 1: whether commands must wait.
+    pub(crate) fn awaits_change(&self) -> bool {
+        let applied = Index(self.raw.raft.raft_log.applied);
+        self.change_to_pair.index > Some(applied) && self.role() == Role::Leader
+    }
+
+    /// Searches the log after an election, and after a change was appended.
+    pub(super) fn find_change_to_pair(&mut self) {
+        let searched = (self.raw.raft.term, self.raw.raft.pending_conf_index);
+        if self.role() != Role::Leader || self.change_to_pair.searched == searched {
+            return;
+        }
+        let voters = self.voters();
+        let leaves_two = |change: &Entry| match codec::decode_change(&change.data).map(|it| it.op) {
+            Ok(Op::Member(MemberChange::Remove { id })) => {
+                voters.len() == 3 && voters.contains(&id)
+            }
+            Ok(Op::Member(
+                MemberChange::Add { is_learner: false, .. } | MemberChange::Promote { .. },
+            )) => voters.len() == 1,
+            _ => false,
+        };
+        let index = self.unapplied_changes().pop().filter(leaves_two).map(|change| change.at.index);
+        self.change_to_pair = ChangeToPair { searched, index };
+    }
+
     /// Proposes the entry of a membership change. Returns `false` if the crate drops it, see
     /// [`Raft::propose`]. On a leader no other change may be pending.
     pub fn propose_change(&mut self, data: Bytes) -> bool {

@@ -70,7 +70,7 @@ impl Raft {
         (removals < staying).then_some(others)
     }
 
-    fn unapplied_changes(&self) -> Vec<Entry> {
+    pub(super) fn unapplied_changes(&self) -> Vec<Entry> {
         let log = &self.raw.raft.raft_log;
         let entries = log.entries(log.applied + 1, None, GetEntriesContext::empty(false));
         let entries = entries.expect("the entries above the applied index are in memory");

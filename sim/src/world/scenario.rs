@@ -55,6 +55,18 @@ pub(super) struct Scenario {
     pub world: World,
 }
 
+/// The command that writes a key.
+pub(super) fn put(key: &str) -> Op {
+    Op::Put(Put {
+        key: key.to_owned().into(),
+        value: "v".into(),
+        lease: LeaseId::NONE,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    })
+}
+
 impl Scenario {
     /// Schedules the starts of the members.
     pub(super) fn start(options: RunOptions, config: SeedConfig) -> Scenario {
@@ -97,15 +109,7 @@ impl Scenario {
     }
 
     pub(super) fn write(&mut self, member: usize, key: &str) -> Verdict {
-        let put = Put {
-            key: key.to_owned().into(),
-            value: "v".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
-        self.repeat_until(member, &Op::Put(put), |scenario| scenario.has(member, key))
+        self.repeat_until(member, &put(key), |scenario| scenario.has(member, key))
     }
 
     pub(super) fn has(&self, member: usize, key: &str) -> bool {

@@ -49,6 +49,8 @@ pub(in crate::node) struct Proposals {
     pub are_forwarded: bool,
     /// The crate `raft` has dropped a proposal since the last tick.
     pub was_dropped: bool,
+    /// The leader must first apply a change of the voters (`raft/membership.rs`).
+    pub await_change: bool,
     /// A log batch is about to be written, and further commands can join it.
     pub can_join: bool,
     /// The maximum number of log batches is on its way to the disk.
@@ -141,7 +143,7 @@ fn proposes_from(state: &TurnState) -> Instant {
     let is_disk_busy = proposals.is_disk_busy && !proposals.are_forwarded;
     let must_wait = state.is_installing || state.entries.are_too_many || was_dropped;
     match state.role {
-        _ if must_wait => Instant::NEVER,
+        _ if must_wait || proposals.await_change => Instant::NEVER,
         Role::Leader if proposals.can_join => Instant(0),
         Role::Leader if is_disk_busy => Instant::NEVER,
         Role::Leader => proposals.next_batch,
@@ -207,6 +209,7 @@ mod tests {
             are_waiting: false,
             are_forwarded: false,
             was_dropped: false,
+            await_change: false,
             can_join: false,
             is_disk_busy: false,
             next_batch: BATCH,

@@ -16,7 +16,7 @@ use crate::config::{SeedConfig, member_id};
 use crate::faults::links_around;
 use crate::faults::schedule::Direction;
 use crate::hardware::disk::damage::Damage;
-use crate::world::scenario::{PATIENCE, Scenario, quiet};
+use crate::world::scenario::{PATIENCE, Scenario, put, quiet};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -49,6 +49,32 @@ fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
     scenario.run_for(SECOND * 6);
     scenario.write(leader, "after").expect("one of them leads");
     assert_eq!(scenario.world.cx.model().members().len(), 3, "the change was in the log");
+    scenario.laws_hold().expect("no law is broken");
+}
+
+/// Otherwise the loss of one log would lose the command, and the two voters would not notice.
+#[test]
+fn a_member_that_is_being_removed_does_not_commit_a_command_in_place_of_one_that_stays() {
+    let (mut scenario, leader) = Scenario::led_with(quiet(11, MEMBERS, 0));
+    scenario.run_for(SECOND * 6);
+    let (stays, leaves) = ((leader + 1) % MEMBERS, (leader + 2) % MEMBERS);
+    let next = scenario.world.cx.log().last().expect("there is a leader").at.index.next();
+    let propose = |scenario: &mut Scenario, op| {
+        scenario.ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+        scenario.run_for(Duration::from_micros(50));
+    };
+    propose(&mut scenario, Op::Member(MemberChange::Remove { id: member_id(leaves) }));
+    let process = scenario.world.cluster[leader].process.as_ref().expect("it runs");
+    assert!(process.driver.node().log_entry(next).is_some(), "the change is in the log");
+    let cuts = links_around(stays, Direction::Both, &scenario.world.cluster);
+    scenario.world.cluster.cut(&cuts);
+    propose(&mut scenario, put("behind"));
+
+    scenario.run_for(SECOND / 2);
+    assert_eq!(scenario.world.cx.model().members().len(), 2);
+    assert!(!scenario.has(leader, "behind"));
+    scenario.world.cluster.mend(&cuts);
+    scenario.wait(PATIENCE, "the command", |it| it.has(stays, "behind")).expect("it has waited");
     scenario.laws_hold().expect("no law is broken");
 }
 
