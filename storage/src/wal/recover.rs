@@ -372,7 +372,8 @@ impl<'a> Recovery<'a> {
         for Scan { file, .. } in self.live.iter().rev().take(2) {
             perform(self.disk, DiskOp::Write { file: file.clone(), parts: vec![], sync: true })?;
         }
-        self.witness.restore(self.disk, &self.identity, Reached::of(newest, scan.sequence))
+        let reached = Reached::of(newest, scan.sequence);
+        self.witness.restore(self.disk, &self.identity, reached, &mut self.reserve)
     }
 
     /// The fault if the segment that the witness names is not part of the log.

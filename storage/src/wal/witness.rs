@@ -31,6 +31,7 @@ use holdfast_core::id::{ClusterId, Index, MemberId, Term, WalSeq};
 use holdfast_core::store::Fault;
 
 use super::batch::{Header, Reader, Writer};
+use super::room::reserve::Reserve;
 use super::segment::FOLDER;
 use super::{Purpose, Wal, WalIdentity};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token, is_full, shows_damage};
@@ -193,28 +194,40 @@ impl Witness {
         Ok((Witness { len, copy, birth, ..Witness::default() }, reached))
     }
 
-    /// Writes both copies during a recovery. On a full disk that is left to the running log.
+    /// Writes both copies during a recovery. On a full disk they take the room of the reserve.
     pub(super) fn restore(
         &mut self,
         disk: &dyn Disk,
         identity: &WalIdentity,
         reached: Reached,
+        reserve: &mut Reserve,
     ) -> Result<(), Fault> {
-        let (file, owner) = (Witness::file(), (identity.cluster, identity.member));
+        let mut written = self.write_both(disk, identity, reached);
+        if written.as_ref().is_err_and(is_full)
+            && let Some(remove) = reserve.release()
+        {
+            written = disk.perform(remove).and_then(|_| self.write_both(disk, identity, reached));
+            reserve.released();
+        }
+        let place = Witness::file().to_string();
+        written.map_err(|error| Fault::new("note the end of the log", place, error))
+    }
+
+    fn write_both(
+        &mut self,
+        disk: &dyn Disk,
+        whose: &WalIdentity,
+        reached: Reached,
+    ) -> io::Result<()> {
+        let (file, owner) = (Witness::file(), (whose.cluster, whose.member));
         let bytes = Content { owner, birth: 0, reached }.encode();
         let copy = |copy| (copy * BLOCK as u64, Buffer::from_slice(&bytes));
         let create = self.len.is_none().then(|| DiskOp::Create { file: file.clone(), len: 0 });
         let write = DiskOp::Write { file, parts: (0..COPIES).map(copy).collect(), sync: true };
         for op in create.into_iter().chain([write]) {
-            match disk.perform(op) {
-                // The running log writes both copies of a short file.
-                Ok(_) => self.len = Some(0),
-                Err(error) if is_full(&error) => break,
-                Err(error) => {
-                    let place = Witness::file().to_string();
-                    return Err(Fault::new("note the end of the log", place, error));
-                }
-            }
+            disk.perform(op)?;
+            // The running log writes both copies of a short file.
+            self.len = Some(0);
         }
         Ok(())
     }

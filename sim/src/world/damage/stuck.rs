@@ -138,3 +138,26 @@ fn the_power_may_fail_at_each_step_of_a_start_without_the_witness() {
     let cut = scenario.world.cx.counts.recoveries_cut;
     assert!((10..78).contains(&cut), "{cut} starts were cut off, so not each step was tried");
 }
+
+/// A log that went on without a witness could not tell a torn file from a lost one.
+#[test]
+fn a_start_without_the_witness_takes_the_reserve_or_waits_for_room() {
+    for lost in [&["end"][..], &["end", "reserve"]] {
+        let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(12, 1, 0) });
+        scenario.write(0, "before").expect("the member has started");
+        scenario.run_for(SECOND * 2);
+        scenario.world.faults().crash(0, true, SECOND / 10);
+        lost.iter().for_each(|end| scenario.damage_all(0, end, Damage::Deleted));
+        let slot = &mut scenario.world.cluster[0];
+        slot.disk.close_files();
+        let capacity = slot.disk.capacity();
+        slot.disk.set_capacity(slot.disk.used());
+        (slot.full, slot.is_damaged) = (true, true);
+        scenario.run_for(SECOND * 2);
+        assert_eq!(scenario.world.cluster[0].process.is_none(), lost.contains(&"reserve"));
+
+        scenario.world.cluster[0].disk.set_capacity(capacity);
+        scenario.write(0, "after").expect("the member has started");
+        assert!(scenario.has(0, "before"));
+    }
+}
