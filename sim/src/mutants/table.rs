@@ -51,13 +51,13 @@ pub const MUTANTS: [Mutant; 141] = [
     row(Bug::AnswersEarlierRun, "K1", 1_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
     // proposal that nobody in this cluster has made.
-    row(Bug::OtherClusterAccepted, "R8", 40, "a member accepts messages of another cluster"),
+    row(Bug::OtherClusterAccepted, "R8", 7_000_000_000_040, "a member accepts messages of another cluster"),
     // A request id is applied twice.
     row(Bug::ProposedAgain, "R9", 0, "a proposal is made again when its answer is late"),
     // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
     // A batch of several sectors that was only partly written counts as whole.
-    row(Bug::LogChecksumsIgnored, "R2", 67_000_000_000_208, "the checksums of the log are not checked"),
+    row(Bug::LogChecksumsIgnored, "R2", 261, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
     row(Bug::ConflictNotCut, "R2", 3_000_000_000_051, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
@@ -115,7 +115,7 @@ pub const MUTANTS: [Mutant; 141] = [
     row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 20_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 30_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
@@ -237,7 +237,7 @@ pub const MUTANTS: [Mutant; 141] = [
     // Clients send one every second once the faults have stopped.
     row(Bug::ProgressQuestionIgnored, "V5", 2, "a progress request on a watch stream gets no answer"),
     // Nobody renews them once the clients are quiet.
-    row(Bug::LeasesExpireLate, "L2", 1, "leases expire five seconds late"),
+    row(Bug::LeasesExpireLate, "L2", 2, "leases expire five seconds late"),
     // Compactions have made room, and the alarm is still raised at the end.
     row(Bug::AlarmNotCleared, "A3", 92, "an alarm stays when there is room again"),
     // The same member has answered a write in a later term.
@@ -299,7 +299,7 @@ pub const MUTANTS: [Mutant; 141] = [
     row(Bug::LaterRecordsCountAsSaved, "U1", 4_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
-    row(Bug::EntriesUndated, "B1", 7, "an entry is dated when a member applies it"),
+    row(Bug::EntriesUndated, "B1", 10_000_000_000_007, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
