@@ -22,11 +22,13 @@ use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Fault, Mark};
 
-use super::open::{Loaded, check_identity, check_sizes, list, name_rng, read_manifest, source};
+use super::open::{
+    Loaded, check_identity, check_sizes, list, name_rng, perform, read_manifest, source,
+};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::data_files::{DataFile, Files, Kind};
-use crate::disk::{Disk, FileName};
+use crate::disk::{Disk, DiskOp, FileName};
 use crate::row;
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
@@ -107,7 +109,14 @@ impl Engine {
         loaded: Loaded,
         cause: String,
     ) -> Result<Engine, Fault> {
-        let written = superblock.replace_file(&*loaded.state.values.source.disk, pair);
+        let disk = &*loaded.state.values.source.disk;
+        // A killed process may have written the files of this state without a sync.
+        let manifest = DataFile::new(Kind::Manifest, superblock.manifest.id, 0);
+        let named: Vec<_> = loaded.manifest.files().chain([manifest]).map(|it| it.name).collect();
+        for (file, _) in list(disk, OPENING)?.into_iter().filter(|(file, _)| named.contains(file)) {
+            perform(disk, DiskOp::Write { file, parts: Vec::new(), sync: true }, OPENING)?;
+        }
+        let written = superblock.replace_file(disk, pair);
         written.map_err(|error| Fault::new(OPENING, Superblock::file().to_string(), error))?;
         let mut engine = Engine::with_state(options, (superblock, pair), loaded)?;
         let fault = Fault::damage(Superblock::file().to_string(), cause);

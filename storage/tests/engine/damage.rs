@@ -8,7 +8,7 @@ use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View};
 use holdfast_core::support::rng::Rng;
-use holdfast_storage::disk::FileName;
+use holdfast_storage::disk::{Buffer, Disk, DiskOp, FileName};
 use holdfast_storage::engine::{Engine, Formats};
 
 use super::crash_disk::CrashDisk;
@@ -155,6 +155,24 @@ fn one_good_copy_of_the_superblock_is_enough_and_none_is_told() {
     let empty = open(CrashDisk::default()).err().expect("nothing is there");
     assert_eq!(empty.place, "data/superblock");
     assert_eq!(Engine::exists(&CrashDisk::default()), Ok(false));
+}
+
+/// A killed process leaves its last manifest only in the system's cache.
+#[test]
+fn a_manifest_is_synced_before_it_replaces_a_damaged_superblock() {
+    let rig = checkpointed(6);
+    let (disk, file) = (Arc::new(rig.disk.copy()), rig.disk.find(".manifest"));
+    let parts = vec![(0, Buffer::from_slice(&disk.bytes(&file)))];
+    disk.remove(&file);
+    disk.perform(DiskOp::Create { file: file.clone(), len: 0 }).expect("is created");
+    disk.perform(DiskOp::Write { file, parts, sync: false }).expect("is written");
+    disk.damage(&disk.find("superblock"), |bytes| bytes[..2 * STRIDE].fill(0));
+
+    Engine::rescue(disk.clone(), identity(1), options(1), &|_| true).expect("it opens");
+    for seed in 0..8 {
+        let after = open(disk.crash(Vec::new(), &mut Rng::new(seed)));
+        rig.twin.assert_equal(&after.expect("the state is durable"));
+    }
 }
 
 #[test]
