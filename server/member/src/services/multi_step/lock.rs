@@ -83,10 +83,17 @@ impl Lock {
                     Step::Ask(Query::Range(Range::of(KeyRange::single(self.key.clone()))))
                 }
             },
-            (Stage::Check, _) if first_pair(ranged(answer, 0)).is_none() => {
-                fail("mutex: session is expired")
-            }
-            (Stage::Check, _) => self.held(origin, answer),
+            (Stage::Check, _) => match first_pair(ranged(answer, 0)) {
+                None => fail("mutex: session is expired"),
+                Some(own) if own.create_revision.0 == self.wait.revision => {
+                    self.held(origin, answer)
+                }
+                // Another call with this lease has written the key anew, at the end of the queue.
+                Some(own) => {
+                    (self.wait.revision, self.stage) = (own.create_revision.0, Stage::Look);
+                    self.wait.look()
+                }
+            },
             (Stage::Release(text), _) => fail(text),
             (Stage::Grant | Stage::Try | Stage::Watch, _) => fail(Rejection::Corrupt.text()),
         }
