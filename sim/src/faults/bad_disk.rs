@@ -272,7 +272,9 @@ impl FaultHandler<'_> {
         let may_lose = !fakes || self.may_copy(member);
         let slot = &mut self.cluster[member];
         let has_identity = slot.disk.is_whole(&witness()) && slot.disk.is_whole(&superblock());
-        if !may_lose || !has_identity {
+        // Rule 3: the garbled write may be that of the witness.
+        let has_log = fakes || !slot.disk.has_lost_log_file();
+        if !may_lose || !has_identity || !has_log {
             return None;
         }
         slot.disk.set_failure(Some(failure));
