@@ -90,7 +90,7 @@ fn removes(entry: &Entry, member: MemberId) -> bool {
         && matches!(decoded(), Ok(Command { op: Op::Member(MemberChange::Remove { id }), .. }) if id == member)
 }
 
-/// The last change in a leader's log, if it leaves two voters (law 1).
+/// The last membership change in a leader's log, if it leaves two voters (law 1).
 #[derive(Debug, Default)]
 pub(super) struct ChangeToPair {
     /// The term and the crate's `pending_conf_index` at the last search.
@@ -105,7 +105,8 @@ impl Raft {
         self.change_to_pair.index > Some(applied) && self.role() == Role::Leader
     }
 
-    /// Searches the log after an election, and after a change was appended.
+    /// Looks for an unapplied change that leaves two voters. The log is read only after an election
+    /// or a new change, because every call of the crate ends here.
     pub(super) fn find_change_to_pair(&mut self) {
         let searched = (self.raw.raft.term, self.raw.raft.pending_conf_index);
         if self.role() != Role::Leader || self.change_to_pair.searched == searched {

@@ -225,7 +225,7 @@ impl Cluster {
         if let Message::Raft(raft) = &message {
             slot.reads.note(raft, (from, connection, frame));
         }
-        // A member that has just joined knows no births, and a lost disk has no entries to send.
+        // A new member cannot recognise a wiped peer yet. An answer without entries changes nothing.
         let is_empty = |answer: &LogAnswer| answer.tail.index.0 == 0;
         let is_harmless = process.driver.node().durable_last().index.0 == 0
             && matches!(&message, Message::Repair(Repair::Entries { answer, .. }) if is_empty(answer));

@@ -62,7 +62,7 @@ pub struct Control {
     id: AtomicU64,
     /// 0 without a leader, because no member has that id.
     leader: AtomicU64,
-    /// The archive has repaired the log, before there were metrics to count that.
+    /// Whether the log was repaired from the archive. The metrics are created later, and count it.
     pub(super) has_repaired_log: AtomicBool,
 }
 

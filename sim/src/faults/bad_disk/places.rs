@@ -169,7 +169,8 @@ pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_str
     boot(copy.clone(), &config, now).is_ok_and(|booted| {
         let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
         let state = booted.engine.snapshot();
-        // A start removes the files that no checkpoint names. The running member may still name them.
+        // The start on the copy has removed each file that no checkpoint refers to. The next checkpoint
+        // of the running member may still refer to such a file.
         let kept = copy.files();
         let may_be_named = |file: &(FileName, usize)| {
             file.0.name().ends_with(".values")
