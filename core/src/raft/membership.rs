@@ -105,8 +105,8 @@ impl Raft {
         self.change_to_pair.index > Some(applied) && self.role() == Role::Leader
     }
 
-    /// Looks for an unapplied change that leaves two voters. The log is read only after an election
-    /// or a new change, because every call of the crate ends here.
+    /// Looks for an unapplied change that leaves two voters. This function runs after every call
+    /// into the crate `raft`, so it reads the log only after an election or a new change.
     pub(super) fn find_change_to_pair(&mut self) {
         let searched = (self.raw.raft.term, self.raw.raft.pending_conf_index);
         if self.role() != Role::Leader || self.change_to_pair.searched == searched {

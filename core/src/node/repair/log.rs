@@ -12,8 +12,8 @@
 //!     member's. Such a leader has every entry that is committed, or can still be.
 //!  3. The tail is given up if no other voter may have acknowledged a later entry than the last one
 //!     here. No majority has had the rest then. Members that a pending change makes voters count, too.
-//!     Former voters need not be asked: with three or more voters, each former majority includes one
-//!     of the others. With two voters, law 1 of `raft/membership.rs` gives the same guarantee.
+//!     Removed voters need not be asked. With three or more voters, each majority from before a removal
+//!     includes another present voter. With two, no command follows an unapplied removal in the log.
 //!  4. A peer with damage names its own virtual tail. So its lost entries never count as absent.
 //!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
 //!     that command after all acknowledgements of earlier runs. This law needs no answer from the

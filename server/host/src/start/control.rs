@@ -62,7 +62,7 @@ pub struct Control {
     id: AtomicU64,
     /// 0 without a leader, because no member has that id.
     leader: AtomicU64,
-    /// Whether the log was repaired from the archive. The metrics are created later, and count it.
+    /// Whether the start has repaired the log from the archive, before any metric could count that.
     pub(super) has_repaired_log: AtomicBool,
 }
 

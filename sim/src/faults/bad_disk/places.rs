@@ -169,8 +169,8 @@ pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_str
     boot(copy.clone(), &config, now).is_ok_and(|booted| {
         let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
         let state = booted.engine.snapshot();
-        // The start on the copy has removed each file that no checkpoint refers to. The next checkpoint
-        // of the running member may still refer to such a file.
+        // Recovery has removed the files that no checkpoint refers to from the copy of the disk. The next
+        // checkpoint of the running member may still refer to such a file.
         let kept = copy.files();
         let may_be_named = |file: &(FileName, usize)| {
             file.0.name().ends_with(".values")
