@@ -1,7 +1,7 @@
 //! The fuzz targets. They test every decoder of bytes from a disk or a network, a node whose peers
 //! send false messages, and the state machine in comparison with the simulator's reference model.
 //!
-//! Each target takes any bytes, and panics only if a law is broken. cargo-fuzz runs them through
+//! Each target takes any bytes, and panics only if a law is broken. libFuzzer runs them through
 //! `fuzz_targets/`. In plain `cargo test`, `src/tests.rs` runs the committed corpus and some
 //! thousands of mutations of it. `fuzz/README.md` has the commands.
 //!

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 19] = [
+const EDGES: [(&str, &str); 20] = [
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -33,6 +33,7 @@ const EDGES: [(&str, &str); 19] = [
     ("sim/planted", ""),
     ("sim/report", ""),
     ("fuzz", "archive bolt core etcdfile host member model net sim storage"),
+    ("fuzz/run", ""),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net server storage"),
 ];

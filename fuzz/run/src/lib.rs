@@ -1,0 +1,123 @@
+//! Builds the fuzz targets with libFuzzer on the stable compiler, and runs each for a given time.
+//!
+//! Laws:
+//! 1. Only `target/fuzz` is written. The committed corpus is read.
+//! 2. A failing target does not stop the other targets.
+//! 3. A target that has tried no new input, or has seen no coverage, fails.
+//!
+//! Worked example: `--seconds 600 --jobs 2` runs `wal_replay` and `archive` for ten minutes, then
+//! the next two targets, and prints one line for each.
+
+mod build;
+mod session;
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use session::Session;
+
+/// The log decoder runs first, because it reads damaged bytes after every crash.
+const FIRST: &str = "wal_replay";
+
+/// Fuzzes Holdfast's decoders with libFuzzer.
+#[derive(Debug, clap::Parser)]
+#[command(name = "holdfast-fuzzer")]
+pub struct Options {
+    /// How long each target runs
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    seconds: u32,
+    /// How many targets run at the same time; each takes one core
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroUsize,
+    /// The targets to run [default: all]
+    targets: Vec<String>,
+}
+
+/// Builds and runs the targets, and prints a line for each.
+///
+/// # Errors
+/// A target is unknown, cannot be built, or has failed.
+pub fn fuzz(options: &Options) -> Result<(), String> {
+    let workspace = workspace();
+    let targets = choose(all_targets(&workspace)?, &options.targets)?;
+    let folder = workspace.join("target/fuzz");
+    let programs = build::build(&workspace, &folder.join("build"), &targets)?;
+    println!("{:<14}{:>12}{:>8}{:>10}{:>8}", "target", "runs", "edges", "features", "inputs");
+    let (waiting, failed) = (Mutex::new(targets.iter()), Mutex::new(Vec::new()));
+    let next = || waiting.lock().expect("no thread panics with the lock").next();
+    let work = || {
+        while let Some(target) = next() {
+            let session = Session {
+                target,
+                program: programs.join(target),
+                corpus: workspace.join("fuzz/corpus").join(target),
+                folder: &folder,
+            };
+            match session.run(options.seconds) {
+                Ok(totals) => println!("{target:<14}{totals}"),
+                Err(why) => {
+                    println!("{target:<14}FAILED: {why}");
+                    failed.lock().expect("no thread panics with the lock").push(target.as_str());
+                }
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..options.jobs.get().min(targets.len()) {
+            scope.spawn(work);
+        }
+    });
+    match failed.into_inner().expect("no thread panics with the lock").as_slice() {
+        [] => Ok(()),
+        failed => Err(format!("These targets have failed: {}", failed.join(", "))),
+    }
+}
+
+fn workspace() -> PathBuf {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).expect("the package lies in fuzz").to_owned()
+}
+
+/// The names of the files in `fuzz/fuzz_targets`, in the order in which they run.
+fn all_targets(workspace: &Path) -> Result<Vec<String>, String> {
+    let folder = workspace.join("fuzz/fuzz_targets");
+    let files = std::fs::read_dir(&folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let files = files.map_err(|cause| format!("{}: {cause}", folder.display()))?;
+    let name = |file: &std::fs::DirEntry| {
+        file.file_name().to_str()?.strip_suffix(".rs").map(str::to_owned)
+    };
+    let mut targets: Vec<String> = files.iter().filter_map(name).collect();
+    targets.sort_by_key(|target| (target != FIRST, target.clone()));
+    Ok(targets)
+}
+
+fn choose(mut all: Vec<String>, wanted: &[String]) -> Result<Vec<String>, String> {
+    if let Some(unknown) = wanted.iter().find(|target| !all.contains(target)) {
+        return Err(format!("There is no target {unknown:?}. Choose from: {}", all.join(", ")));
+    }
+    all.retain(|target| wanted.is_empty() || wanted.contains(target));
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_target_has_a_corpus_and_the_log_decoder_is_first() {
+        let targets = all_targets(&workspace()).expect("the folder is there");
+        assert_eq!(targets[0], FIRST);
+        let corpus = workspace().join("fuzz/corpus");
+        assert!(targets.iter().all(|target| corpus.join(target).is_dir()), "{targets:?}");
+    }
+
+    #[test]
+    fn a_target_runs_once_and_an_unknown_one_is_refused() {
+        let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let chosen = |wanted: &[&str]| choose(names(&["a", "b", "c"]), &names(wanted));
+        assert_eq!(chosen(&[]), Ok(names(&["a", "b", "c"])));
+        assert_eq!(chosen(&["c", "a", "c"]), Ok(names(&["a", "c"])));
+        assert_eq!(chosen(&["d"]), Err("There is no target \"d\". Choose from: a, b, c".into()));
+    }
+}
