@@ -1,0 +1,63 @@
+name: nightly
+on:
+  schedule:
+    - cron: '17 1 * * *'
+  workflow_dispatch:
+permissions:
+  contents: read
+env:
+  CARGO_INCREMENTAL: 0
+jobs:
+  seeds:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { world: events, seeds: 10000 }
+          - { world: madsim, seeds: 2000 }
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+      # Each run of the workflow has its own seeds, above those that people try by hand.
+      - run: |
+          first=$((1000000000 + GITHUB_RUN_NUMBER * 100000))
+          cargo sim --world ${{ matrix.world }} run --threads "$(nproc)" \
+            --seeds "$first..$((first + ${{ matrix.seeds }}))"
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: seeds-${{ matrix.world }}
+          path: target/sim
+
+  jepsen:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo run -p holdfast-jepsen -- faults --minutes 120 --out target/faults
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: jepsen
+          path: target/faults
+
+  fuzz:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      # The fuzzers continue from the inputs that earlier nights have found.
+      - uses: actions/cache@v4
+        with:
+          path: target/fuzz/found
+          key: fuzz-inputs-${{ github.run_id }}
+          restore-keys: fuzz-inputs-
+      - run: cargo run -p holdfast-fuzzer -- --seconds 600 --jobs "$(nproc)"
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz
+          path: |
+            target/fuzz/failures
+            target/fuzz/logs
