@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, Parser};
 
-use crate::{kill, twin};
+use crate::{faults, kill, twin};
 
 /// Tests of real processes from the outside.
 #[derive(Debug, Parser)]
@@ -22,6 +22,8 @@ pub enum Command {
     Kill(Kill),
     /// Sends the same requests to a real etcd and to Holdfast, and compares the answers.
     Twin(twin::Options),
+    /// Injects faults of many kinds while clients work, and checks what the clients have seen.
+    Faults(faults::Options),
 }
 
 /// The flags of the kill test.

@@ -48,6 +48,7 @@ pub use rustix::process::Signal;
 
 pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
+pub(crate) use connection::channel as open_channel;
 pub use connection::{MemberAccess, Stream};
 pub use error::Error;
 pub use folder::Folder;

@@ -1,8 +1,9 @@
 //! Tests of real processes from the outside.
 //!
 //! The [`harness`] runs clusters of Holdfast or of etcd. The [`kill`] test kills members while
-//! clients write, and checks that no acknowledged write is lost. The [`twin`] compares Holdfast's
-//! answers with those of a real etcd.
+//! clients write, and checks that no acknowledged write is lost. The test [`faults`] injects faults
+//! of many kinds, and lets checkers judge the answers. The [`twin`] compares Holdfast's answers with
+//! those of a real etcd.
 //!
 //! The program `holdfast-jepsen` runs the long tests. `cargo test` runs short ones from
 //! `server/tests/process` and `benches/tests/twin.rs`. This crate does not depend on the server, so
@@ -11,6 +12,7 @@
 pub mod client;
 pub mod command_line;
 pub mod dice;
+pub mod faults;
 pub mod harness;
 pub mod kill;
 pub mod twin;

@@ -1,6 +1,7 @@
-//! The program `holdfast-jepsen`, which runs the kill test or the twin.
+//! The program `holdfast-jepsen`, which runs the fault test, the kill test or the twin.
 //!
 //! ```text
+//! cargo run -p holdfast-jepsen -- faults --minutes 10
 //! cargo build --release -p holdfast-server
 //! cargo run --release -p holdfast-jepsen -- kill --binary target/release/holdfast
 //! cargo run --release -p holdfast-jepsen -- twin --seed 1 --requests 300
@@ -10,7 +11,7 @@
 //! tested, 2 if the arguments are invalid, and 130 after an interruption. With code 1, the program
 //! also prints the evidence. In every case the members end with the program.
 //!
-//! [`twin::main`] has the exit codes of `twin`.
+//! `faults` has the same exit codes. [`twin::main`] has the exit codes of `twin`.
 
 use std::process::ExitCode;
 
@@ -18,7 +19,7 @@ use clap::Parser;
 use holdfast_jepsen::command_line::Command;
 use holdfast_jepsen::harness::kill_all;
 use holdfast_jepsen::kill::{Options, run};
-use holdfast_jepsen::twin;
+use holdfast_jepsen::{faults, twin};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {
@@ -33,7 +34,49 @@ fn main() -> ExitCode {
             run_kill_test(&options, temporary)
         }
         Command::Twin(options) => twin::main(&options),
+        Command::Faults(options) => run_fault_test(options),
     }
+}
+
+fn run_fault_test(options: faults::Options) -> ExitCode {
+    let (sender, ended) = tokio::sync::oneshot::channel();
+    let outcome = until_signal(async {
+        std::thread::spawn(move || {
+            sender.send(faults::run(&options, &mut |line| println!("{line}")))
+        });
+        ended.await.unwrap_or_else(|_| Err("the test has panicked".to_owned()))
+    });
+    match outcome {
+        Some(Ok(summary)) => {
+            println!("\n{summary}");
+            if summary.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Some(Err(error)) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+        None => {
+            kill_all();
+            ExitCode::from(130)
+        }
+    }
+}
+
+/// Runs a test. `None` if SIGINT or SIGTERM comes before its end.
+fn until_signal<T>(test: impl Future<Output = T>) -> Option<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a process that has just started can have an event loop");
+    runtime.block_on(async {
+        let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
+        let mut interrupt = signal(interrupt).expect("the runtime has its signal driver");
+        let mut terminate = signal(terminate).expect("the runtime has its signal driver");
+        tokio::select! {
+            biased;
+            _ = interrupt.recv() => None,
+            _ = terminate.recv() => None,
+            outcome = test => Some(outcome),
+        }
+    })
 }
 
 fn run_kill_test(options: &Options, temporary: bool) -> ExitCode {
@@ -44,21 +87,7 @@ fn run_kill_test(options: &Options, temporary: bool) -> ExitCode {
         options.dir.display(),
         options.seed
     );
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a process that has just started can have an event loop");
-    let mut progress = |line: &str| println!("{line}");
-    let outcome = runtime.block_on(async {
-        let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
-        let mut interrupt = signal(interrupt).expect("the runtime has its signal driver");
-        let mut terminate = signal(terminate).expect("the runtime has its signal driver");
-        tokio::select! {
-            biased;
-            _ = interrupt.recv() => None,
-            _ = terminate.recv() => None,
-            outcome = run(options, &mut progress) => Some(outcome),
-        }
-    });
-    match outcome {
+    match until_signal(run(options, &mut |line| println!("{line}"))) {
         Some(Ok(report)) => {
             println!("{report}");
             if temporary {

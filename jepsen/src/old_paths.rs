@@ -25,7 +25,9 @@ run; without it, one below the system's folder for temporary files is used, and 
         let words = ["holdfast-jepsen"].into_iter().chain(arguments.iter().map(String::as_str));
         match Command::try_parse_from(words).map_err(|refusal| refusal.to_string())? {
             Command::Kill(flags) => Ok(flags.into_options()),
-            Command::Twin(_) => Err("the first word must be the name of a test: kill".to_owned()),
+            Command::Twin(_) | Command::Faults(_) => {
+                Err("the first word must be the name of a test: kill".to_owned())
+            }
         }
     }
 }

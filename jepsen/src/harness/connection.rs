@@ -53,7 +53,7 @@ impl MemberAccess {
 }
 
 /// Connects for gRPC at once. Calls on the channel have the time limit of [`client::channel`].
-pub(super) async fn channel(
+pub(crate) async fn channel(
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
 ) -> Result<Channel, tonic::transport::Error> {

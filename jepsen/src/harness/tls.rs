@@ -63,9 +63,18 @@ impl Tls {
     /// # Errors
     /// The folder cannot be written.
     pub fn make(folder: &Path, authority: &Authority) -> Result<Tls, String> {
+        Tls::make_for(folder, authority, &["127.0.0.1"])
+    }
+
+    /// Like [`Tls::make`], with a certificate for these hosts.
+    pub(crate) fn make_for(
+        folder: &Path,
+        authority: &Authority,
+        hosts: &[&str],
+    ) -> Result<Tls, String> {
         let there = folder.to_str().ok_or("a folder's name is not text")?;
         fs::create_dir_all(folder).map_err(|error| format!("{there}: {error}"))?;
-        let (own, key) = authority.make("own", &["127.0.0.1"], 1);
+        let (own, key) = authority.make("own", hosts, 1);
         for (name, text) in
             [("ca.crt", &authority.certificate), ("own.crt", &own), ("own.key", &key)]
         {
@@ -106,7 +115,7 @@ impl Tls {
         flags
     }
 
-    pub(super) fn client_config(&self) -> Arc<ClientConfig> {
+    pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }
 

@@ -1,0 +1,119 @@
+//! One client. It makes one call at a time, and records each in the history.
+//!
+//! The client never repeats a request. After an error, and sometimes without one, it moves to a
+//! random member. A call is not recorded if no connection could be made, because nothing was sent.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::Shared;
+use super::wire::Wire;
+use crate::dice::Dice;
+use crate::faults::history::{Answer, Call, Consistency, Operation, Outcome, Txn};
+
+/// The longest time of a call.
+pub(super) const CALL_MAX: Duration = Duration::from_millis(1_500);
+
+pub(super) struct Session {
+    pub shared: Rc<Shared>,
+    pub dice: Dice,
+    client: usize,
+    member: usize,
+    wire: Option<Wire>,
+    /// How many unique values and lease ids the client has made.
+    made: i64,
+}
+
+impl Session {
+    pub fn new(shared: Rc<Shared>, client: usize) -> Session {
+        let dice = shared.setting.dice.fork(client as u64);
+        let member = client % shared.setting.endpoints.addresses.len();
+        Session { shared, dice, client, member, wire: None, made: 0 }
+    }
+
+    pub fn members(&self) -> usize {
+        self.shared.setting.endpoints.addresses.len()
+    }
+
+    pub fn now(&self) -> Duration {
+        self.shared.setting.observer.now()
+    }
+
+    pub fn is_ending(&self) -> bool {
+        self.shared.is_ending.get()
+    }
+
+    pub fn unique_value(&mut self) -> String {
+        self.made += 1;
+        format!("{}.{}", self.client, self.made)
+    }
+
+    pub fn unique_lease(&mut self) -> i64 {
+        self.made += 1;
+        (self.made * 100 + self.client as i64) * 1_000 + self.shared.setting.history as i64
+    }
+
+    pub fn move_to(&mut self, member: usize) {
+        (self.member, self.wire) = (member, None);
+    }
+
+    pub fn move_on(&mut self) {
+        let member = self.dice.below(self.members() as u64) as usize;
+        self.move_to(member);
+    }
+
+    /// The connection to the present member. If there is none, the client moves on.
+    pub async fn wire(&mut self) -> Option<Wire> {
+        let setting = &self.shared.setting;
+        if self.wire.is_none() {
+            let channel = setting.endpoints.connect(self.member).await;
+            self.wire = channel.map(|channel| Wire::new(channel, setting.history));
+        }
+        if self.wire.is_none() {
+            self.move_on();
+            sleep(Duration::from_millis(50)).await;
+        }
+        self.wire.clone()
+    }
+
+    pub async fn call(&mut self, call: Call) -> Option<Answer> {
+        let wire = self.wire().await?;
+        let began = self.now();
+        let outcome = match timeout(CALL_MAX, wire.send(&call)).await {
+            Ok(Ok(answer)) => Outcome::Answered(answer),
+            // The lease is gone, or the revision is compacted or not reached yet.
+            Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::OutOfRange) => {
+                Outcome::Refused(status.message().to_owned())
+            }
+            Ok(Err(status)) => Outcome::Unknown(status.message().to_owned()),
+            Err(_) => Outcome::Unknown(format!("no answer within {CALL_MAX:?}")),
+        };
+        let answer =
+            if let Outcome::Answered(answer) = &outcome { Some(answer.clone()) } else { None };
+        let is_unknown = matches!(outcome, Outcome::Unknown(_));
+        self.record(began, call, outcome);
+        if is_unknown || self.dice.once_in(100) {
+            self.move_on();
+        }
+        answer
+    }
+
+    pub async fn txn(&mut self, txn: Txn) -> Option<Answer> {
+        self.call(Call::Txn(txn)).await
+    }
+
+    pub async fn list(&mut self, prefix: &str) -> Option<Answer> {
+        let consistency = Consistency::Linearizable;
+        self.call(Call::List { prefix: prefix.to_owned(), consistency }).await
+    }
+
+    /// Records an operation that ends now.
+    pub fn record(&self, began: Duration, call: Call, outcome: Outcome) {
+        let (client, member, ended) = (self.client, self.member, self.now());
+        let operation = Operation { client, member, began, ended, call, outcome };
+        self.shared.operations.borrow_mut().push(operation);
+    }
+}

@@ -1,0 +1,119 @@
+//! The kinds of faults and of workloads, with their names on the command line.
+
+use clap::ValueEnum;
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[non_exhaustive]
+pub enum Fault {
+    /// One member gets SIGKILL.
+    Kill,
+    /// The largest minority gets SIGKILL.
+    KillMinority,
+    /// All members get SIGKILL.
+    KillAll,
+    /// One member gets SIGSTOP.
+    Pause,
+    /// No member reaches a majority.
+    PartitionMajority,
+    /// A minority is cut off.
+    PartitionMinority,
+    /// Two halves are connected only through one member.
+    PartitionBridge,
+    /// One member can only send, or only receive.
+    PartitionOneWay,
+    /// The traffic of some members is late.
+    Delay,
+    /// The connections of some members stall and break.
+    Loss,
+    /// Wall clocks jump forwards and backwards.
+    ClockJump,
+    /// The syncs of some members are slow.
+    SlowDisk,
+    /// The writes of one member fail with ENOSPC.
+    FullDisk,
+    /// One file gets a flipped bit or a zeroed sector, or is cut.
+    DamagedFile,
+    /// One file is removed.
+    LostFile,
+    /// One member loses its data directory.
+    LostDisk,
+    /// A follower starts from an older copy of its data directory.
+    OlderCopy,
+    /// A member is removed, and a new one is added.
+    Membership,
+    /// Old revisions are compacted.
+    Compaction,
+    /// All members are restored from a snapshot.
+    Restore,
+    /// A member changes from the earlier program to the present one.
+    Upgrade,
+}
+
+impl Fault {
+    /// Whether the fault takes data or a member away. Only one such fault happens at a time.
+    pub(super) fn takes_data(self) -> bool {
+        use Fault::*;
+        matches!(self, DamagedFile | LostFile | LostDisk | OlderCopy | Membership | Restore)
+    }
+
+    /// Whether the fault lets the leader stay.
+    pub(super) fn is_calm(self) -> bool {
+        matches!(self, Fault::ClockJump | Fault::Compaction)
+    }
+
+    /// Whether both faults may happen at the same time, within what `docs/DISKS.md` promises.
+    pub(super) fn goes_with(self, other: Fault) -> bool {
+        let allows = |one: Fault, other: Fault| match one {
+            Fault::Restore => other == Fault::ClockJump,
+            // The leader must reach the older copy before the copy votes.
+            Fault::OlderCopy => other.is_calm(),
+            // The log of a member that is stopped must have room for the handover.
+            Fault::Upgrade => other != Fault::FullDisk,
+            _ => !(one.takes_data() && other.takes_data()),
+        };
+        self != other && allows(self, other) && allows(other, self)
+    }
+
+    /// Whether an earlier release is expected to survive the fault.
+    pub(super) fn suits_earlier_releases(self) -> bool {
+        self == Fault::Membership || !(self.takes_data() || self == Fault::FullDisk)
+    }
+
+    /// Whether etcd is known to stop, or to lose data, after this fault.
+    pub(super) fn defeats_etcd(self) -> bool {
+        matches!(self, Fault::FullDisk | Fault::DamagedFile | Fault::LostFile | Fault::OlderCopy)
+    }
+}
+
+/// What a group of clients does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[non_exhaustive]
+pub enum Workload {
+    /// Reads, puts, deletes and swaps of single keys.
+    Registers,
+    /// Transactions that read lists and append to them.
+    Lists,
+    /// Elements are added to sets, and the sets are read.
+    Sets,
+    /// Watches that resume on other members.
+    Watches,
+    /// Leases with keys that are renewed, revoked or left to expire.
+    Leases,
+    /// A lock that guards a counter, with a fencing token.
+    Locks,
+    /// Serializable reads, and reads of earlier revisions.
+    Serializable,
+    /// Caches that list in pages and then watch, as Kubernetes does.
+    Kubernetes,
+}
+
+/// The name of a value on the command line.
+pub(super) fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no value is hidden").get_name().to_owned()
+}
+
+/// The names of values, as the command line takes them.
+pub(super) fn names(values: &[impl ValueEnum]) -> String {
+    Vec::from_iter(values.iter().map(name)).join(",")
+}

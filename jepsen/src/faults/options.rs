@@ -1,0 +1,159 @@
+//! The flags of `holdfast-jepsen faults`.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Parser, ValueEnum, value_parser};
+
+use super::kinds::{Fault, Workload, name, names};
+
+/// The options of a run.
+#[derive(Clone, Debug, Parser)]
+#[command(about = None, args_override_self = true)]
+#[non_exhaustive]
+pub struct Options {
+    /// The program holdfast, or a real etcd. By default, the workspace's program is built.
+    #[arg(long, value_name = "PATH")]
+    pub binary: Option<PathBuf>,
+    /// The program from which a rolling upgrade begins.
+    #[arg(long, value_name = "PATH")]
+    pub earlier_binary: Option<PathBuf>,
+    /// Builds the program of this commit, and begins rolling upgrades from it.
+    #[arg(long, value_name = "COMMIT", conflicts_with = "earlier_binary")]
+    pub earlier_commit: Option<String>,
+    /// The sizes of cluster that rounds choose from.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "3,5")]
+    #[arg(value_parser = value_parser!(u8).range(3..=9))]
+    pub members: Vec<u8>,
+    /// The faults that rounds choose from; by default all.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    pub faults: Vec<Fault>,
+    /// Each round has one kind of fault, so that the table shows the cost of each kind.
+    #[arg(long)]
+    pub alone: bool,
+    /// The workloads that rounds choose from; by default all.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    pub workloads: Vec<Workload>,
+    /// Whether clients and members use TLS.
+    #[arg(long, default_value = "mixed")]
+    pub tls: TlsUse,
+    /// What lies between the members. Rounds with delay or loss always use the proxy.
+    #[arg(long, default_value = "auto")]
+    pub network: Network,
+    /// No round begins after this time. The default is 10, unless --rounds is given.
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    pub minutes: Option<u32>,
+    /// The largest number of rounds.
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    pub rounds: Option<u32>,
+    /// A round injects faults for this time, and until each of its faults has had its turn.
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u32).range(1..=600))]
+    pub seconds: u32,
+    /// The seed of the first round; by default the id of this process. Later rounds count up.
+    #[arg(long)]
+    pub seed: Option<u64>,
+    /// The folder for pages, and for the data and logs of rounds. Those of failed rounds stay.
+    #[arg(long, value_name = "DIR", default_value = "target/faults")]
+    pub out: PathBuf,
+    /// Writes a page for each round, and not only for failed ones.
+    #[arg(long)]
+    pub pages: bool,
+    /// Goes on after a failed round.
+    #[arg(long)]
+    pub keep_going: bool,
+}
+
+/// Whether rounds use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum TlsUse {
+    /// All rounds do.
+    Yes,
+    /// No round does.
+    No,
+    /// The seed decides.
+    Mixed,
+}
+
+/// What lies between the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Network {
+    /// A TCP proxy, which needs no root.
+    Proxy,
+    /// Network namespaces with a router, which need root and the program `ip`.
+    Namespaces,
+    /// Namespaces if this machine allows them, and otherwise the proxy.
+    Auto,
+}
+
+impl Options {
+    /// Reads the flags as the command line has them after `faults`.
+    ///
+    /// # Errors
+    /// A flag or its value is invalid.
+    pub fn from_flags(flags: impl IntoIterator<Item: Into<OsString>>) -> Result<Options, String> {
+        let words = ["faults".into()].into_iter().chain(flags.into_iter().map(Into::into));
+        Options::try_parse_from::<_, OsString>(words).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn faults(&self) -> Vec<Fault> {
+        given_or_all(&self.faults)
+    }
+
+    pub(super) fn workloads(&self) -> Vec<Workload> {
+        given_or_all(&self.workloads)
+    }
+
+    /// The command that repeats the plan of one round.
+    pub(super) fn repeat(&self, seed: u64) -> String {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let flags = [
+            ("binary", path(&self.binary)),
+            ("earlier-binary", path(&self.earlier_binary)),
+            ("earlier-commit", self.earlier_commit.clone()),
+            ("members", Some(Vec::from_iter(self.members.iter().map(u8::to_string)).join(","))),
+            ("faults", Some(names(&self.faults))),
+            ("workloads", Some(names(&self.workloads))),
+            ("tls", (self.tls != TlsUse::Mixed).then(|| name(&self.tls))),
+            ("network", (self.network != Network::Auto).then(|| name(&self.network))),
+            ("seconds", Some(self.seconds.to_string())),
+        ];
+        let flags = flags.into_iter().filter_map(|(flag, value)| {
+            Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
+        });
+        let (flags, alone) = (String::from_iter(flags), if self.alone { " --alone" } else { "" });
+        format!("cargo run -p holdfast-jepsen -- faults{flags}{alone} --seed {seed} --rounds 1")
+    }
+}
+
+fn given_or_all<T: ValueEnum + Ord>(given: &[T]) -> Vec<T> {
+    let values = if given.is_empty() { T::value_variants() } else { given };
+    BTreeSet::from_iter(values.iter().cloned()).into_iter().collect()
+}
+
+/// A word as a shell takes it.
+fn quoted(word: String) -> String {
+    let is_plain = word.chars().all(|letter| letter.is_alphanumeric() || "/.,-_".contains(letter));
+    if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_that_would_test_nothing_are_refused() {
+        for line in ["--rounds 0", "--minutes 0", "--seconds 0", "--members 3,2", "--faults fire"] {
+            let refusal = Options::from_flags(line.split(' ')).expect_err(line);
+            assert!(refusal.contains("invalid value"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn the_command_of_a_round_keeps_what_determines_its_plan() {
+        let flags = ["--binary", "a b", "--faults", "kill,loss", "--alone", "--minutes", "5"];
+        let command = Options::from_flags(flags).expect("they are valid").repeat(7);
+        let end = "--binary 'a b' --members 3,5 --faults kill,loss --seconds 20 --alone --seed 7 --rounds 1";
+        assert!(command.ends_with(end), "{command}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Derives the plan of a round from its seed.
+//!
+//! Laws:
+//! 1. The same seed and options give the same plan. The run differs, because the processes are real.
+//! 2. Consecutive seeds take each kind of fault in turn as their first one.
+//! 3. A round with an upgrade has only faults that an earlier release survives.
+
+use std::fmt;
+
+use super::kinds::{Fault, Workload, names};
+use super::options::{Options, TlsUse};
+use crate::dice::Dice;
+use crate::harness::Side;
+
+/// The most kinds of faults in one round.
+const FAULTS_MAX: usize = 5;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub seed: u64,
+    pub members: usize,
+    pub has_tls: bool,
+    pub has_namespaces: bool,
+    pub edge_threads: u64,
+    /// Whether a member that has lost its disk returns by itself.
+    pub has_auto_replace: bool,
+    pub workloads: Vec<Workload>,
+    pub faults: Vec<Fault>,
+}
+
+/// What the program and the machine allow.
+pub(super) struct Possible {
+    pub faults: Vec<Fault>,
+    pub side: Side,
+    pub has_namespaces: bool,
+}
+
+impl Plan {
+    pub fn new(seed: u64, options: &Options, possible: &Possible) -> Plan {
+        let mut dice = Dice::new(seed);
+        let members = options.members[dice.below(options.members.len() as u64) as usize].into();
+        let (has_tls, is_holdfast) = (dice.once_in(2), possible.side == Side::Holdfast);
+        let has_tls =
+            if options.tls == TlsUse::Mixed { has_tls } else { options.tls == TlsUse::Yes };
+        let edge_threads = dice.below(3) * u64::from(is_holdfast);
+        let has_auto_replace = dice.once_in(2) && is_holdfast;
+        let mut workloads = shuffled(&mut dice, options.workloads());
+        // The first seeds of a short run have all workloads, so that every checker gets evidence.
+        if seed % 4 == 3 && options.workloads.is_empty() {
+            workloads.truncate(4);
+        }
+        workloads.sort();
+        let mut faults = vec![possible.faults[(seed % possible.faults.len() as u64) as usize]];
+        let is_alone = options.alone || (possible.faults.len() > FAULTS_MAX && dice.once_in(5));
+        for fault in shuffled(&mut dice, possible.faults.clone()) {
+            let suits =
+                |one: Fault, other: Fault| one != Fault::Upgrade || other.suits_earlier_releases();
+            let fits =
+                faults.iter().all(|own| *own != fault && suits(*own, fault) && suits(fault, *own));
+            if fits && !is_alone && faults.len() < FAULTS_MAX {
+                faults.push(fault);
+            }
+        }
+        let needs_proxy = faults.contains(&Fault::Delay) || faults.contains(&Fault::Loss);
+        let has_namespaces = possible.has_namespaces && !needs_proxy;
+        let has_auto_replace = has_auto_replace && faults.contains(&Fault::LostDisk);
+        Plan {
+            seed,
+            members,
+            has_tls,
+            has_namespaces,
+            edge_threads,
+            has_auto_replace,
+            workloads,
+            faults,
+        }
+    }
+
+    pub fn has(&self, fault: Fault) -> bool {
+        self.faults.contains(&fault)
+    }
+
+    pub fn has_disk_filter(&self) -> bool {
+        self.has(Fault::SlowDisk) || self.has(Fault::FullDisk)
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let network = if self.has_namespaces { "namespaces" } else { "proxy" };
+        let tls = if self.has_tls { "TLS" } else { "no TLS" };
+        write!(f, "{} members, {network}, {tls}", self.members)?;
+        if self.edge_threads > 0 {
+            write!(f, ", edge threads: {}", self.edge_threads)?;
+        }
+        if self.has_auto_replace {
+            f.write_str(", auto-replace")?;
+        }
+        write!(f, "; {}", names(&self.faults))
+    }
+}
+
+pub(super) fn shuffled<T>(dice: &mut Dice, mut values: Vec<T>) -> Vec<T> {
+    for last in (1..values.len()).rev() {
+        values.swap(last, dice.below(last as u64 + 1) as usize);
+    }
+    values
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn plans(flags: &[&str]) -> Vec<Plan> {
+        let options = Options::from_flags(flags).expect("they are valid");
+        let possible =
+            Possible { faults: options.faults(), side: Side::Holdfast, has_namespaces: true };
+        (100..121).map(|seed| Plan::new(seed, &options, &possible)).collect()
+    }
+
+    #[test]
+    fn consecutive_seeds_reach_every_fault_and_setting() {
+        let (mixed, alone) = (plans(&[]), plans(&["--alone", "--tls", "no"]));
+        assert_eq!(mixed, plans(&[]));
+        assert!(alone.iter().all(|plan| plan.faults.len() == 1 && !plan.has_tls));
+        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 21);
+        assert_eq!(BTreeSet::from_iter(mixed.iter().map(|is| (is.members, is.has_tls))).len(), 4);
+        assert!(mixed.iter().all(|plan| !(plan.has(Fault::Loss) && plan.has_namespaces)));
+        assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::LostFile))));
+    }
+}

@@ -1,0 +1,157 @@
+//! Finds or builds the programs of a run, and finds out which faults this machine allows with them.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use super::kinds::Fault;
+use super::options::{Network, Options};
+use super::testbed::{clock, disk, namespaces};
+use crate::harness::{Side, version};
+
+const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// A server: Holdfast or etcd.
+pub(super) struct Program {
+    pub path: PathBuf,
+    pub side: Side,
+    help: String,
+}
+
+pub(super) struct Programs {
+    pub present: Program,
+    /// The program from which a rolling upgrade begins.
+    pub earlier: Option<Program>,
+    /// The library that shifts clocks.
+    pub clock: Option<PathBuf>,
+    pub has_namespaces: bool,
+    /// The faults that were asked for and cannot be injected, each with the reason.
+    pub skipped: BTreeMap<Fault, String>,
+}
+
+impl Program {
+    fn at(path: &Path) -> Result<Program, String> {
+        let path = fs::canonicalize(path).map_err(at(path))?;
+        let help =
+            Command::new(&path).arg("--help").stdin(Stdio::null()).output().map_err(at(&path))?;
+        let help = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).into_owned();
+        if !help.contains("initial-cluster") {
+            let path = path.display();
+            return Err(format!(
+                "{path} is neither Holdfast nor etcd: it has no --initial-cluster"
+            ));
+        }
+        let is_holdfast = (version(&path) + &help).to_lowercase().contains("holdfast");
+        Ok(Program { path, side: if is_holdfast { Side::Holdfast } else { Side::Etcd }, help })
+    }
+
+    pub fn knows(&self, flag: &str) -> bool {
+        self.help.contains(flag)
+    }
+
+    /// The command of `etcdutl`.
+    pub fn util(&self) -> Command {
+        if self.side == Side::Etcd {
+            return Command::new(self.path.with_file_name("etcdutl"));
+        }
+        let mut command = Command::new(&self.path);
+        command.arg("util");
+        command
+    }
+}
+
+impl Programs {
+    /// `scratch` is a folder that lasts as long as the run.
+    pub fn prepare(options: &Options, scratch: &Path) -> Result<Programs, String> {
+        let present = options.binary.clone().map_or_else(|| build(Path::new(WORKSPACE)), Ok)?;
+        let present = Program::at(&present)?;
+        let earlier = match &options.earlier_commit {
+            Some(commit) => Some(build(&export(commit)?)?),
+            None => options.earlier_binary.clone(),
+        };
+        let earlier = earlier.as_deref().map(Program::at).transpose()?;
+        if earlier.as_ref().is_some_and(|earlier| earlier.side != present.side) {
+            return Err(
+                "the earlier program and the present one must both be Holdfast or both etcd".into(),
+            );
+        }
+        let has_namespaces = match options.network {
+            Network::Proxy => false,
+            Network::Auto => namespaces::probe().is_ok(),
+            Network::Namespaces => namespaces::probe().map(|()| true).map_err(|cause| {
+                format!("{cause}. Namespaces need root and `ip`; --network proxy needs neither")
+            })?,
+        };
+        let skipped = BTreeMap::new();
+        let mut programs = Programs { present, earlier, clock: None, has_namespaces, skipped };
+        for fault in options.faults() {
+            if let Err(reason) = programs.enable(fault, scratch) {
+                programs.skipped.insert(fault, reason);
+            }
+        }
+        Ok(programs)
+    }
+
+    fn enable(&mut self, fault: Fault, scratch: &Path) -> Result<(), String> {
+        match fault {
+            Fault::ClockJump if self.present.side == Side::Etcd => {
+                Err("programs in Go do not read the clock through the C library".into())
+            }
+            Fault::ClockJump => {
+                let programs = self.earlier.iter().chain([&self.present]).map(|is| &*is.path);
+                self.clock = Some(clock::compile(scratch, &Vec::from_iter(programs))?);
+                Ok(())
+            }
+            Fault::SlowDisk | Fault::FullDisk => disk::probe(),
+            Fault::Restore => output(self.present.util().arg("--help")).map(drop),
+            Fault::Upgrade if self.earlier.is_none() => {
+                Err("it needs --earlier-commit or --earlier-binary".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Builds the server of a workspace, and returns its path.
+fn build(workspace: &Path) -> Result<PathBuf, String> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["build", "--release", "--locked", "-p", "holdfast-server", "--bin", "holdfast"]);
+    // Two workspaces in one target folder would overwrite each other's program.
+    cargo.args(["--target-dir", "target"]).current_dir(workspace).stderr(Stdio::inherit());
+    // The workspace's `rust-toolchain.toml` chooses the compiler.
+    output(cargo.env_remove("RUSTUP_TOOLCHAIN"))?;
+    Ok(workspace.join("target/release/holdfast"))
+}
+
+/// Writes the source of a commit into a folder below `target`, and returns the folder.
+fn export(commit: &str) -> Result<PathBuf, String> {
+    let git = |words: &[&str]| output(Command::new("git").current_dir(WORKSPACE).args(words));
+    let id = git(&["rev-parse", "--verify", "--end-of-options", &format!("{commit}^{{commit}}")])?;
+    let folder = Path::new(WORKSPACE).join("target/earlier").join(id.trim());
+    fs::create_dir_all(&folder).map_err(at(&folder))?;
+    git(&["archive", &format!("--output={}/source.tar", folder.display()), id.trim()])?;
+    output(Command::new("tar").args(["-xf", "source.tar"]).current_dir(&folder))?;
+    Ok(folder)
+}
+
+/// Runs a command, which must succeed. Returns its standard output.
+pub(super) fn output(command: &mut Command) -> Result<String, String> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
+    let output =
+        command.stdin(Stdio::null()).output().map_err(|cause| format!("{line}: {cause}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => {
+            let complaint = String::from_utf8_lossy(&output.stderr);
+            Err(format!("{line}: {}: {}", output.status, complaint.trim()))
+        }
+    }
+}
+
+/// Puts a path before an error.
+pub(super) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+    move |cause| format!("{}: {cause}", path.display())
+}

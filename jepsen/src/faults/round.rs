@@ -1,0 +1,182 @@
+//! One round: a new cluster, episodes of faults while the clients work, the final reads, and then
+//! the checkers.
+//!
+//! A restore takes acknowledged writes back. So it ends one history and begins the next, and the
+//! checkers judge each history alone. The restored members are read at the revision of the snapshot,
+//! and these reads belong to the history that has ended.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_report::{Finding, Member};
+
+use super::checkers::CHECKERS;
+use super::clients::{Clients, Setting, read_at};
+use super::history::Operation;
+use super::injector::Injector;
+use super::kinds::Fault;
+use super::observer::Observer;
+use super::page;
+use super::plan::{Plan, shuffled};
+use super::programs::Programs;
+use super::testbed::{Testbed, on_own_thread};
+use crate::dice::Dice;
+
+/// Everything that has happened in a round.
+#[derive(Default)]
+pub(super) struct Record {
+    pub episodes: Vec<Episode>,
+    pub histories: Vec<Vec<Operation>>,
+    pub members: Vec<Member>,
+    pub injected: Vec<holdfast_report::Fault>,
+    /// What went wrong with the cluster itself, and when. That ends a round.
+    pub breakdown: Option<(Duration, String)>,
+    /// The anomalies, each with the name of its checker.
+    pub anomalies: Vec<(&'static str, Finding)>,
+    /// How many operations each checker has judged.
+    pub judged: BTreeMap<&'static str, usize>,
+}
+
+pub(super) struct Episode {
+    pub faults: Vec<Fault>,
+    pub began: Duration,
+    /// The longest time without an acknowledged write. `None` if the cluster did not recover.
+    pub outage: Option<Duration>,
+}
+
+/// Plays a round in an empty folder, and judges it. An error means that the round could not begin.
+pub(super) fn play(
+    plan: &Plan,
+    programs: &Programs,
+    folder: &Path,
+    length: Duration,
+) -> Result<Record, String> {
+    let mut record = on_own_thread(|| {
+        let testbed = Testbed::new(plan, programs, folder, Observer::new(plan.members))?;
+        let dice = Dice::new(plan.seed).fork(1);
+        let injector = Injector::new(testbed, dice.fork(0));
+        let round = Round { plan, injector, dice, clients: None, record: Record::default() };
+        Ok::<_, String>(super::event_loop()?.block_on(round.run(length)))
+    })?;
+    for history in &record.histories {
+        for checker in CHECKERS {
+            let verdict = (checker.check)(history);
+            *record.judged.entry(checker.name).or_default() += verdict.judged;
+            let findings = verdict.anomalies.iter().map(|is| page::finding(&checker, is, history));
+            record.anomalies.extend(findings.map(|finding| (checker.name, finding)));
+        }
+    }
+    Ok(record)
+}
+
+struct Round<'a> {
+    plan: &'a Plan,
+    injector: Injector<'a>,
+    dice: Dice,
+    clients: Option<Clients>,
+    record: Record,
+}
+
+impl Round<'_> {
+    async fn run(mut self, length: Duration) -> Record {
+        let outcome = self.episodes(length).await;
+        let outcome = outcome.map_err(|text| (self.now(), text));
+        let ended = self.end_history(outcome.is_ok()).await.map_err(|text| (self.now(), text));
+        self.injector.end_notes();
+        let (members, injected) =
+            (self.injector.testbed.observer.members(), self.injector.injected);
+        Record { members, injected, breakdown: outcome.and(ended).err(), ..self.record }
+    }
+
+    async fn episodes(&mut self, length: Duration) -> Result<(), String> {
+        self.injector.heal().await?;
+        self.begin_history()?;
+        let end = self.now() + length;
+        let mut due = self.plan.faults.clone();
+        loop {
+            self.injector.rest(Duration::from_millis(500)).await?;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let is_upgrading = self.injector.testbed.members.iter().any(|member| member.is_earlier);
+            let mut possible = shuffled(&mut self.dice, self.plan.faults.clone());
+            possible.retain(|fault| *fault != Fault::Upgrade || is_upgrading);
+            possible.sort_by_key(|fault| !due.contains(fault));
+            if possible.is_empty() || (due.is_empty() && self.now() >= end) {
+                if !is_upgrading {
+                    return Ok(());
+                }
+                possible = vec![Fault::Upgrade];
+            }
+            let faults = self.combine(&possible);
+            due.retain(|fault| !faults.contains(fault));
+            self.episode(&faults).await?;
+        }
+    }
+
+    /// Chooses the first fault, and up to two more that go with it.
+    fn combine(&mut self, possible: &[Fault]) -> Vec<Fault> {
+        let (mut faults, count) = (Vec::<Fault>::new(), [1, 2, 2, 3][self.dice.below(4) as usize]);
+        for fault in possible {
+            if faults.len() < count && faults.iter().all(|own| own.goes_with(*fault)) {
+                faults.push(*fault);
+            }
+        }
+        faults
+    }
+
+    async fn episode(&mut self, faults: &[Fault]) -> Result<(), String> {
+        let mut episode = Episode { faults: Vec::new(), began: self.now(), outage: None };
+        let outcome = async {
+            self.injector.inject(faults, &mut episode.faults).await?;
+            if !faults.contains(&Fault::Restore) {
+                return self.injector.heal().await.map(|()| episode.began);
+            }
+            episode.faults.push(Fault::Restore);
+            self.restore().await
+        }
+        .await;
+        let observer = &self.injector.testbed.observer;
+        episode.outage = outcome.as_ref().ok().map(|from| observer.longest_gap(*from, self.now()));
+        self.record.episodes.push(episode);
+        outcome.map(drop)
+    }
+
+    /// Returns the time at which the old members were killed.
+    async fn restore(&mut self) -> Result<Duration, String> {
+        let backup = self.injector.back_up().await?;
+        self.injector.rest(Duration::from_millis(500)).await?;
+        let setting = self.setting();
+        self.end_history(true).await?;
+        let killed = self.now();
+        let text = format!("all members are restored from a snapshot at r{}", backup.revision);
+        self.injector.note(Fault::Restore, killed, text);
+        self.injector.restore(&backup)?;
+        self.injector.heal().await?;
+        self.begin_history()?;
+        let (reads, outcome) = read_at(setting, backup.revision).await;
+        self.record.histories.last_mut().expect("a history has just ended").extend(reads);
+        outcome.map(|()| killed)
+    }
+
+    fn begin_history(&mut self) -> Result<(), String> {
+        self.clients = Some(Clients::start(self.setting(), self.plan.workloads.clone())?);
+        Ok(())
+    }
+
+    async fn end_history(&mut self, is_serving: bool) -> Result<(), String> {
+        let Some(clients) = self.clients.take() else { return Ok(()) };
+        let (history, outcome) = clients.finish(is_serving).await;
+        self.record.histories.push(history);
+        self.injector.check_alive().and(outcome)
+    }
+
+    fn setting(&self) -> Setting {
+        let (testbed, history) = (&self.injector.testbed, self.record.histories.len() + 1);
+        let (endpoints, observer) = (testbed.endpoints.clone(), testbed.observer.clone());
+        Setting { endpoints, observer, history, dice: self.dice.fork(history as u64) }
+    }
+
+    fn now(&self) -> Duration {
+        self.injector.testbed.observer.now()
+    }
+}

@@ -1,0 +1,166 @@
+//! The totals of a run, as two Markdown tables: one for the faults, and one for the checkers.
+//!
+//! An episode with several faults counts for each of them. An anomaly counts for the last episode
+//! that began before it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use super::checkers::CHECKERS;
+use super::kinds::{Fault, Workload, name};
+use super::round::Record;
+
+/// The result of a run.
+#[derive(Debug, Default)]
+pub struct Summary {
+    rounds: usize,
+    operations: usize,
+    failed_seeds: Vec<u64>,
+    faults: BTreeMap<Fault, FaultTotals>,
+    skipped: BTreeMap<Fault, String>,
+    checkers: BTreeMap<&'static str, CheckerTotals>,
+}
+
+#[derive(Debug, Default)]
+struct FaultTotals {
+    injected: usize,
+    survived: usize,
+    outages: Vec<Duration>,
+    anomalies: usize,
+}
+
+#[derive(Debug, Default)]
+struct CheckerTotals {
+    /// Whether a round had the checker's workload.
+    is_due: bool,
+    judged: usize,
+    anomalies: usize,
+}
+
+impl Summary {
+    pub(super) fn new(faults: &[Fault], skipped: BTreeMap<Fault, String>) -> Summary {
+        let faults = faults.iter().map(|fault| (*fault, FaultTotals::default())).collect();
+        Summary { faults, skipped, ..Summary::default() }
+    }
+
+    /// Why the run has failed. The list is empty if it has passed.
+    pub fn failures(&self) -> Vec<String> {
+        let rounds =
+            self.failed_seeds.iter().map(|seed| format!("the round of seed {seed} has failed"));
+        let idle = self.checkers.iter().filter(|(_, is)| is.is_due && is.judged == 0);
+        let idle = idle.map(|(checker, _)| format!("the checker {checker} has judged nothing"));
+        let is_calm = self.injected() == 0;
+        rounds.chain(idle).chain(is_calm.then(|| "no fault was injected".to_owned())).collect()
+    }
+
+    /// The number of injected faults of all kinds.
+    pub fn injected(&self) -> usize {
+        self.faults.values().map(|fault| fault.injected).sum()
+    }
+
+    pub(super) fn add(&mut self, record: &Record, workloads: &[Workload], failed: Option<u64>) {
+        self.rounds += 1;
+        self.operations += record.histories.iter().map(Vec::len).sum::<usize>();
+        self.failed_seeds.extend(failed);
+        for checker in CHECKERS {
+            let totals = self.checkers.entry(checker.name).or_default();
+            totals.is_due |= checker.needs.is_none_or(|needed| workloads.contains(&needed));
+            totals.judged += record.judged.get(checker.name).unwrap_or(&0);
+            totals.anomalies +=
+                record.anomalies.iter().filter(|(of, _)| *of == checker.name).count();
+        }
+        for (at, episode) in record.episodes.iter().enumerate() {
+            let from = if at == 0 { Duration::ZERO } else { episode.began };
+            let span = from..record.episodes.get(at + 1).map_or(Duration::MAX, |next| next.began);
+            let times = record.anomalies.iter().filter_map(|(_, finding)| finding.at);
+            let anomalies = times.filter(|time| span.contains(time)).count();
+            let has_broken = record.breakdown.as_ref().is_some_and(|(time, _)| span.contains(time));
+            for fault in &episode.faults {
+                let totals = self.faults.entry(*fault).or_default();
+                totals.injected += 1;
+                totals.survived += usize::from(anomalies == 0 && !has_broken);
+                totals.outages.extend(episode.outage);
+                totals.anomalies += anomalies;
+            }
+        }
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "| fault | injected | survived | without service: median | longest | anomalies |"
+        )?;
+        writeln!(f, "|---|---|---|---|---|---|")?;
+        for (fault, FaultTotals { injected, survived, outages, anomalies }) in &self.faults {
+            if let Some(reason) = self.skipped.get(fault) {
+                writeln!(
+                    f,
+                    "| {} | skipped: {} | | | | |",
+                    name(fault),
+                    reason.replace('\n', " ")
+                )?;
+                continue;
+            }
+            let mut outages = outages.clone();
+            outages.sort();
+            let [median, longest] = [outages.get(outages.len() / 2), outages.last()]
+                .map(|time| time.map_or("-".to_owned(), |is| format!("{:.2} s", is.as_secs_f64())));
+            let name = name(fault);
+            writeln!(
+                f,
+                "| {name} | {injected} | {survived} | {median} | {longest} | {anomalies} |"
+            )?;
+        }
+        writeln!(f, "\n| checker | operations judged | anomalies |\n|---|---|---|")?;
+        for (checker, CheckerTotals { is_due, judged, anomalies }) in &self.checkers {
+            match *is_due || *anomalies > 0 {
+                true => writeln!(f, "| {checker} | {judged} | {anomalies} |")?,
+                false => writeln!(f, "| {checker} | skipped: no round had its workload | |")?,
+            }
+        }
+        let (rounds, operations, failures) = (self.rounds, self.operations, self.failures());
+        write!(f, "\nrounds: {rounds}, operations: {operations}; ")?;
+        match failures.is_empty() {
+            true => f.write_str("passed"),
+            false => write!(f, "FAILED: {}", failures.join(", ")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_report::Finding;
+
+    use super::*;
+    use crate::faults::round::Episode;
+
+    #[test]
+    fn a_run_without_evidence_fails_and_a_skipped_fault_is_named() {
+        let mut summary = Summary::new(&[Fault::Loss], [(Fault::Loss, "why".to_owned())].into());
+        let record = Record { judged: [("revisions", 1)].into(), ..Record::default() };
+        summary.add(&record, &[Workload::Sets], None);
+        assert_eq!(
+            summary.failures(),
+            ["the checker sets has judged nothing", "no fault was injected"]
+        );
+        assert!(summary.to_string().contains("| loss | skipped: why |"), "{summary}");
+    }
+
+    #[test]
+    fn an_anomaly_counts_for_the_episode_before_it() {
+        let seconds = Duration::from_secs;
+        let episode =
+            |fault, began| Episode { faults: vec![fault], began, outage: Some(seconds(1)) };
+        let episodes = vec![episode(Fault::Kill, seconds(1)), episode(Fault::Pause, seconds(5))];
+        let anomalies = vec![("sets", Finding { at: Some(seconds(6)), ..Finding::default() })];
+        let mut summary = Summary::default();
+        summary.add(&Record { episodes, anomalies, ..Record::default() }, &[], Some(7));
+        let text = summary.to_string();
+        assert!(text.contains("| kill | 1 | 1 | 1.00 s | 1.00 s | 0 |"), "{text}");
+        assert!(text.contains("| pause | 1 | 0 | 1.00 s | 1.00 s | 1 |"), "{text}");
+        assert!(text.contains("FAILED: the round of seed 7 has failed"), "{text}");
+    }
+}

@@ -1,0 +1,251 @@
+//! The members of one round, with the network, the disks and the clocks around them.
+//!
+//! The testbed offers the means for faults. The injector decides which faults happen.
+
+pub(super) mod clock;
+pub(super) mod disk;
+mod kernel;
+pub(super) mod namespaces;
+mod proxy;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use holdfast_report::Role;
+
+use super::kinds::Fault;
+use super::observer::{Endpoints, Observer};
+use super::plan::Plan;
+use super::programs::{Program, Programs, at};
+use crate::dice::Dice;
+use crate::harness::{Authority, Cluster, Layout, Signal, Tls, free_port};
+use disk::{Condition, Disk};
+use namespaces::Namespaces;
+use proxy::Proxy;
+
+/// The flags of all members. Elections are quick, and checkpoints are frequent.
+const FLAGS: [&str; 3] =
+    ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=200"];
+
+/// The direction from one member to another.
+pub(super) type Link = (usize, usize);
+
+/// The faults of the network. Namespaces know only `cut`.
+#[derive(Clone, Default)]
+pub(super) struct Links {
+    /// Nothing passes in these directions.
+    pub cut: BTreeSet<Link>,
+    /// Nothing passes on the connections that the first member has dialled.
+    pub cut_dials: BTreeSet<Link>,
+    pub delays: BTreeMap<Link, Duration>,
+    pub lossy: BTreeSet<Link>,
+}
+
+enum Network {
+    /// The proxy, and the port behind it for each member.
+    Proxy(Proxy, Vec<u16>),
+    Namespaces(Namespaces),
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Member {
+    /// Whether it runs the earlier program.
+    pub is_earlier: bool,
+    /// Whether it was added to the running cluster.
+    pub has_joined: bool,
+    pub disk: Disk,
+}
+
+pub(super) struct Testbed<'a> {
+    pub plan: &'a Plan,
+    pub programs: &'a Programs,
+    pub cluster: Cluster,
+    pub members: Vec<Member>,
+    pub endpoints: Endpoints,
+    pub observer: Observer,
+    links: Links,
+    network: Network,
+}
+
+impl<'a> Testbed<'a> {
+    /// Prepares the members, and starts none. With namespaces, the calling thread leaves the
+    /// machine's network for good.
+    pub fn new(
+        plan: &'a Plan,
+        programs: &'a Programs,
+        folder: &Path,
+        observer: Observer,
+    ) -> Result<Testbed<'a>, String> {
+        let size = plan.members;
+        let (network, hosts) = if plan.has_namespaces {
+            let hosts = Vec::from_iter((0..size).map(namespaces::address));
+            (Network::Namespaces(Namespaces::enter(size)?), hosts)
+        } else {
+            let ports = (0..size).map(|_| free_port()).collect::<Result<_, _>>();
+            let proxy = Proxy::start(Dice::new(plan.seed))?;
+            (Network::Proxy(proxy, ports.map_err(at(folder))?), vec![Ipv4Addr::LOCALHOST; size])
+        };
+        let layout = Layout::local(&programs.present.path, folder, size).map_err(at(folder))?;
+        let addresses =
+            hosts.iter().zip(&layout.ports).map(|(host, ports)| (*host, ports.0).into());
+        let mut endpoints = Endpoints { addresses: addresses.collect(), tls: None };
+        let mut cluster = Cluster::new(layout);
+        if plan.has_tls {
+            let names = Vec::from_iter(hosts.iter().map(Ipv4Addr::to_string));
+            let names = Vec::from_iter(names.iter().map(String::as_str));
+            let tls = Tls::make_for(&folder.join("tls"), &Authority::new("holdfast"), &names)?;
+            endpoints.tls = Some(tls.client_config());
+            cluster.use_tls(tls);
+        }
+        let member = |_| Member { is_earlier: plan.has(Fault::Upgrade), ..Member::default() };
+        let (members, links) = ((0..size).map(member).collect(), Links::default());
+        Ok(Testbed { plan, programs, cluster, members, endpoints, observer, links, network })
+    }
+
+    pub fn peer_url(&self, at: usize) -> String {
+        self.url(at, self.cluster.layout.ports[at].1)
+    }
+
+    /// The flags that name a member and its cluster. `snapshot restore` takes the same flags.
+    pub fn identity(&self, at: usize) -> [String; 4] {
+        let layout = &self.cluster.layout;
+        let entry = |at| format!("{}={}", layout.name(at), self.peer_url(at));
+        let all = Vec::from_iter((0..self.plan.members).map(entry)).join(",");
+        [
+            format!("--name={}", layout.name(at)),
+            format!("--data-dir={}", layout.data_dir(at).display()),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(at)),
+            format!("--initial-cluster={all}"),
+        ]
+    }
+
+    /// Starts a member, unless it has a process.
+    pub fn start(&mut self, at: usize) -> Result<(), String> {
+        if self.cluster.process(at).is_some() {
+            return Ok(());
+        }
+        let (mut command, is_filtered) = (self.command(at), self.plan.has_disk_filter());
+        let (cluster, network) = (&mut self.cluster, &self.network);
+        // The process inherits the namespace and the filter of the thread that starts it.
+        let listener = on_own_thread(|| {
+            if let Network::Namespaces(namespaces) = network {
+                namespaces.join(at)?;
+            }
+            let listener = is_filtered.then(disk::install_filter).transpose();
+            let listener = listener.map_err(|cause| format!("seccomp: {cause}"))?;
+            cluster.start_as(at, &mut command)?;
+            Ok::<_, String>(listener)
+        })?;
+        if let Some(listener) = listener {
+            self.members[at].disk.serve(listener);
+        }
+        if let (Network::Proxy(proxy, ports), Some(process)) =
+            (&mut self.network, cluster.process(at))
+        {
+            let ports = (cluster.layout.ports[at].1, ports[at]);
+            let opened = proxy.open(at, process.pid(), ports);
+            opened.map_err(|cause| format!("the proxy cannot use port {}: {cause}", ports.0))?;
+        }
+        self.observer.impose(at, None);
+        Ok(())
+    }
+
+    /// Kills those of these members that have a process.
+    pub fn kill(&mut self, members: &[usize]) {
+        self.cluster.kill_together(members);
+        for at in members {
+            if let Network::Proxy(proxy, _) = &mut self.network {
+                proxy.close(*at);
+            }
+            self.observer.impose(*at, Some(Role::Down));
+        }
+    }
+
+    /// Stops or continues a member, if it has a process.
+    pub fn set_paused(&self, at: usize, is_paused: bool) {
+        if self.cluster.signal(at, if is_paused { Signal::STOP } else { Signal::CONT }).is_ok() {
+            self.observer.impose(at, is_paused.then_some(Role::Paused));
+        }
+    }
+
+    pub fn change_links(&mut self, change: impl FnOnce(&mut Links)) -> Result<(), String> {
+        change(&mut self.links);
+        match &mut self.network {
+            Network::Proxy(proxy, _) => proxy.set(&self.links),
+            Network::Namespaces(namespaces) => namespaces.cut(&self.links.cut)?,
+        }
+        Ok(())
+    }
+
+    pub fn shift_clock(&self, at: usize, seconds: i64) -> Result<(), String> {
+        clock::shift(&self.clock_file(at), seconds)
+    }
+
+    /// Ends all faults of the network, the disks and the clocks, and all pauses.
+    pub fn heal(&mut self) -> Result<(), String> {
+        self.change_links(|links| *links = Links::default())?;
+        (0..self.plan.members).try_for_each(|at| {
+            self.members[at].disk.set(Condition::Healthy);
+            self.set_paused(at, false);
+            self.shift_clock(at, 0)
+        })
+    }
+
+    fn command(&self, at: usize) -> Command {
+        let (member, layout) = (&self.members[at], &self.cluster.layout);
+        let program = self.programs.earlier.as_ref().filter(|_| member.is_earlier);
+        let program = program.unwrap_or(&self.programs.present);
+        let client_url = self.url(at, layout.ports[at].0);
+        let peer_url = match &self.network {
+            Network::Proxy(_, ports) => self.url(at, ports[at]),
+            Network::Namespaces(_) => self.peer_url(at),
+        };
+        let mut command = Command::new(&program.path);
+        command.args(self.identity(at)).args(FLAGS).args(&layout.flags);
+        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        command.args(["--listen-peer-urls", &peer_url, "--initial-cluster-state"]);
+        command
+            .arg(if member.has_joined { "existing" } else { "new" })
+            .args(self.newer_flags(program));
+        if let Some(library) =
+            self.programs.clock.as_ref().filter(|_| self.plan.has(Fault::ClockJump))
+        {
+            clock::attach(&mut command, library, &self.clock_file(at));
+        }
+        command
+    }
+
+    /// The flags that etcd or an earlier release may lack. A program gets those that it knows.
+    fn newer_flags(&self, program: &Program) -> Vec<String> {
+        let plan = self.plan;
+        let has_damage = plan.has(Fault::DamagedFile) || plan.has(Fault::LostFile);
+        let flags = [
+            // A member that was away for a few seconds needs a snapshot.
+            ("--snapshot-catchup-entries", Some("100".to_owned())),
+            ("--experimental-edge-threads", Some(plan.edge_threads.to_string())),
+            ("--experimental-disk-driver", plan.has_disk_filter().then(|| "pool".to_owned())),
+            ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
+            ("--experimental-scrub-interval", has_damage.then(|| "1s".to_owned())),
+        ];
+        let known = flags.into_iter().filter(|(flag, _)| program.knows(flag));
+        known.filter_map(|(flag, value)| Some(format!("{flag}={}", value?))).collect()
+    }
+
+    fn url(&self, at: usize, port: u16) -> String {
+        let scheme = if self.plan.has_tls { "https" } else { "http" };
+        format!("{scheme}://{}", SocketAddr::new(self.endpoints.addresses[at].ip(), port))
+    }
+
+    fn clock_file(&self, at: usize) -> PathBuf {
+        self.cluster.layout.data_dir(at).with_extension("clock")
+    }
+}
+
+/// Does work that changes its thread for good.
+pub(super) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let ended = std::thread::scope(|scope| scope.spawn(work).join());
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

@@ -1,0 +1,67 @@
+//! The system calls for network namespaces and for seccomp's user notifications.
+//!
+//! Each function changes only the calling thread. The threads and processes that this thread starts
+//! later inherit the change.
+
+#![expect(unsafe_code, reason = "the standard library lacks these calls; proofs below")]
+
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+
+use libc::{c_long, sock_filter};
+
+/// Moves the thread into a new network namespace.
+pub(super) fn enter_new_network() -> io::Result<()> {
+    // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
+    checked(unsafe { libc::unshare(libc::CLONE_NEWNET) }).map(drop)
+}
+
+pub(super) fn enter_network(namespace: &OwnedFd) -> io::Result<()> {
+    // SAFETY: the call takes no pointer, and the descriptor is open.
+    checked(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) }).map(drop)
+}
+
+/// Makes these system calls wait for an answer through the returned descriptor.
+pub(super) fn intercept(calls: &[c_long]) -> io::Result<OwnedFd> {
+    let step =
+        |code: u32, skip: usize, k| sock_filter { code: code as u16, jt: skip as u8, jf: 0, k };
+    // The filter loads the number of the call, and jumps to its last step if the number is listed.
+    let mut filter = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for (at, call) in calls.iter().enumerate() {
+        filter.push(step(libc::BPF_JMP | libc::BPF_JEQ, calls.len() - at, *call as u32));
+    }
+    filter.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+    filter.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF));
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    let (mode, flags) = (libc::SECCOMP_SET_MODE_FILTER, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER);
+    // SAFETY: `program` and `filter` outlive the call, which copies them. The result is a new
+    // descriptor that nothing else owns.
+    unsafe {
+        checked(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64))?;
+        let listener = checked(libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program))?;
+        Ok(OwnedFd::from_raw_fd(listener as i32))
+    }
+}
+
+/// Takes a waiting call. Returns its id and the number of the system call.
+pub(super) fn receive(listener: &OwnedFd) -> io::Result<(u64, c_long)> {
+    let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
+    let mut call = libc::seccomp_notif { id: 0, pid: 0, flags: 0, data };
+    let request = libc::SECCOMP_IOCTL_NOTIF_RECV;
+    // SAFETY: the request has the size of `call` in it, and the kernel writes no more than that.
+    checked(unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut call) })?;
+    Ok((call.id, call.data.nr.into()))
+}
+
+/// Lets a waiting call fail with an error number, or go on to the kernel.
+pub(super) fn answer(listener: &OwnedFd, id: u64, error: Option<i32>) -> io::Result<()> {
+    let flags = if error.is_none() { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 } else { 0 };
+    let mut answer = libc::seccomp_notif_resp { id, val: 0, error: -error.unwrap_or(0), flags };
+    let request = libc::SECCOMP_IOCTL_NOTIF_SEND;
+    // SAFETY: the request has the size of `answer` in it, and the kernel reads no more than that.
+    checked(unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut answer) }).map(drop)
+}
+
+fn checked(result: impl Into<i64>) -> io::Result<i64> {
+    Some(result.into()).filter(|result| *result >= 0).ok_or_else(io::Error::last_os_error)
+}

@@ -1,0 +1,85 @@
+//! Gives each member a network namespace, and drops packets between them.
+//!
+//! The thread of the round moves into a namespace of its own, which is the router. A veth pair
+//! connects it with each member. No namespace has a name or a link to the machine's network. So
+//! nothing outside changes, and the kernel removes everything when the round's threads have ended.
+//!
+//! Worked example: member 2 has the address 10.77.2.2, and reaches the router at 10.77.2.1. A rule
+//! of the router discards the packets from 10.77.1.2 to 10.77.2.2.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::process::Command;
+
+use super::{Link, kernel, on_own_thread};
+use crate::faults::programs::output;
+
+pub(super) struct Namespaces {
+    members: Vec<OwnedFd>,
+    cut: BTreeSet<Link>,
+}
+
+impl Namespaces {
+    /// Makes the namespaces. The calling thread stays in that of the router for good.
+    pub fn enter(members: usize) -> Result<Namespaces, String> {
+        new_namespace()?;
+        let forwarding = fs::write("/proc/sys/net/ipv4/ip_forward", "1");
+        forwarding.map_err(|cause| format!("the router cannot forward packets: {cause}"))?;
+        let members = (0..members).map(add_member).collect::<Result<_, _>>()?;
+        Ok(Namespaces { members, cut: BTreeSet::new() })
+    }
+
+    /// Moves the calling thread into the namespace of a member.
+    pub fn join(&self, at: usize) -> Result<(), String> {
+        kernel::enter_network(&self.members[at]).map_err(|cause| format!("setns: {cause}"))
+    }
+
+    /// Makes these links the ones that drop all packets.
+    pub fn cut(&mut self, links: &BTreeSet<Link>) -> Result<(), String> {
+        for link @ (from, to) in self.cut.symmetric_difference(links) {
+            let verb = if links.contains(link) { "add" } else { "del" };
+            ip(&format!("rule {verb} from {} to {} blackhole", address(*from), address(*to)))?;
+        }
+        self.cut.clone_from(links);
+        Ok(())
+    }
+}
+
+pub(super) fn address(at: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 77, at as u8 + 1, 2)
+}
+
+/// Checks that this machine allows all steps.
+pub(in crate::faults) fn probe() -> Result<(), String> {
+    on_own_thread(|| Namespaces::enter(2)?.cut(&[(0, 1)].into()))
+}
+
+fn add_member(at: usize) -> Result<OwnedFd, String> {
+    let (own, router) = (address(at), Ipv4Addr::new(10, 77, at as u8 + 1, 1));
+    let namespace = on_own_thread(new_namespace)?;
+    let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.as_raw_fd());
+    ip(&format!("link add name member{at} type veth peer name router netns {path}"))?;
+    ip(&format!("address add {router}/24 dev member{at}"))?;
+    ip(&format!("link set dev member{at} up"))?;
+    on_own_thread(|| {
+        kernel::enter_network(&namespace).map_err(|cause| format!("setns: {cause}"))?;
+        ip(&format!("address add {own}/24 dev router"))?;
+        ip("link set dev router up")?;
+        ip(&format!("route add default via {router}"))
+    })?;
+    Ok(namespace)
+}
+
+/// Moves the calling thread into a new namespace, and returns the namespace.
+fn new_namespace() -> Result<OwnedFd, String> {
+    let entered = kernel::enter_new_network().and_then(|()| File::open("/proc/thread-self/ns/net"));
+    let namespace = entered.map_err(|cause| format!("a new network namespace: {cause}"))?;
+    ip("link set dev lo up")?;
+    Ok(namespace.into())
+}
+
+fn ip(words: &str) -> Result<(), String> {
+    output(Command::new("ip").args(words.split(' '))).map(drop)
+}
