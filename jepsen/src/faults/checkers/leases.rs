@@ -3,7 +3,7 @@
 //! Laws that are checked:
 //! 1. Unless a client revokes it, a lease lasts for its TTL from the moment at which the last
 //!    confirmed grant or renewal was sent.
-//! 2. After a revocation is acknowledged, no read finds the keys.
+//! 2. After a revocation is acknowledged, no linearizable read finds the keys.
 //! 3. All keys of a lease are deleted at one revision.
 //!
 //! The clients check at the end of a history that every abandoned lease has expired.
@@ -68,7 +68,9 @@ impl Lease<'_> {
                 self.check_end(at, verdict);
             } else if found < self.keys.len() {
                 verdict.report(format!("a read has only some keys of lease {id}"), [self.put, at]);
-            } else if let Some((revoke, _)) = revocation.filter(|(_, is)| is.ended < read.began) {
+            } else if let Some((revoke, _)) =
+                revocation.filter(|(_, is)| is.ended < read.began && read.is_linearizable())
+            {
                 verdict.report(format!("the revoked lease {id} still has keys"), [revoke, at]);
             }
         }
@@ -111,7 +113,7 @@ impl Lease<'_> {
 mod tests {
     use super::super::examples::*;
     use super::*;
-    use crate::faults::history::{Answer, Outcome, Txn};
+    use crate::faults::history::{Answer, Consistency, Outcome, Txn};
 
     /// A lease of two seconds with two keys, and then these operations.
     fn leased<const N: usize>(rest: [Operation; N]) -> Vec<Operation> {
@@ -141,6 +143,8 @@ mod tests {
         let keys = [pair("l/a", "1", 2), pair("l/b", "1", 2)];
         legal(&CHECKER, leased([unknown(revoke()), list("l/", 2, &keys), list("l/", 3, &[])]));
         only(&CHECKER, leased([revoke(), list("l/", 3, &keys)]), "still has keys");
+        let earlier = Call::List { prefix: "l/".into(), consistency: Consistency::AtRevision(2) };
+        legal(&CHECKER, leased([revoke(), call(earlier, 2, &keys)]));
         only(&CHECKER, leased([revoke(), list("l/", 3, &keys[..1])]), "only some keys");
         let deleted = |key, revision| Version { value: None, ..pair(key, "", revision) };
         let events = watch("l/", 3, 4, &[deleted("l/a", 3), deleted("l/b", 4)]);
