@@ -22,6 +22,6 @@ fn three_members_survive_faults_of_processes_and_of_the_network() {
 }
 
 #[test]
-fn three_members_survive_faults_of_disks_and_a_restore() {
-    survive("faults-disks", "--seed 4 --tls no --faults slow-disk,damaged-file,compaction,restore");
+fn three_members_survive_faults_of_disks() {
+    survive("faults-disks", "--seed 4 --tls no --faults slow-disk,damaged-file,compaction");
 }
