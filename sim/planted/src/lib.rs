@@ -7,12 +7,14 @@
 //! bugs. Packages from other sources are the same as in the workspace, so they are not built again.
 
 mod copy;
+mod faults;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use copy::Copy;
+pub use faults::run_fault_test;
 
 /// The test programs that need the bugs. The first one is that of the simulator.
 const TESTS: [&str; 3] = ["mutants", "properties", "engine"];
@@ -41,6 +43,14 @@ fn workspace_copy() -> Copy {
 fn cargo(subcommand: &str) -> Result<Command, String> {
     let copy = workspace_copy();
     copy.update()?;
+    let mut cargo = plain_cargo();
+    cargo.args([subcommand, "--locked", "--manifest-path"]);
+    cargo.arg(copy.copy.join("Cargo.toml")).arg("--target-dir").arg(target());
+    Ok(cargo)
+}
+
+/// `cargo` without arguments.
+fn plain_cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Cargo sets these for tests and programs. Build scripts would take them for a change, and their
     // packages would be built again.
@@ -51,9 +61,8 @@ fn cargo(subcommand: &str) -> Result<Command, String> {
         }
     }
     // In the workspace, cargo finds the workspace's configuration.
-    cargo.current_dir(&copy.workspace).args([subcommand, "--locked", "--manifest-path"]);
-    cargo.arg(copy.copy.join("Cargo.toml")).arg("--target-dir").arg(target());
-    Ok(cargo)
+    cargo.current_dir(workspace_copy().workspace);
+    cargo
 }
 
 /// Checks that each bug can be planted. It builds nothing.
