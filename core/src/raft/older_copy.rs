@@ -26,7 +26,8 @@
 //! With an older copy, no acknowledged write is lost in two cases:
 //!  * The other members have committed an entry since the member stopped, in the same term or a
 //!    later one.
-//!  * The leader of that term still leads, and is the first to talk to the member.
+//!  * The leader of that term still leads, has an acknowledgement from the member in that term, and
+//!    is the first to talk to the member.
 //!
 //! Nothing is promised if a majority of the members have older copies, if the copy is from before a
 //! membership change, or if the member votes before it has heard from that leader. The driver saves
