@@ -10,6 +10,7 @@ mod hash;
 mod lessor;
 mod machine;
 mod member;
+mod models;
 #[path = "../naive/mod.rs"]
 mod naive;
 mod reads;

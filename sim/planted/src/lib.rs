@@ -20,7 +20,8 @@ pub use faults::run_fault_test;
 const TESTS: [&str; 3] = ["mutants", "properties", "engine"];
 
 /// The modules of the program `properties` that must each run a test with the bugs.
-const PROPERTY_MODULES: [&str; 2] = ["lessor", "watch"];
+const PROPERTY_MODULES: [&str; 5] =
+    ["lessor", "watch", "models::proposals", "models::lost_entries", "models::replacements"];
 
 const FEATURES: [&str; 2] = ["--features", "holdfast-sim/mutants"];
 

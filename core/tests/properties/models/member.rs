@@ -1,0 +1,408 @@
+//! A running member: the product's node and admission rules, driven as the server drives them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::membership::{MemberChange, Membership, PeerRefusal, Started, Version};
+use holdfast_core::api::request::{Ask, Identity, Op, Put, Request};
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::history::newcomer::{Claim, Listing};
+use holdfast_core::history::{Admission, Introduction};
+use holdfast_core::id::{
+    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term,
+};
+use holdfast_core::limits::Limits;
+use holdfast_core::machine;
+use holdfast_core::message::repair::Repair;
+use holdfast_core::message::{Message, PeerHello, RaftKind};
+use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::node::input::Input;
+use holdfast_core::node::output::{Effect, Output};
+use holdfast_core::node::repair::Losses;
+use holdfast_core::node::{Node, NodeConfig};
+use holdfast_core::store::View;
+use holdfast_core::time::Instant;
+
+use super::disk::{Checkpoint, Disk, fingerprint, founders};
+
+const HEARTBEAT: Duration = Duration::from_millis(200);
+/// The heartbeats in an election timeout: the least that the product allows.
+pub const ELECTION_TICKS: u32 = 5;
+/// The difference between the ids of a member and its successor.
+pub const SUCCESSOR_STEP: u64 = 17;
+const TURNS_MAX: usize = 100;
+
+/// Everything that determines how a process begins.
+#[derive(Clone, Debug, Hash)]
+pub struct Start {
+    pub disk: Disk,
+    pub run: Incarnation,
+    pub records_birth: bool,
+    pub replaces_members: bool,
+}
+
+/// What travels from one member to another.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Parcel {
+    Message(Message),
+    Snapshot(Term, Arc<Checkpoint>),
+}
+
+/// What happens to a process.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// One heartbeat period passes.
+    Tick,
+    /// A client puts the key with this number.
+    Put(u8),
+    Change(MemberChange),
+    Claim(MemberId),
+    Checkpoint,
+    Meet(Introduction),
+    Refused(MemberId, PeerRefusal),
+    Connect(MemberId, PeerHello),
+    Disconnect(MemberId),
+    Receive(MemberId, Parcel),
+    Shipped(MemberId, bool),
+}
+
+/// What a process has done about one event.
+#[derive(Debug, Default)]
+pub struct Reaction {
+    pub sent: Vec<(MemberId, Parcel)>,
+    pub objection: Option<PeerRefusal>,
+    pub has_halted: bool,
+}
+
+/// What the model has seen going into and out of a process. The process keeps it only in memory.
+#[derive(Clone, Debug, Default, Hash, PartialEq)]
+pub struct Memory {
+    /// The peers that it has connected to, if births are recorded.
+    pub met: BTreeSet<MemberId>,
+    /// While it leads: the highest acknowledgement of each follower in this term.
+    pub acknowledged: BTreeMap<MemberId, Index>,
+    /// While it leads: the run of each such follower at its last connection.
+    runs: BTreeMap<MemberId, Incarnation>,
+    /// While its log is short: the fingerprint of each peer's last answer about its log.
+    answers: BTreeMap<MemberId, u64>,
+    /// The keys whose clients wait, and the terms in which it has proposed them.
+    pub waiting: BTreeMap<u8, BTreeSet<Term>>,
+    /// It has answered a put that it had proposed in several terms.
+    pub has_answered_repeat: bool,
+    /// The highest version of a key. Each key is put by one request.
+    pub version_max: i64,
+}
+
+/// What the model knows of a process. States with equal summaries count as one.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    pub disk: Arc<Disk>,
+    pub run: Incarnation,
+    pub status: Status,
+    pub memory: Arc<Memory>,
+    /// These three follow from the log and the applied index.
+    pub known: Arc<Membership>,
+    pub introduction: Arc<Introduction>,
+    pub listing: Arc<Listing>,
+}
+
+impl Summary {
+    pub fn fingerprint(&self) -> u64 {
+        let Status { term, leader, role, commit, applied, pending, .. } = self.status;
+        // A round of PreVote that has failed leaves no trace.
+        let role = if role == Role::PreCandidate { Role::Follower } else { role };
+        let status = (term, leader, role as u8, commit, applied, pending);
+        fingerprint((&self.disk, self.run, status, &self.memory))
+    }
+
+    pub fn hello(&self) -> PeerHello {
+        let (incarnation, last, birth) = (self.run, self.disk.last(), self.disk.birth);
+        PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true }
+    }
+
+    pub fn leads(&self) -> bool {
+        self.status.role == Role::Leader
+    }
+
+    /// Whether its disk says that its log lacks entries.
+    pub fn knows_of_loss(&self) -> bool {
+        self.disk.tail > Some(self.disk.last())
+    }
+}
+
+pub struct Member {
+    node: Node,
+    admission: Admission,
+    store: MemoryStore,
+    now: Instant,
+    requests: u64,
+    records_birth: bool,
+    staged: Option<Arc<Checkpoint>>,
+    /// The key of each put that has no answer yet.
+    keys: BTreeMap<RequestId, u8>,
+    runs: BTreeMap<MemberId, Incarnation>,
+    memory: Memory,
+    pub summary: Summary,
+}
+
+impl Member {
+    pub fn new(start: &Start) -> Member {
+        let Start { disk, run, records_birth, replaces_members } = start.clone();
+        let limits = Limits {
+            heartbeat: HEARTBEAT,
+            election_timeout: HEARTBEAT * ELECTION_TICKS,
+            batch_spacing: Duration::ZERO,
+            catchup_entries: 0,
+            audit_trail: 64,
+            strict_reconfig_check: false,
+            auto_replace: replaces_members,
+            successor_id_step: SUCCESSOR_STEP,
+            ..Limits::default()
+        };
+        let started = Some(Started { birth: disk.birth, version: Version::OWN });
+        let config = NodeConfig {
+            member: disk.id,
+            incarnation: run,
+            limits,
+            seed: 1,
+            started: started.filter(|_| records_birth),
+            tells_entries: false,
+        };
+        let (store, now) = (disk.checkpoint.store.clone(), Instant(0));
+        let losses = Losses { tail: disk.tail, ..Losses::default() };
+        let node = Node::with_losses(config, disk.boot(), losses, &store, now).expect("a start");
+        let mut admission = Admission::new(disk.id, disk.birth);
+        admission.set_membership(machine::membership(&store));
+        let introduction = Introduction { peer: disk.id, birth: disk.birth, standing: None };
+        let summary = Summary {
+            disk: Arc::new(disk),
+            run,
+            status: node.status(),
+            memory: Arc::default(),
+            known: Arc::default(),
+            introduction: Arc::new(introduction),
+            listing: Arc::default(),
+        };
+        let mut member = Member {
+            node,
+            admission,
+            store,
+            now,
+            requests: 0,
+            records_birth,
+            staged: None,
+            keys: BTreeMap::new(),
+            runs: BTreeMap::new(),
+            memory: Memory::default(),
+            summary,
+        };
+        member.settle(Input::Wake, &mut Reaction::default());
+        member.summarize(true);
+        member
+    }
+
+    pub fn react(&mut self, event: &Event) -> Reaction {
+        let (mut reaction, before) = (Reaction::default(), self.summary.status);
+        let input = self.input(event.clone(), &mut reaction);
+        self.settle(input, &mut reaction);
+        let Status { applied, last, .. } = self.node.status();
+        let has_changed = (before.applied, before.last) != (applied, last);
+        self.summarize(has_changed || matches!(event, Event::Meet(_) | Event::Refused(..)));
+        reaction
+    }
+
+    fn input(&mut self, event: Event, reaction: &mut Reaction) -> Input {
+        match event {
+            Event::Tick => {
+                self.now = self.now + HEARTBEAT;
+                Input::Wake
+            }
+            Event::Put(key) => {
+                let request = self.request(put(key));
+                self.keys.insert(request.id, key);
+                self.memory.waiting.insert(key, BTreeSet::new());
+                Input::Request(request)
+            }
+            Event::Change(change) => Input::Request(self.request(Op::Member(change))),
+            Event::Claim(member) => {
+                self.node.claimed(self.now, Claim { member, has_certificate: false }, &self.store);
+                Input::Wake
+            }
+            Event::Checkpoint => Input::CheckpointUnusable,
+            Event::Meet(introduction) => {
+                reaction.objection = self.admission.objection(&introduction);
+                Input::Met(introduction)
+            }
+            Event::Refused(peer, why) => {
+                self.admission.refused_by(peer);
+                self.memory.met.remove(&peer);
+                Input::Refused { peer, why }
+            }
+            Event::Connect(peer, hello) => {
+                self.memory.met.extend(self.records_birth.then_some(peer));
+                self.runs.insert(peer, hello.incarnation);
+                Input::Connected { peer, hello }
+            }
+            Event::Disconnect(peer) => Input::Disconnected { peer },
+            Event::Receive(from, Parcel::Message(message)) => {
+                self.note_message(from, &message);
+                Input::Message { from, message }
+            }
+            Event::Receive(from, Parcel::Snapshot(term, checkpoint)) => {
+                Input::Staged { from, term, meta: self.staged.insert(checkpoint).meta.clone() }
+            }
+            Event::Shipped(to, complete) => Input::Shipped { to, complete },
+        }
+    }
+
+    /// A request that never times out, so that it can always be proposed again.
+    fn request(&mut self, op: Op) -> Request {
+        self.requests += 1;
+        let (member, incarnation) = (self.summary.disk.id, self.summary.run);
+        let id = RequestId { member, incarnation, sequence: self.requests };
+        let (identity, ask) = (Identity::default(), Ask::Propose(op));
+        Request { id, identity, ask, deadline: Instant::NEVER }
+    }
+
+    /// Runs turns until the node has nothing more to do at this time.
+    fn settle(&mut self, input: Input, reaction: &mut Reaction) {
+        let mut inbox = VecDeque::from([input]);
+        for _ in 0..TURNS_MAX {
+            let mut out = Output::default();
+            for input in inbox.drain(..).chain([Input::Drained]) {
+                self.node.step(self.now, input, &mut self.store, &mut out);
+            }
+            inbox.extend(out.effects.into_iter().filter_map(|effect| self.act(effect, reaction)));
+            self.admission.set_log_facts(self.node.log_facts());
+            if reaction.has_halted || inbox.is_empty() && self.node.deadline() > self.now {
+                return;
+            }
+        }
+        panic!("the node does not come to rest");
+    }
+
+    /// Carries out an effect, and returns the input that answers it.
+    fn act(&mut self, effect: Effect, reaction: &mut Reaction) -> Option<Input> {
+        match effect {
+            Effect::Append(append) => {
+                let seq = append.seq;
+                if self.node.status().role == Role::Leader {
+                    self.note_proposals(&append.entries, append.hard_state.term);
+                }
+                self.disk().append(append);
+                return Some(Input::Synced { seq });
+            }
+            Effect::Send { to, message } => {
+                if let Message::Raft(raft) = &message
+                    && raft.kind == RaftKind::Propose
+                {
+                    self.note_proposals(&raft.entries, self.node.status().term);
+                }
+                reaction.sent.push((to, Parcel::Message(message)));
+            }
+            Effect::Publish { .. } => self.note_versions(),
+            Effect::Reply { id, result } => {
+                let terms = self.keys.remove(&id).and_then(|key| self.memory.waiting.remove(&key));
+                let is_repeat = terms.is_some_and(|terms| terms.len() > 1);
+                self.memory.has_answered_repeat |= is_repeat && result.is_ok();
+            }
+            Effect::Checkpoint { meta, .. } => {
+                let (at, checkpoint) = (meta.at, Checkpoint::new(meta, self.store.clone()));
+                self.disk().set_checkpoint(checkpoint);
+                return Some(Input::Checkpointed { at });
+            }
+            Effect::Ship { to, term, .. } => {
+                let checkpoint = self.summary.disk.checkpoint.clone();
+                reaction.sent.push((to, Parcel::Snapshot(term, checkpoint)));
+            }
+            Effect::Install { hard_state, .. } => {
+                (self.disk().entries, self.disk().hard_state) = (Vec::new(), hard_state);
+                return Some(self.install());
+            }
+            Effect::Replace { .. } => return Some(self.install()),
+            Effect::Membership(known) => self.admission.set_membership(known),
+            Effect::Halt(_) => reaction.has_halted = true,
+            Effect::Purge { .. } | Effect::Discard { .. } => {}
+            Effect::Fetch { .. } => unreachable!("the whole log fits into memory"),
+        }
+        None
+    }
+
+    fn disk(&mut self) -> &mut Disk {
+        Arc::make_mut(&mut self.summary.disk)
+    }
+
+    fn install(&mut self) -> Input {
+        let checkpoint = self.staged.take().expect("a snapshot is staged before its use");
+        self.store = checkpoint.store.clone();
+        self.disk().set_checkpoint(checkpoint.clone());
+        Input::Installed { meta: checkpoint.meta.clone() }
+    }
+
+    fn note_message(&mut self, from: MemberId, message: &Message) {
+        match message {
+            Message::Raft(raft) if raft.kind == RaftKind::AppendResponse && !raft.reject => {
+                let highest = self.memory.acknowledged.entry(from).or_default();
+                *highest = raft.log.index.max(*highest);
+            }
+            Message::Repair(Repair::Entries { answer, .. }) => {
+                self.memory.answers.insert(from, fingerprint(format!("{answer:?}")));
+            }
+            _ => {}
+        }
+    }
+
+    fn note_proposals(&mut self, entries: &[Entry], term: Term) {
+        for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+            for command in codec::decode_entry(&entry.data).expect("a node wrote it") {
+                if let Some(key) = self.keys.get(&command.id) {
+                    self.memory.waiting.entry(*key).or_default().insert(term);
+                }
+            }
+        }
+    }
+
+    fn note_versions(&mut self) {
+        let rows = (1..).map(|key| self.store.row(&[key])).take(KEYS_MAX);
+        self.memory.version_max = rows.flatten().map(|row| row.version).max().unwrap_or(0);
+    }
+
+    fn summarize(&mut self, may_know_more: bool) {
+        let tail: Option<Position> = self.node.virtual_tail();
+        if tail != self.summary.disk.tail {
+            self.disk().tail = tail;
+        }
+        let (summary, memory) = (&mut self.summary, &mut self.memory);
+        summary.status = self.node.status();
+        memory.acknowledged.retain(|_, _| summary.leads());
+        memory.runs = memory.acknowledged.keys().map(|peer| (*peer, self.runs[peer])).collect();
+        memory.answers.retain(|_, _| tail.is_some());
+        if *summary.memory != *memory {
+            summary.memory = Arc::new(memory.clone());
+        }
+        if may_know_more {
+            Arc::make_mut(&mut summary.introduction).standing = Some(self.admission.standing());
+            if *summary.known != *self.admission.membership() || self.records_birth {
+                summary.known = Arc::new(self.admission.membership().clone());
+                summary.listing = Arc::new(self.admission.listing(ClusterId(1), founders()));
+            }
+        }
+    }
+}
+
+/// No budget has more puts.
+const KEYS_MAX: usize = 4;
+
+fn put(key: u8) -> Op {
+    assert!((1..=KEYS_MAX).contains(&key.into()), "the budget has too many puts");
+    Op::Put(Put {
+        key: vec![key].into(),
+        value: "".into(),
+        lease: LeaseId::NONE,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    })
+}

@@ -1,0 +1,85 @@
+//! The steps between two states of a cluster. Numbers name machines.
+
+/// One step.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Step {
+    /// A client of this machine puts a new key.
+    Put(u8),
+    /// The election timeouts of both members pass. The candidate then asks the voter for its vote.
+    Campaign {
+        candidate: u8,
+        voter: u8,
+        lost: Lost,
+    },
+    /// The leader sends heartbeats, and entries or a snapshot.
+    Replicate {
+        leader: u8,
+        follower: u8,
+        lost: Lost,
+    },
+    /// The forwarded proposal at this place in the network arrives.
+    Deliver(usize),
+    /// The leader saves its state, and drops its log up to there.
+    Checkpoint(u8),
+    Restart(u8),
+    /// The log loses its last entries, and recovery notices it.
+    Damage {
+        machine: u8,
+        entries: usize,
+        knows_end: bool,
+    },
+    /// A member with a damaged log asks a peer for the lost entries.
+    Repair {
+        machine: u8,
+        peer: u8,
+    },
+    /// Somebody copies the disk.
+    Copy(u8),
+    /// The copy takes the place of the disk, and the member starts from it.
+    Restore,
+    /// The machine loses its data directory.
+    Wipe(u8),
+    /// A machine without data asks one peer, or all, and starts under the id that it learns.
+    Join {
+        machine: u8,
+        only: Option<u8>,
+    },
+    /// An operator asks the leader for the next change that replaces the member of this machine.
+    Operate {
+        leader: u8,
+        machine: u8,
+    },
+}
+
+/// After these steps n1 leads, and all members have committed its first entry.
+pub const FOUNDING: [Step; 3] = [Step::elect(1, 2), Step::replicate(1, 2), Step::replicate(1, 3)];
+
+/// Which messages of a step are lost.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Lost {
+    Nothing,
+    /// The requests for a vote, or the entries. PreVote and heartbeats arrive.
+    Requests,
+    /// The votes, or the acknowledgements of entries.
+    Answers,
+}
+
+impl Step {
+    /// The same step without its loss of messages; `None` if it loses none.
+    pub fn lossless(self) -> Option<Step> {
+        let step = match self {
+            Step::Campaign { candidate, voter, .. } => Step::elect(candidate, voter),
+            Step::Replicate { leader, follower, .. } => Step::replicate(leader, follower),
+            _ => self,
+        };
+        (step != self).then_some(step)
+    }
+
+    pub const fn elect(candidate: u8, voter: u8) -> Step {
+        Step::Campaign { candidate, voter, lost: Lost::Nothing }
+    }
+
+    pub const fn replicate(leader: u8, follower: u8) -> Step {
+        Step::Replicate { leader, follower, lost: Lost::Nothing }
+    }
+}
