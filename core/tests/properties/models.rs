@@ -12,8 +12,8 @@
 //!  * Differences in timers and in Raft's flow control. A `Node` cannot be compared, so two states
 //!    count as one if they agree in what `Summary` lists. The checker continues from the first one.
 //!
-//! Worked example: with the planted bug M261 the checker prints two steps after a put that n1 and
-//! n2 have committed. The log of n2 loses the put, and n2 elects n3.
+//! Worked example: n1 and n2 have committed a put, and the planted bug M261 is on. The checker prints
+//! three steps: the log of n2 loses the put, n2 asks n3 for it in vain, and n2 elects n3.
 
 mod cluster;
 mod disk;
