@@ -7,6 +7,7 @@ pub(super) mod disk;
 mod kernel;
 pub(super) mod namespaces;
 mod proxy;
+mod sockets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -10,10 +10,10 @@
 //! 2. The port of a member without a process refuses connections, because members notice that.
 //! 3. The proxy closes a connection that no member has dialled.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
 use std::time::Duration;
-use std::{fs, io};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Link, Links};
+use super::{Link, Links, sockets};
 use crate::dice::Dice;
 
 /// How long TCP on Linux waits at least before it sends a lost packet again.
@@ -57,6 +57,8 @@ struct Route {
 
 impl Proxy {
     pub fn start(dice: Dice) -> Result<Proxy, String> {
+        sockets::probe()
+            .map_err(|cause| format!("the proxy needs the kernel's tcp_diag: {cause}"))?;
         let (event_loop, (_alive, dropped)) = (crate::faults::event_loop()?, oneshot::channel());
         let runtime = event_loop.handle().clone();
         std::thread::spawn(move || event_loop.block_on(dropped));
@@ -112,12 +114,8 @@ impl Route {
     }
 
     async fn forward(self, near: TcpStream) -> io::Result<()> {
+        let dialler = self.dialler(&near)?;
         let far = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await?;
-        let (ends, pids) =
-            ((near.peer_addr()?, near.local_addr()?), self.state.borrow().pids.clone());
-        // A listing of the sockets can miss one while others come and go.
-        let search = move || (0..3).find_map(|_| dialler(ends, &pids));
-        let dialler = tokio::task::spawn_blocking(search).await?.ok_or(io::ErrorKind::NotFound)?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
         let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
@@ -125,6 +123,14 @@ impl Route {
         let forth = self.clone().pump(from_near, to_far, [dialled, dialled]);
         let back = self.pump(from_far, to_near, [(dialled.1, dialled.0), dialled]);
         tokio::try_join!(forth, back).map(drop)
+    }
+
+    /// The member whose process has the other end of a connection.
+    fn dialler(&self, near: &TcpStream) -> io::Result<usize> {
+        let inode = sockets::inode(near.peer_addr()?.port(), near.local_addr()?.port())?;
+        let mut pids = self.state.borrow().pids.clone().into_iter();
+        let owner = pids.find(|(_, pid)| sockets::is_open_in(inode, *pid));
+        Ok(owner.ok_or(io::ErrorKind::NotFound)?.0)
     }
 
     /// Copies one direction of a connection. `link` is that direction, and `dialled` leads from the
@@ -180,25 +186,6 @@ impl Route {
         }
         Ok(())
     }
-}
-
-/// The member whose process has the socket with this local and this remote address.
-fn dialler(ends: (SocketAddr, SocketAddr), pids: &BTreeMap<usize, u32>) -> Option<usize> {
-    let (local, remote) = (format!(":{:04X}", ends.0.port()), format!(":{:04X}", ends.1.port()));
-    let sockets = fs::read_to_string("/proc/thread-self/net/tcp").ok()?;
-    let inodes = sockets.lines().filter(|line| line.contains(&local)).filter_map(|line| {
-        let fields = Vec::from_iter(line.split_whitespace());
-        let is_it = fields.get(1)?.ends_with(&local) && fields.get(2)?.ends_with(&remote);
-        fields.get(9).filter(|_| is_it).map(|inode| format!("socket:[{inode}]").into())
-    });
-    let inodes: BTreeSet<std::path::PathBuf> = inodes.collect();
-    let has_it = |pid: u32| {
-        let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        descriptors
-            .filter_map(|entry| fs::read_link(entry.path()).ok())
-            .any(|is| inodes.contains(&is))
-    };
-    pids.iter().find(|(_, pid)| has_it(**pid)).map(|(member, _)| *member)
 }
 
 #[cfg(test)]
