@@ -96,7 +96,7 @@ fn play(
     if has_failed {
         folder.disable_cleanup(true);
         let history = folder.path().join("history.txt");
-        fs::write(&history, page::history_as_text(&page)).map_err(at(&history))?;
+        fs::write(&history, page::history_as_text(&record)).map_err(at(&history))?;
         progress(&format!(
             "  FAILED; the logs, the data and the history are in {}",
             folder.path().display()

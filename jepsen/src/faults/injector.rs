@@ -6,7 +6,7 @@
 //! Laws:
 //! 1. Faults stay within what `docs/DISKS.md` promises. Only one member at a time has damage, and
 //!    the damage is repaired before the episode ends.
-//! 2. A member that ends by itself is an error, unless it is being removed.
+//! 2. A member that ends by itself is an error, unless it is being removed and does not panic.
 //! 3. Every wait ends, with an error that names the member.
 
 mod files;
@@ -219,10 +219,12 @@ impl<'a> Injector<'a> {
         for at in 0..self.testbed.plan.members {
             let Some(status) = self.testbed.cluster.exit_status(at) else { continue };
             self.testbed.kill(&[at]);
-            if self.leaving != Some(at) {
-                let (name, layout) = (members(&[at]), &self.testbed.cluster.layout);
-                let log = layout.panics(at) + &layout.last_lines(at, 3);
-                return Err(format!("{name} has ended by itself: {status}\n{log:.2000}"));
+            let (name, layout) = (members(&[at]), &self.testbed.cluster.layout);
+            let panics = layout.panics(at);
+            if self.leaving != Some(at) || !panics.is_empty() {
+                let log = panics + &layout.last_lines(at, 3);
+                let log = String::from_iter(log.lines().map(|line| format!("\n    {line:.400}")));
+                return Err(format!("{name} has ended by itself: {status}{log}"));
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use holdfast_report::{self as report, Finding, Page};
 
 use super::checkers::{Anomaly, Checker};
-use super::history::Operation;
+use super::history::{Call, Operation, Outcome};
 use super::kinds::names;
 use super::plan::Plan;
 use super::programs::Program;
@@ -23,13 +23,16 @@ pub(super) fn page(plan: &Plan, program: &Program, record: &Record, repeat: Stri
         at: Some(*at),
         operations: Vec::new(),
     });
+    // Events and caches are no requests, so they have no latency.
+    let all = record.histories.iter().flatten();
+    let requests = all.filter(|is| !matches!(is.call, Call::Watch { .. } | Call::Cache { .. }));
     Page {
         title: format!("Faults on real processes, seed {}", plan.seed),
         repeat,
         facts: facts.map(|(name, value)| (name.to_owned(), value)).to_vec(),
         members: record.members.clone(),
         faults: record.injected.clone(),
-        operations: record.histories.iter().flatten().map(operation).collect(),
+        operations: requests.map(operation).collect(),
         findings: record.anomalies.iter().map(|(_, is)| is.clone()).chain(breakdown).collect(),
     }
 }
@@ -62,12 +65,12 @@ pub(super) fn findings_as_text(record: &Record) -> Vec<String> {
 }
 
 /// All faults and operations in the order of time. A page leaves some out.
-pub(super) fn history_as_text(page: &Page) -> String {
-    let faults = page.faults.iter().map(|fault| {
+pub(super) fn history_as_text(record: &Record) -> String {
+    let faults = record.injected.iter().map(|fault| {
         let (begin, end) = (fault.begin.as_secs_f64(), fault.end.as_secs_f64());
         (fault.begin, format!("{begin:.4}..{end:.4} s, fault {}: {}", fault.kind, fault.text))
     });
-    let operations = page.operations.iter().map(|operation| (operation.begin, line(operation)));
+    let operations = record.histories.iter().flatten().map(|is| (is.began, line(&operation(is))));
     let mut lines = Vec::from_iter(faults.chain(operations));
     lines.sort();
     lines.into_iter().map(|(_, line)| line + "\n").collect()
@@ -81,7 +84,6 @@ fn line(operation: &report::Operation) -> String {
 }
 
 fn operation(operation: &Operation) -> report::Operation {
-    use super::history::Outcome;
     report::Operation {
         begin: operation.began,
         end: operation.ended,

@@ -120,6 +120,13 @@ fn build(workspace: &Path) -> Result<PathBuf, String> {
     cargo.args(["build", "--release", "--locked", "-p", "holdfast-server", "--bin", "holdfast"]);
     // Two workspaces in one target folder would overwrite each other's program.
     cargo.args(["--target-dir", "target"]).current_dir(workspace).stderr(Stdio::inherit());
+    // `cargo run` sets these. Build scripts would take them for a change, and run again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
     // The workspace's `rust-toolchain.toml` chooses the compiler.
     output(cargo.env_remove("RUSTUP_TOOLCHAIN"))?;
     Ok(workspace.join("target/release/holdfast"))
