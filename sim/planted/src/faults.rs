@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::{cargo, plain_cargo, target};
+use crate::{FEATURES, cargo, plain_cargo, target};
 
 /// A bug of `sim/MUTANTS.md`, the flags of the rounds that show it, and the checkers that must
 /// report it. Without a bug, all checkers must be silent.
@@ -69,7 +69,7 @@ pub fn run_fault_test() -> Result<(), String> {
 }
 
 fn build_server(out: &Path, server: &Path) -> Result<(), String> {
-    let built = cargo("build")?.args(["-p", "holdfast-server", "--bin", "holdfast"]).status();
+    let built = cargo("build")?.args(["--workspace", "--bin", "holdfast"]).args(FEATURES).status();
     if !built.map_err(|error| format!("cargo does not start: {error}"))?.success() {
         return Err("the server with the planted bugs does not build".to_owned());
     }
