@@ -24,7 +24,7 @@ const SEARCHES: [Search; 6] = [
     Search { bug: 0, flags: "--faults delay,slow-disk", checkers: &[] },
     Search {
         bug: 9,
-        flags: "--faults delay,slow-disk --workloads registers,lists,sets,locks",
+        flags: "--faults slow-disk --workloads registers,lists,sets,locks",
         checkers: &["linearizability", "cycles", "sets", "locks"],
     },
     Search { bug: 39, flags: "--faults kill --workloads serializable", checkers: &["revisions"] },

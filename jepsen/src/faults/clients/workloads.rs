@@ -160,6 +160,8 @@ async fn count_under_lock(session: &mut Session) -> Option<()> {
 
 async fn count(session: &mut Session, lease: i64) -> Option<()> {
     session.call(Call::Lock { lease }).await?;
+    // The member that has granted the lock is up to date. Another one may not be.
+    session.move_on();
     let found = session.list(area::LOCKS).await?;
     let own = found.seen.iter().find(|pair| pair.lease == lease)?;
     let counter = found.value(area::COUNTER).and_then(|value| value.split(' ').next());
