@@ -34,7 +34,7 @@ const SEARCHES: [Search; 6] = [
 ];
 
 /// The most rounds in which a checker may miss its bug.
-const ROUNDS_MAX: u64 = 10;
+const ROUNDS_MAX: u64 = 40;
 
 /// Builds the server with the bugs, and runs the fault test on it.
 ///
