@@ -32,10 +32,13 @@ jobs:
 
   jepsen:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run -p holdfast-jepsen -- faults --minutes 120 --out target/faults
+        with:
+          fetch-depth: 51
+      - run: cargo run -p holdfast-jepsen -- faults --minutes 120 --earlier-commit HEAD~50
+      - run: cargo run -p holdfast-planted -- faults
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

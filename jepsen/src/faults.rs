@@ -67,6 +67,9 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
         progress(&format!("seed {}: {}, {plan}", plan.seed, side.name()));
         let (record, has_failed) = play(&plan, options, (&programs, &out), progress)?;
         summary.add(&record, &plan.workloads, has_failed.then_some(plan.seed));
+        if record.breakdown.is_none() {
+            record.missed(&plan.faults).for_each(|fault| summary.miss(fault));
+        }
         // If the first cluster does not even start, later rounds would only repeat that.
         let goes_on = options.keep_going && summary.injected() > 0;
         if (has_failed && !goes_on) || began.elapsed().as_secs() / 60 >= minutes.into() {

@@ -46,6 +46,8 @@ pub(super) struct Clients {
 struct Shared {
     setting: Setting,
     operations: RefCell<Vec<Operation>>,
+    /// The first refusal for a compaction that nobody has asked for.
+    false_refusal: RefCell<Option<String>>,
     is_ending: Cell<bool>,
     /// The revision at which the watchers may stop.
     last_revision: Cell<i64>,
@@ -58,13 +60,14 @@ impl Clients {
         std::thread::spawn(move || {
             let shared = Shared::new(setting);
             let outcome = LocalSet::new().block_on(&runtime, run(&shared, &workloads, stopped));
+            let outcome = shared.false_refusal.take().map_or(outcome, Err);
             drop(end.send((shared.operations.take(), outcome)));
         });
         Ok(Clients { stop, ended })
     }
 
     /// Ends the history, with the final reads if the cluster serves. Returns the operations, and
-    /// the step that did not end in time.
+    /// a false refusal or the step that did not end in time.
     pub async fn finish(self, is_serving: bool) -> (Vec<Operation>, Result<(), String>) {
         // A failure to send shows in the answer.
         let _ = self.stop.send(is_serving);
@@ -75,7 +78,8 @@ impl Clients {
 impl Shared {
     fn new(setting: Setting) -> Rc<Shared> {
         let (is_ending, last_revision) = (Cell::new(false), Cell::new(i64::MAX));
-        Rc::new(Shared { setting, operations: RefCell::default(), is_ending, last_revision })
+        let (operations, false_refusal) = Default::default();
+        Rc::new(Shared { setting, operations, false_refusal, is_ending, last_revision })
     }
 }
 

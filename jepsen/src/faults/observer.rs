@@ -1,5 +1,6 @@
 //! Observes a round from the outside: the roles of the members, and the moments at which the
-//! cluster takes writes. No checker uses these observations.
+//! cluster takes writes. No checker uses these observations. It also notes the compactions that
+//! were sent, so that clients can tell a false refusal.
 //!
 //! Worked example: the leader is cut off. The probes get no acknowledgement until another member
 //! leads. The longest gap between two acknowledgements is the time without service.
@@ -45,13 +46,16 @@ struct Seen {
     imposed: Vec<Option<Role>>,
     /// The times at which probes were acknowledged.
     served: Vec<Duration>,
+    /// The highest revision for which a compaction was sent.
+    compacted: i64,
 }
 
 impl Observer {
     pub fn new(members: usize) -> Observer {
         let member = |at| Member { name: format!("m{}", at + 1), roles: Vec::new() };
         let (imposed, served) = (vec![None; members], Vec::new());
-        let seen = Seen { members: (0..members).map(member).collect(), imposed, served };
+        let seen =
+            Seen { members: (0..members).map(member).collect(), imposed, served, compacted: 0 };
         Observer { began: Instant::now(), seen: Arc::new(Mutex::new(seen)) }
     }
 
@@ -65,6 +69,17 @@ impl Observer {
         if std::mem::replace(&mut seen.imposed[at], role) != role {
             seen.members[at].observe(self.now(), role.unwrap_or(Role::Unknown), None);
         }
+    }
+
+    /// Records that a compaction is about to be sent.
+    pub fn compacts(&self, revision: i64) {
+        let mut seen = self.seen();
+        seen.compacted = seen.compacted.max(revision);
+    }
+
+    /// Whether a compaction may have removed this revision.
+    pub fn may_be_compacted(&self, revision: i64) -> bool {
+        revision < self.seen().compacted
     }
 
     pub fn members(&self) -> Vec<Member> {

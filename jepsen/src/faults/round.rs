@@ -38,6 +38,14 @@ pub(super) struct Record {
     pub judged: BTreeMap<&'static str, usize>,
 }
 
+impl Record {
+    /// Those of these faults that no episode has injected.
+    pub fn missed(&self, faults: &[Fault]) -> impl Iterator<Item = Fault> {
+        let has_happened = |fault: &Fault| self.episodes.iter().any(|is| is.faults.contains(fault));
+        faults.iter().copied().filter(move |fault| !has_happened(fault))
+    }
+}
+
 pub(super) struct Episode {
     pub faults: Vec<Fault>,
     pub began: Duration,
@@ -110,6 +118,12 @@ impl Round<'_> {
             let faults = self.combine(&possible);
             due.retain(|fault| !faults.contains(fault));
             self.episode(&faults).await?;
+            // Other faults may have prevented one, for instance a compaction without a majority.
+            for fault in faults {
+                if self.record.missed(&[fault]).next().is_some() {
+                    self.episode(&[fault]).await?;
+                }
+            }
         }
     }
 

@@ -24,6 +24,8 @@ pub struct Summary {
 
 #[derive(Debug, Default)]
 struct FaultTotals {
+    /// Whether a whole round has had it in its plan, and could not inject it.
+    was_missed: bool,
     injected: usize,
     survived: usize,
     outages: Vec<Duration>,
@@ -50,13 +52,20 @@ impl Summary {
             self.failed_seeds.iter().map(|seed| format!("the round of seed {seed} has failed"));
         let idle = self.checkers.iter().filter(|(_, is)| is.is_due && is.judged == 0);
         let idle = idle.map(|(checker, _)| format!("the checker {checker} has judged nothing"));
-        let is_calm = self.injected() == 0;
-        rounds.chain(idle).chain(is_calm.then(|| "no fault was injected".to_owned())).collect()
+        let missed = self.faults.iter().filter(|(_, is)| is.was_missed && is.injected == 0);
+        let missed = missed.map(|(fault, _)| format!("{} was never injected", name(fault)));
+        let calm = (self.injected() == 0).then(|| "no fault was injected".to_owned());
+        rounds.chain(idle).chain(missed).chain(calm).collect()
     }
 
     /// The number of injected faults of all kinds.
     pub fn injected(&self) -> usize {
         self.faults.values().map(|fault| fault.injected).sum()
+    }
+
+    /// Notes a fault that a round has planned and not injected.
+    pub(super) fn miss(&mut self, fault: Fault) {
+        self.faults.entry(fault).or_default().was_missed = true;
     }
 
     pub(super) fn add(&mut self, record: &Record, workloads: &[Workload], failed: Option<u64>) {
@@ -94,7 +103,7 @@ impl fmt::Display for Summary {
             "| fault | injected | survived | without service: median | longest | anomalies |"
         )?;
         writeln!(f, "|---|---|---|---|---|---|")?;
-        for (fault, FaultTotals { injected, survived, outages, anomalies }) in &self.faults {
+        for (fault, FaultTotals { injected, survived, outages, anomalies, .. }) in &self.faults {
             if let Some(reason) = self.skipped.get(fault) {
                 writeln!(
                     f,
@@ -142,10 +151,10 @@ mod tests {
         let mut summary = Summary::new(&[Fault::Loss], [(Fault::Loss, "why".to_owned())].into());
         let record = Record { judged: [("revisions", 1)].into(), ..Record::default() };
         summary.add(&record, &[Workload::Sets], None);
-        assert_eq!(
-            summary.failures(),
-            ["the checker sets has judged nothing", "no fault was injected"]
-        );
+        summary.miss(Fault::Kill);
+        let missing = ["kill was never injected", "no fault was injected"];
+        assert_eq!(summary.failures()[0], "the checker sets has judged nothing");
+        assert_eq!(summary.failures()[1..], missing);
         assert!(summary.to_string().contains("| loss | skipped: why |"), "{summary}");
     }
 

@@ -13,6 +13,7 @@ use super::Shared;
 use super::wire::Wire;
 use crate::dice::Dice;
 use crate::faults::history::{Answer, Call, Consistency, Operation, Outcome, Txn};
+use crate::faults::observer::Observer;
 
 /// The longest time of a call.
 pub(super) const CALL_MAX: Duration = Duration::from_millis(1_500);
@@ -113,7 +114,40 @@ impl Session {
     /// Records an operation that ends now.
     pub fn record(&self, began: Duration, call: Call, outcome: Outcome) {
         let (client, member, ended) = (self.client, self.member, self.now());
+        if let Some(text) = false_refusal(&call, &outcome, &self.shared.setting.observer) {
+            let text = format!("m{} at {ended:.3?}: {text}", member + 1);
+            self.shared.false_refusal.borrow_mut().get_or_insert(text);
+        }
         let operation = Operation { client, member, began, ended, call, outcome };
         self.shared.operations.borrow_mut().push(operation);
+    }
+}
+
+/// A member could hide lost events by claiming a compaction, because a watcher then lists again.
+fn false_refusal(call: &Call, outcome: &Outcome, observer: &Observer) -> Option<String> {
+    let Outcome::Refused(reason) = outcome else { return None };
+    let needed = match call {
+        Call::Watch { from: revision, .. }
+        | Call::List { consistency: Consistency::AtRevision(revision), .. } => *revision,
+        // The later pages of a list ask for a revision that the history does not have.
+        _ => 0,
+    };
+    let is_false = reason.contains("compacted") && !observer.may_be_compacted(needed);
+    is_false.then(|| format!("{call:?} is refused ({reason}), and no such compaction was sent"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_compaction_that_was_sent_excuses_a_refusal() {
+        let (observer, refused) = (Observer::new(1), Outcome::Refused("compacted at r9".into()));
+        let is_false = |from| {
+            false_refusal(&Call::Watch { prefix: "w/".into(), from }, &refused, &observer).is_some()
+        };
+        assert!(is_false(5));
+        observer.compacts(9);
+        assert_eq!([is_false(8), is_false(9)], [false, true]);
     }
 }

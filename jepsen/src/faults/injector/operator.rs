@@ -115,11 +115,13 @@ impl Injector<'_> {
     /// Compacts through the first of two members that does it. Other faults may prevent both.
     pub(super) async fn compact(&mut self, order: &[usize]) -> Option<String> {
         let kept = if self.dice.once_in(2) { 0 } else { self.dice.below(100) as i64 };
+        let observer = &self.testbed.observer;
         let mut compact = async |channel| {
             let mut kv = KvClient::new(channel);
             let read = kv.range(pb::RangeRequest { key: "probe".into(), ..Default::default() });
             let revision =
                 (read.await?.into_inner().header.unwrap_or_default().revision - kept).max(1);
+            observer.compacts(revision);
             kv.compact(pb::CompactionRequest { revision, physical: false }).await?;
             Ok(format!("the revisions before r{revision} are compacted"))
         };
