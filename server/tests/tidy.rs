@@ -64,7 +64,8 @@ fn files() -> BTreeMap<String, PathBuf> {
         for entry in fs::read_dir(&folder).expect("the tree can be listed") {
             let path = entry.expect("the tree can be listed").path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if path.is_dir() {
+            // In a worktree of git, `.git` is a file.
+            if path.is_dir() || name == ".git" {
                 if !is_foreign(&name) {
                     folders.push(path);
                 }
@@ -299,6 +300,10 @@ fn long_functions(text: &str) -> Vec<(usize, usize)> {
         let code = line.trim_start();
         if code.starts_with("//") || !starts_function(code) {
             continue;
+        }
+        let signature_end = lines[at..].iter().find(|line| line.ends_with(['{', '}', ';']));
+        if signature_end.is_some_and(|line| line.ends_with(';')) {
+            continue; // a trait's method without a body
         }
         let indent = &line[..line.len() - code.len()];
         let end = format!("{indent}}}");
