@@ -25,32 +25,27 @@ use members::Own;
 /// # Errors
 /// The members cannot be found, or this member is not among them.
 pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
-    complete_unless(config, std::future::pending())
+    let Some(discovery) = &config.discovery else { return Ok(None) };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| fault(discovery, error.to_string()))?;
+    let found = runtime.block_on(completed(config));
+    // The system's resolver may still look up a name, and may take long.
+    runtime.shutdown_timeout(Duration::from_millis(100));
+    found
 }
 
-/// As [`complete`], but fails when `stopped` is ready.
-pub(crate) fn complete_unless(
-    config: &Config,
-    stopped: impl Future<Output = ()>,
-) -> Result<Option<Config>, Fault> {
+/// As [`complete`], on the current event loop.
+pub(crate) async fn completed(config: &Config) -> Result<Option<Config>, Fault> {
     let Some(discovery) = &config.discovery else { return Ok(None) };
+    find(config, discovery).await.map(Some).map_err(|cause| fault(discovery, cause))
+}
+
+fn fault(discovery: &Discovery, cause: String) -> Fault {
     let place = match discovery {
         Discovery::Records { domain, .. } => domain.clone(),
         Discovery::Service(service) => service.endpoints.join(","),
     };
-    let fault = |cause: String| Fault::new("discovering the cluster", place.clone(), cause);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| fault(error.to_string()))?;
-    let found = runtime.block_on(async {
-        tokio::select! {
-            biased;
-            () = stopped => Err("the member was stopped".to_owned()),
-            found = find(config, discovery) => found,
-        }
-    });
-    // The system's resolver may still look up a name, and may take long.
-    runtime.shutdown_timeout(Duration::from_millis(100));
-    found.map(Some).map_err(fault)
+    Fault::new("discovering the cluster", place, cause)
 }
 
 async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> {

@@ -162,11 +162,13 @@ impl<R: Runtime> Worker<R> {
             let began = self.runtime.now();
             driver.set_wall_clock(crate::archive::wall_clock());
             self.peers.take_claims().into_iter().for_each(|claim| driver.claimed(began, claim));
+            self.observer.before_turn(&driver);
             let turned = driver.turn(began, &mut inbox);
             if let Err(fault) = turned {
                 self.carry_out(&mut driver.output.orders, &mut writes);
                 return fault;
             }
+            self.observer.after_turn(&driver);
             let durable = driver.node().durable_last().index;
             let published = !driver.output.publications.is_empty();
             let times = TurnTimes { began, ended: began, asked, durable, published };
@@ -279,7 +281,8 @@ impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
 
     fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]) {
         let observer = &self.worker.observer;
-        output.warnings.iter().chain(edge_warnings).for_each(|warning| observer.warn(warning));
+        output.warnings.iter().for_each(|warning| observer.warn(warning));
+        edge_warnings.iter().for_each(|warning| observer.warn_of_edge(warning));
         observer.turned(&output.status, &output.facts);
         observer.measured(&output.status, &self.times);
     }

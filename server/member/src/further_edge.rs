@@ -218,12 +218,28 @@ impl<R: Runtime> EdgeWorker<R> {
 
     /// Serves a connection until it ends.
     pub async fn serve(self: Rc<EdgeWorker<R>>, accepted: Accepted<R::Stream>) {
+        self.serve_through(accepted, |services| services).await;
+    }
+
+    /// As [`EdgeWorker::serve`]. The connection calls the services that `wrap` returns.
+    #[doc(hidden)]
+    pub async fn serve_through(
+        self: Rc<EdgeWorker<R>>,
+        accepted: Accepted<R::Stream>,
+        wrap: impl FnOnce(Rc<RefCell<dyn Services>>) -> Rc<RefCell<dyn Services>>,
+    ) {
         let (streams, mut options) = (self.streams.clone(), self.options.clone());
         options.remote = self.runtime.remote(&accepted.io);
         let spans = self.spans.clone();
         let services = Rc::new(RefCell::new(Listening(self)));
         let services = Traced::around(spans.as_ref(), &streams, services);
-        reception::serve(accepted, services, streams, options).await;
+        reception::serve(accepted, wrap(services), streams, options).await;
+    }
+
+    /// The sessions of this edge.
+    #[doc(hidden)]
+    pub fn sessions(&self) -> &Rc<RefCell<Sessions>> {
+        &self.sessions
     }
 
     /// Runs the worker. It never returns.

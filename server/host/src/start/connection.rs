@@ -1,96 +1,165 @@
-//! A blocking connection to a peer, for the questions before a member's first start.
+//! The connections of a process that has no identity yet: it asks its peers, and listens for them.
 //!
-//! Law: each wait ends after its time limit, or soon after an order to stop the member.
+//! Law: no task is started. So all connections and listeners are closed when their future is dropped,
+//! and the member can then listen at the same addresses.
 //!
-//! Worked example: a peer accepts the connection and stays silent. The read would fail after five
-//! seconds. The member is stopped after one, and the read fails then.
+//! Worked example: a peer's name has two addresses, and nobody answers at the first. The dial gives
+//! that address up after its time limit, and connects to the second.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant};
+use std::net::ToSocketAddrs;
+use std::time::Duration;
 
-use holdfast_net::runtime::socket::file_of;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
-use socket2::{Domain, Socket, Type};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use holdfast_core::store::Fault;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::{address_of, is_secure};
+use holdfast_net::runtime::socket::{file_of, host_of};
+use holdfast_net::tls::MaybeTls;
+use holdfast_tls::MemberTls;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::control::Control;
+use crate::config::MemberUrl;
 
-/// The time between two checks for an order to stop.
-const CHECK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
+/// Most accepted connections of one listener at a time.
+const ACCEPTED_MAX: usize = 64;
 
-/// What ends a wait without success.
-#[derive(Clone, Copy)]
-pub(super) struct Wait<'a> {
-    /// The time limit of the connect, and of each read and write.
-    pub patience: Duration,
-    pub control: &'a Control,
+/// The pause after the system has failed to accept a connection.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
+
+/// The network between members, as a starting process uses it.
+pub(super) struct PeerNetwork<'a, R> {
+    pub runtime: &'a R,
+    pub tls: &'a MemberTls,
 }
 
-/// A connection over TCP or a unix socket.
-pub(super) struct Connection<'a> {
-    socket: Socket,
-    wait: Wait<'a>,
+/// A listener at a peer URL.
+pub(super) struct PeerListener<R: Runtime> {
+    pub listener: R::Listener,
+    pub has_tls: bool,
 }
 
-impl<'a> Connection<'a> {
-    /// Connects to `host:port`, or to `//` and the path of a socket's file.
-    pub fn open(address: &str, wait: Wait<'a>) -> io::Result<Connection<'a>> {
-        if let Some(file) = file_of(address) {
-            let socket = Socket::from(UnixStream::connect(file)?);
-            socket.set_nonblocking(true)?;
-            return Ok(Connection { socket, wait });
+/// Why a dial has failed.
+#[derive(Debug)]
+pub(super) enum Unreached {
+    /// There is no connection.
+    Network(String),
+    /// There is a connection, but no TLS session.
+    Tls(String),
+}
+
+impl<R: Runtime> PeerNetwork<'_, R> {
+    /// The result of `work`, or `None` if it takes longer than `patience`.
+    pub async fn within<T>(&self, patience: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.runtime.sleep(patience) => None,
         }
-        let mut places = address.to_socket_addrs()?;
-        let connection = places.find_map(|place| Connection::open_tcp(place, wait).ok());
-        connection.ok_or(io::ErrorKind::NotConnected.into())
     }
 
-    fn open_tcp(place: SocketAddr, wait: Wait<'a>) -> io::Result<Connection<'a>> {
-        let socket = Socket::new(Domain::for_address(place), Type::STREAM.nonblocking(), None)?;
-        match socket.connect(&place.into()) {
-            Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => Err(error),
-            _ => {
-                let connection = Connection { socket, wait };
-                connection.wait_for(PollFlags::OUT)?;
-                connection.socket.take_error()?.map_or(Ok(connection), Err)
+    /// Connects to a peer URL. Each address of its host and the TLS handshake may take `patience`.
+    pub async fn dial(
+        &self,
+        url: &str,
+        patience: Duration,
+    ) -> Result<MaybeTls<R::Stream>, Unreached> {
+        let address = address_of(url);
+        let stream = self.connect(address, patience).await.map_err(Unreached::Network)?;
+        if !is_secure(url) {
+            return Ok(MaybeTls::Plain(stream));
+        }
+        let credentials = self.tls.peers.as_ref();
+        let credentials =
+            credentials.ok_or(Unreached::Network("this member has no TLS for peers".into()))?;
+        let handshake =
+            holdfast_tls::dial::dial(self.runtime, credentials, stream, host_of(address));
+        let session = self.within(patience, handshake).await;
+        session
+            .unwrap_or_else(|| Err("no answer".into()))
+            .map(MaybeTls::Tls)
+            .map_err(Unreached::Tls)
+    }
+
+    async fn connect(&self, address: &str, patience: Duration) -> Result<R::Stream, String> {
+        let name = address.to_owned();
+        let places = self.runtime.compute(move || match file_of(&name) {
+            Some(_) => Ok(vec![name]),
+            None => Ok(name.to_socket_addrs()?.map(|place| place.to_string()).collect()),
+        });
+        let mut failure = "the name has no address".to_owned();
+        for place in places.await.map_err(|error: std::io::Error| error.to_string())? {
+            failure = match self.within(patience, self.runtime.connect(&place)).await {
+                Some(Ok(stream)) => return Ok(stream),
+                Some(Err(error)) => error.to_string(),
+                None => "no answer".to_owned(),
+            };
+        }
+        Err(failure)
+    }
+
+    /// Listens at a peer URL of this member.
+    pub async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
+        let refused =
+            |error| Fault::new("listening, as --listen-peer-urls wants", url.address(), error);
+        let listener = self.runtime.listen(url.address()).await.map_err(refused)?;
+        Ok(PeerListener { listener, has_tls: url.is_secure() })
+    }
+
+    /// Passes each accepted connection to `serve`, for at most `patience`. Never returns.
+    pub async fn serve<T>(
+        &self,
+        listeners: Vec<PeerListener<R>>,
+        patience: Duration,
+        serve: impl AsyncFn(MaybeTls<R::Stream>),
+    ) -> T {
+        let serve = &serve;
+        let accept = |PeerListener { mut listener, has_tls }| async move {
+            let mut open = FuturesUnordered::new();
+            loop {
+                let accepted = tokio::select! {
+                    biased;
+                    Some(_) = open.next() => continue,
+                    accepted = self.runtime.accept(&mut listener), if open.len() < ACCEPTED_MAX => accepted,
+                };
+                match accepted {
+                    Ok(stream) => open.push(self.within(patience, async move {
+                        if let Some(stream) = self.secured(stream, has_tls).await {
+                            serve(stream).await;
+                        }
+                    })),
+                    Err(_) => self.runtime.sleep(ACCEPT_PAUSE).await,
+                }
             }
-        }
+        };
+        let _: Vec<()> = join_all(listeners.into_iter().map(accept)).await;
+        std::future::pending().await
     }
 
-    fn wait_for(&self, events: PollFlags) -> io::Result<()> {
-        let start = Instant::now();
-        while start.elapsed() < self.wait.patience && !self.wait.control.is_stopping() {
-            match poll(&mut [PollFd::new(&self.socket, events)], Some(&CHECK_EVERY)) {
-                Ok(0) | Err(Errno::INTR) => {}
-                Ok(_) => return Ok(()),
-                Err(error) => return Err(error.into()),
-            }
+    async fn secured(&self, mut stream: R::Stream, has_tls: bool) -> Option<MaybeTls<R::Stream>> {
+        if !has_tls {
+            return Some(MaybeTls::Plain(stream));
         }
-        Err(io::ErrorKind::TimedOut.into())
+        let credentials = self.tls.peers.as_ref()?;
+        let session = holdfast_tls::accept::accept(self.runtime, credentials, &mut stream, &[]);
+        Some(MaybeTls::Tls(session.await?.on(stream)))
     }
 }
 
-impl Read for Connection<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.wait_for(PollFlags::IN)?;
-        self.socket.read(buffer)
-    }
-}
-
-impl Write for Connection<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.wait_for(PollFlags::OUT)?;
-        self.socket.write(bytes)
-    }
-
-    fn write_vectored(&mut self, parts: &[io::IoSlice<'_>]) -> io::Result<usize> {
-        self.wait_for(PollFlags::OUT)?;
-        self.socket.write_vectored(parts)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+/// Passes received bytes to `decode` until it has a result.
+pub(super) async fn receive<T, E: ToString>(
+    stream: &mut (impl AsyncRead + Unpin),
+    mut decode: impl FnMut(&[u8]) -> Result<Option<T>, E>,
+) -> Result<T, String> {
+    let mut buffer = [0; 4096];
+    loop {
+        let read = stream.read(&mut buffer).await.map_err(|error| error.to_string())?;
+        if read == 0 {
+            return Err("it closes the connection".to_owned());
+        }
+        if let Some(decoded) = decode(&buffer[..read]).map_err(|error| error.to_string())? {
+            return Ok(decoded);
+        }
     }
 }

@@ -13,24 +13,22 @@
 //! Worked example: b is started with `a=http://h:1,b=http://h:2` and `existing`. a answers that the
 //! cluster is c9, with a at h:1 and an unnamed member n77 at h:2. So b is n77 of c9.
 
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::{Link, LinkEvent, LocalPeer, MemberList, MemberListRequest, Role};
-use holdfast_net::runtime::address::preferred_address;
-use holdfast_net::runtime::socket::host_of;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_tls::MemberTls;
-use holdfast_tls::dial::name_of;
-use rustls::StreamOwned;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::Notify;
 use tracing::warn;
 
-use super::connection::{Connection, Wait};
-use super::control::Control;
+use super::connection::{PeerListener, PeerNetwork, Unreached, receive};
+use super::supervisor::on_own_event_loop;
 use crate::config::{Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids};
 
 /// The longest wait for each step of a peer's answer.
@@ -43,11 +41,8 @@ const OPTIONAL_PATIENCE: Duration = Duration::from_millis(500);
 /// second while they are refused, and a second after their first attempt if nobody answers.
 pub(super) const SOUGHT: Duration = Duration::from_millis(1200);
 
-/// The longest wait for the greeting on an accepted connection.
-const GREETING: Duration = Duration::from_millis(100);
-
-/// The same if a TLS handshake comes first.
-const GREETING_TLS: Duration = Duration::from_millis(500);
+/// The longest wait for the TLS handshake and the greeting on an accepted connection.
+const GREETING: Duration = Duration::from_millis(500);
 
 /// The identity of a member, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,20 +62,33 @@ pub struct MemberIdentity {
 /// # Errors
 /// No peer answers, or the lists of members do not match. The texts are etcd's, with the remedy.
 pub fn join(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
-    join_unless_stopped(config, tls, &Control::default())
+    blocking(tls, async |network| join_on(config, network).await)
 }
 
-/// As [`join`]. An order to stop ends all waits, and the result then means nothing.
-pub(super) fn join_unless_stopped(
-    config: &Config,
+/// Asks on a thread of its own, because the caller's thread may already run an event loop.
+fn blocking(
     tls: &MemberTls,
-    control: &Control,
+    ask: impl AsyncFnOnce(&PeerNetwork<'_, TokioRuntime>) -> Result<MemberIdentity, String> + Send,
+) -> Result<MemberIdentity, String> {
+    let network = PeerNetwork { runtime: &TokioRuntime::new(), tls };
+    let asked = std::thread::scope(|scope| scope.spawn(|| on_own_event_loop(ask(&network))).join());
+    let asked = asked.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    asked.map_err(|fault| fault.to_string())?
+}
+
+/// As [`join`], on the current event loop.
+pub(super) async fn join_on(
+    config: &Config,
+    network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<MemberIdentity, String> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let roster = others.flat_map(|member| &member.peer_urls).find_map(|url| {
-        let roster = ask(url, tls, Wait { patience: PATIENCE, control })?;
-        (!roster.members.is_empty()).then_some(roster)
-    });
+    let mut roster = None;
+    for url in others.flat_map(|member| &member.peer_urls) {
+        roster = ask(url, network, PATIENCE).await.filter(|roster| !roster.members.is_empty());
+        if roster.is_some() {
+            break;
+        }
+    }
     let roster = roster.ok_or(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
          given URLs: check that a member of --initial-cluster runs and can be reached",
@@ -100,22 +108,20 @@ pub(super) fn join_unless_stopped(
 /// # Errors
 /// The flags disagree, or the member has already been bootstrapped. The texts are etcd's.
 pub fn begin(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
-    begin_unless_stopped(config, tls, &Control::default())
+    blocking(tls, async |network| begin_on(config, network).await)
 }
 
-/// As [`begin`]. An order to stop ends all waits, and the result then means nothing.
-pub(super) fn begin_unless_stopped(
+/// As [`begin`], on the current event loop.
+pub(super) async fn begin_on(
     config: &Config,
-    tls: &MemberTls,
-    control: &Control,
+    network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<MemberIdentity, String> {
-    let wait = Wait { patience: OPTIONAL_PATIENCE, control };
     let advertised = &config.initial_advertise_peer;
     check_founder(config)?;
     let (member, cluster) = ids::of(config);
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     for url in others.flat_map(|other| &other.peer_urls) {
-        let Some(roster) = ask(url, tls, wait) else { continue };
+        let Some(roster) = ask(url, network, OPTIONAL_PATIENCE).await else { continue };
         let is_ours = roster.cluster == cluster;
         match roster.members.iter().find(|known| known.id == member) {
             Some(own) if is_ours => refuse_started(own)?,
@@ -131,10 +137,12 @@ pub(super) fn begin_unless_stopped(
         }
     }
     if config.initial_cluster.len() == 1 && !advertised.iter().all(MemberUrl::is_loopback) {
-        let listening = |url: &MemberUrl| Some((listen(url.address()).ok()?, url.is_secure()));
-        let listeners: Vec<_> = config.listen_peer.iter().filter_map(listening).collect();
+        let mut listeners = Vec::new();
+        for url in &config.listen_peer {
+            listeners.extend(network.listen(url).await.ok());
+        }
         let local = LocalPeer { cluster, member, hello: PeerHello::default(), urls: Vec::new() };
-        if is_dialled_by_peers(&listeners, &local, tls, control) {
+        if is_dialled_by_peers(listeners, &local, network).await {
             return Err(bootstrapped(member));
         }
     }
@@ -183,68 +191,28 @@ fn bootstrapped(member: MemberId) -> String {
 /// cluster alone has no peers to ask. But if it has done so before and the cluster has grown since,
 /// the others dial it. So it waits for them first. Members on one machine lose their data together,
 /// so the caller does not wait there.
-fn is_dialled_by_peers(
-    listeners: &[(TcpListener, bool)],
+async fn is_dialled_by_peers<R: Runtime>(
+    listeners: Vec<PeerListener<R>>,
     local: &LocalPeer,
-    tls: &MemberTls,
-    control: &Control,
+    network: &PeerNetwork<'_, R>,
 ) -> bool {
-    let start = Instant::now();
-    let met = |(listener, secure): &(TcpListener, bool)| match listener.accept() {
-        Ok((stream, _)) if *secure => wants_securely(stream, local, tls).unwrap_or(false),
-        Ok((stream, _)) => greeted(&stream, GREETING)
-            .and_then(|()| wants(stream, local, GREETING))
-            .unwrap_or(false),
-        Err(_) => false,
-    };
-    while start.elapsed() < SOUGHT && !control.is_stopping() {
-        if listeners.iter().any(met) {
-            return true;
+    let wanted = Notify::new();
+    // A peer says at once which member it wants.
+    let greet = async |mut stream| {
+        let (mut link, mut events) = (Link::new(Role::Acceptor, local.clone(), None), Vec::new());
+        let wants = |bytes: &[u8]| {
+            link.receive(bytes, &mut events);
+            Ok::<_, String>(events.first().map(|event| matches!(event, LinkEvent::Opened { .. })))
+        };
+        if receive(&mut stream, wants).await == Ok(true) {
+            wanted.notify_one();
         }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    false
-}
-
-/// Each read waits at most this long.
-fn greeted(stream: &TcpStream, patience: Duration) -> io::Result<()> {
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(patience))
-}
-
-fn wants_securely(stream: TcpStream, local: &LocalPeer, tls: &MemberTls) -> io::Result<bool> {
-    greeted(&stream, GREETING_TLS)?;
-    let Some(Ok(session)) = tls.peers.as_ref().map(|own| own.accepted(&[])) else {
-        return Ok(false);
     };
-    wants(StreamOwned::new(session, stream), local, GREETING_TLS)
-}
-
-/// Whether the other end wants this member. A peer says so at once.
-fn wants(mut stream: impl Read, local: &LocalPeer, patience: Duration) -> io::Result<bool> {
-    let start = Instant::now();
-    let mut link = Link::new(Role::Acceptor, local.clone(), None);
-    let (mut events, mut buffer) = (Vec::new(), [0; 4096]);
-    while events.is_empty() && start.elapsed() < patience {
-        match stream.read(&mut buffer)? {
-            0 => return Ok(false),
-            read => link.receive(&buffer[..read], &mut events),
-        }
+    tokio::select! {
+        biased;
+        waited = network.within(SOUGHT, wanted.notified()) => waited.is_some(),
+        never = network.serve(listeners, GREETING, greet) => never,
     }
-    Ok(matches!(events[..], [LinkEvent::Opened { .. }, ..]))
-}
-
-/// Listens on IPv4 and IPv6 if the address is unspecified, as the member will.
-fn listen(address: &str) -> io::Result<TcpListener> {
-    let places: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
-    let place = preferred_address(&places).ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, place.port()));
-    let listener = match place.ip() == Ipv4Addr::UNSPECIFIED {
-        true => TcpListener::bind(&[both, place][..])?,
-        false => TcpListener::bind(place)?,
-    };
-    listener.set_nonblocking(true)?;
-    Ok(listener)
 }
 
 /// Finds this member in a peer's list. Both lists must have the same members, each with the same
@@ -283,37 +251,30 @@ fn has_urls(known: &Member, listed: &InitialMember) -> bool {
 }
 
 /// Asks one peer. `None` if it does not answer.
-fn ask(url: &MemberUrl, tls: &MemberTls, wait: Wait<'_>) -> Option<MemberList> {
-    let mut stream = Connection::open(url.address(), wait).ok()?;
-    if !url.is_secure() {
-        return ask_on(stream);
+async fn ask(
+    url: &MemberUrl,
+    network: &PeerNetwork<'_, impl Runtime>,
+    patience: Duration,
+) -> Option<MemberList> {
+    let dialled = network.dial(url.as_str(), patience).await;
+    if let Err(Unreached::Tls(error)) = &dialled {
+        warn!(peer = url.as_str(), %error, "a peer could not be asked: there is no TLS with it");
     }
-    let mut session = tls.peers.as_ref()?.dialled(name_of(host_of(url.address())).ok()?).ok()?;
-    while session.is_handshaking() {
-        if let Err(error) = session.complete_io(&mut stream) {
-            warn!(peer = url.as_str(), %error, "a peer could not be asked: there is no TLS with it");
-            return None;
-        }
-    }
-    ask_on(StreamOwned::new(session, stream))
-}
-
-fn ask_on(mut stream: impl Read + Write) -> Option<MemberList> {
-    stream.write_all(&MemberListRequest::question()).ok()?;
-    let mut inquiry = MemberListRequest::default();
-    let mut buffer = [0; 4096];
-    loop {
-        let read = stream.read(&mut buffer).ok().filter(|read| *read > 0)?;
-        match inquiry.receive(&buffer[..read]) {
-            Ok(Some(roster)) => return Some(roster),
-            Ok(None) => {}
-            Err(_) => return None,
-        }
-    }
+    let (mut stream, mut inquiry) = (dialled.ok()?, MemberListRequest::default());
+    let answer = async {
+        stream.write_all(&MemberListRequest::question()).await.ok()?;
+        receive(&mut stream, |bytes| inquiry.receive(bytes)).await.ok()
+    };
+    network.within(patience, answer).await?
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::net::TcpStream;
+
+    use holdfast_net::runtime::socket::Listener;
+
     use super::*;
     use crate::config::Command;
 
@@ -355,8 +316,8 @@ mod tests {
         assert!(error.contains("member count is unequal"), "{error}");
     }
 
-    #[test]
-    fn a_founder_is_sought_by_members_of_its_cluster_alone() {
+    #[tokio::test]
+    async fn a_founder_is_sought_by_members_of_its_cluster_alone() {
         let local = |cluster, member| LocalPeer {
             cluster: ClusterId(cluster),
             member: MemberId(member),
@@ -364,14 +325,16 @@ mod tests {
             urls: Vec::new(),
         };
         for (cluster, sought) in [(9, true), (8, false)] {
-            let listener = listen("127.0.0.1:0").expect("a free port");
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             let place = listener.local_addr().expect("it is bound");
             let _silent = TcpStream::connect(place).expect("it listens");
             let mut stream = TcpStream::connect(place).expect("it listens");
             let mut link = Link::new(Role::Dialer, local(cluster, 2), Some(MemberId(1)));
             stream.write_all(&link.take_output()).expect("it is connected");
-            let (tls, control) = (MemberTls::default(), Control::default());
-            let found = is_dialled_by_peers(&[(listener, false)], &local(9, 1), &tls, &control);
+            let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::default() };
+            let listeners =
+                vec![PeerListener { listener: Listener::Tcp(listener), has_tls: false }];
+            let found = is_dialled_by_peers(listeners, &local(9, 1), &network).await;
             assert_eq!(found, sought, "cluster {cluster}");
         }
     }

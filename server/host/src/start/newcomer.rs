@@ -12,30 +12,22 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_core::api::response::Member;
 use holdfast_core::history::newcomer::{Newcomer, Next, Survey};
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::store::Fault;
+use holdfast_core::time::Instant;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::newcomer::{FirstFrame, Question, Received, empty_answer};
 use holdfast_net::runtime::Runtime;
-use holdfast_net::runtime::address::{address_of, is_secure};
-use holdfast_net::runtime::socket::host_of;
-use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_tls::{Credentials, MemberTls};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, LocalSet, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tracing::{info, warn};
 
-use super::control::Control;
+use super::connection::{PeerNetwork, Unreached, receive};
 use super::join::{MemberIdentity, SOUGHT, founder};
-use super::supervisor::event_loop;
 use crate::config::{ClusterState, Config, MemberUrl, are_same_places};
 
 /// The pause between two rounds of questions.
@@ -50,8 +42,7 @@ const CALL_LIFE: Duration = Duration::from_secs(3);
 /// The pause between two log lines about the wait.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Most URLs that are asked beside those of the flags, most remembered calls, and most accepted
-/// connections at a time.
+/// Most URLs that are asked beside those of the flags, and most remembered calls.
 const PEERS_MAX: usize = 64;
 
 /// What the files in the data directory say about this member.
@@ -73,58 +64,54 @@ struct Calls {
 }
 
 /// The connections of a process without data.
-struct Search {
-    runtime: TokioRuntime,
-    credentials: Option<Arc<Credentials>>,
+struct Search<'a, R> {
+    network: &'a PeerNetwork<'a, R>,
     past: Past,
     calls: RefCell<Calls>,
 }
 
-/// Blocks until this member has an identity. `None` if it has files, and no peer that could take it
+/// Waits until this member has an identity. `None` if it has files, and no peer that could take it
 /// back.
 ///
 /// # Errors
-/// The member cannot listen at a peer URL, or was told to stop.
-pub(super) fn find_identity(
+/// The member cannot listen at a peer URL.
+pub(super) async fn find_identity(
     config: &Config,
-    tls: &MemberTls,
+    network: &PeerNetwork<'_, impl Runtime>,
     past: Past,
-    control: &Control,
 ) -> Result<Option<MemberIdentity>, Fault> {
-    let event_loop = event_loop()?;
-    let found = LocalSet::new().block_on(&event_loop, async {
-        let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
-        let credentials = tls.peers.clone();
-        let search = Rc::new(Search { runtime, credentials, past, calls: RefCell::default() });
-        for url in &config.listen_peer {
-            search.listen(url).await?;
-        }
-        tokio::select! {
-            biased;
-            () = control.stopping() => Err(Fault::new("asking the peers", &config.name, "the member was stopped")),
-            found = search.run(config) => Ok(found),
-        }
-    });
-    // The system's resolver may still look up a name, and may take long.
-    event_loop.shutdown_timeout(Duration::from_millis(100));
-    found
+    let search = Search { network, past, calls: RefCell::default() };
+    let mut listeners = Vec::new();
+    for url in &config.listen_peer {
+        listeners.push(network.listen(url).await?);
+    }
+    let answer = async |stream| _ = search.answer(stream).await;
+    tokio::select! {
+        biased;
+        found = search.run(config) => Ok(found),
+        never = network.serve(listeners, PATIENCE, answer) => never,
+    }
 }
 
-impl Search {
-    async fn run(self: &Rc<Search>, config: &Config) -> Option<MemberIdentity> {
+impl<R: Runtime> Search<'_, R> {
+    fn now(&self) -> Instant {
+        self.network.runtime.now()
+    }
+
+    async fn run(&self, config: &Config) -> Option<MemberIdentity> {
         let mut newcomer = Newcomer {
             may_found: self.past == Past::Empty
                 && config.initial_cluster_state == ClusterState::New,
             has_run: self.past == Past::Lost,
         };
-        let began = Instant::now();
+        let began = self.now();
         let (mut question, mut listed, mut next_line) =
             (Question::default(), BTreeSet::new(), began + SOUGHT);
         loop {
             let (survey, silent) = self.survey(config, &mut listed, question).await;
             let before = std::mem::take(&mut question);
             // Members that the flags do not name need some time to dial.
-            let has_listened = began.elapsed() >= SOUGHT;
+            let has_listened = self.now().since(began) >= SOUGHT;
             let has_peers = config.initial_cluster.len() > 1 || !listed.is_empty();
             let reason = match newcomer.next(&survey, |member| is_own(member, config)) {
                 Next::Found if has_listened => return Some(founder(config)),
@@ -143,7 +130,7 @@ impl Search {
                     question = Question { cluster, member };
                     if question != before {
                         warn!(old_member_id = %Hex(member.0), "this member has lost its data, and asks to be replaced");
-                        next_line = Instant::now() + TELL_EVERY;
+                        next_line = self.now() + TELL_EVERY;
                     }
                     "the member is not replaced yet: that needs a leader, whose log has the reason"
                 }
@@ -152,18 +139,18 @@ impl Search {
                 }
                 Next::Wait(reason) => reason,
             };
-            if Instant::now() >= next_line {
-                next_line = Instant::now() + TELL_EVERY;
+            if self.now() >= next_line {
+                next_line = self.now() + TELL_EVERY;
                 warn!(reason, ?silent, "this member has no data, and waits for its cluster");
             }
-            sleep(PAUSE).await;
+            self.network.runtime.sleep(PAUSE).await;
         }
     }
 
     /// Asks all known peers at once. `listed` has the URLs that peers have named, and gets the new
     /// ones. Also returns the URLs that have not answered, each with the reason.
     async fn survey(
-        self: &Rc<Search>,
+        &self,
         config: &Config,
         listed: &mut BTreeSet<String>,
         question: Question,
@@ -173,17 +160,13 @@ impl Search {
         urls.append(&mut self.calls.borrow_mut().urls);
         urls.extend(others().flat_map(|member| &member.peer_urls).map(MemberUrl::to_string));
         urls.retain(|url| config.initial_advertise_peer.iter().all(|own| own.as_str() != url));
-        let mut asked = JoinSet::new();
-        for url in urls {
-            let search = self.clone();
-            asked.spawn_local(async move {
-                let answer = timeout(PATIENCE, search.ask(&url, question)).await;
-                (url, answer.unwrap_or_else(|_| Err("no answer".to_owned())))
-            });
-        }
+        let asked = urls.into_iter().map(|url| async move {
+            let answer = self.network.within(PATIENCE, self.ask(&url, question)).await;
+            (url, answer.unwrap_or_else(|| Err("no answer".to_owned())))
+        });
         let mut answered = BTreeSet::new();
         let (mut survey, mut empty, mut silent) = (Survey::default(), BTreeSet::new(), Vec::new());
-        for (url, answer) in asked.join_all().await {
+        for (url, answer) in join_all(asked).await {
             if matches!(answer, Ok(Received::Listing(_) | Received::Empty)) {
                 answered.insert(url.clone());
             }
@@ -199,7 +182,7 @@ impl Search {
         };
         (survey.are_all_empty, survey.have_all_answered) = (has_all(&empty), has_all(&answered));
         let mut calls = self.calls.borrow_mut();
-        calls.wanted.retain(|_, at| at.elapsed() < CALL_LIFE);
+        calls.wanted.retain(|_, at| self.now().since(*at) < CALL_LIFE);
         survey.dialled = calls.wanted.keys().copied().collect();
         let members = survey.listings.iter().flat_map(|listing| &listing.members);
         let named = members.flat_map(|member| &member.peer_urls).chain(&calls.urls);
@@ -212,56 +195,24 @@ impl Search {
     }
 
     async fn ask(&self, url: &str, question: Question) -> Result<Received, String> {
-        let address = address_of(url);
-        let stream = self.runtime.connect(address).await.map_err(|error| error.to_string())?;
-        if !is_secure(url) {
-            return ask_on(stream, question).await;
-        }
-        let credentials = self.credentials.as_ref().ok_or("this member has no TLS for peers")?;
-        let stream = holdfast_tls::dial::dial(&self.runtime, credentials, stream, host_of(address));
-        ask_on(stream.await?, question).await
-    }
-
-    /// Accepts connections at a peer URL until the search ends.
-    async fn listen(self: &Rc<Search>, url: &MemberUrl) -> Result<(), Fault> {
-        let refused =
-            |error| Fault::new("listening, as --listen-peer-urls wants", url.address(), error);
-        let mut listener = self.runtime.listen(url.address()).await.map_err(refused)?;
-        let (search, has_tls) = (self.clone(), url.is_secure());
-        let places = Arc::new(Semaphore::new(PEERS_MAX));
-        spawn_local(async move {
-            while let Ok(place) = places.clone().acquire_owned().await {
-                let Ok(mut stream) = search.runtime.accept(&mut listener).await else {
-                    sleep(PAUSE).await;
-                    continue;
-                };
-                let search = search.clone();
-                spawn_local(timeout(PATIENCE, async move {
-                    let _place = place;
-                    if !has_tls {
-                        return search.answer(stream).await;
-                    }
-                    let (runtime, credentials) = (&search.runtime, search.credentials.as_ref()?);
-                    let session =
-                        holdfast_tls::accept::accept(runtime, credentials, &mut stream, &[]);
-                    let session = session.await?;
-                    search.answer(session.on(stream)).await
-                }));
-            }
-        });
-        Ok(())
+        let dialled = self.network.dial(url, PATIENCE).await;
+        let mut stream = dialled.map_err(|(Unreached::Network(why) | Unreached::Tls(why))| why)?;
+        stream.write_all(&question.encode()).await.map_err(|error| error.to_string())?;
+        let mut frame = FirstFrame::of_answer();
+        receive(&mut stream, |bytes| frame.receive(bytes)).await
     }
 
     /// Notes a call, or answers a question. A process that has files does not say that it is empty.
     async fn answer(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
-        match receive(&mut stream, FirstFrame::of_caller()).await.ok()? {
+        let mut frame = FirstFrame::of_caller();
+        match receive(&mut stream, |bytes| frame.receive(bytes)).await.ok()? {
             Received::Question if self.past == Past::Empty => {
                 stream.write_all(&empty_answer()).await.ok()?;
             }
             Received::Call { cluster, to, urls } => {
                 let mut calls = self.calls.borrow_mut();
                 if calls.wanted.len() < PEERS_MAX {
-                    calls.wanted.insert((cluster, to), Instant::now());
+                    calls.wanted.insert((cluster, to), self.now());
                 }
                 let room = PEERS_MAX - calls.urls.len();
                 calls.urls.extend(urls.into_iter().take(room));
@@ -269,30 +220,6 @@ impl Search {
             Received::Question | Received::Empty | Received::Listing(_) => {}
         }
         stream.shutdown().await.ok()
-    }
-}
-
-async fn ask_on(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    question: Question,
-) -> Result<Received, String> {
-    stream.write_all(&question.encode()).await.map_err(|error| error.to_string())?;
-    receive(&mut stream, FirstFrame::of_answer()).await
-}
-
-async fn receive(
-    stream: &mut (impl AsyncRead + Unpin),
-    mut frame: FirstFrame,
-) -> Result<Received, String> {
-    let mut buffer = [0; 4096];
-    loop {
-        let read = stream.read(&mut buffer).await.map_err(|error| error.to_string())?;
-        if read == 0 {
-            return Err("it closes the connection".to_owned());
-        }
-        if let Some(received) = frame.receive(&buffer[..read]).map_err(|error| error.to_string())? {
-            return Ok(received);
-        }
     }
 }
 

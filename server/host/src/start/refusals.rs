@@ -15,7 +15,8 @@ use holdfast_storage::wal::Wal;
 use tracing::{error, info};
 
 use super::control::{Control, Failure};
-use super::{Hosting, open_disk, supervisor};
+use super::machine::{Directory, RealDirectory, RealMachine};
+use super::supervisor;
 use crate::config::Config;
 use crate::restore::repair::refill_log;
 
@@ -25,7 +26,7 @@ const RELEASE: Duration = Duration::from_secs(5);
 /// Runs `member`, and once more if the archive has repaired its log.
 pub(super) async fn run_with_help(
     config: &Config,
-    (hosting, control): (Hosting, &Control),
+    (machine, control): (RealMachine, &Control),
     member: impl AsyncFn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut ended = member().await;
@@ -34,13 +35,13 @@ pub(super) async fn run_with_help(
     {
         let own = config.clone();
         let (thread, answered) = supervisor::on_start_thread(move || {
-            let (_, disk) = open_disk(&own, RELEASE)
+            let directory = RealDirectory::open(&own, RELEASE)
                 .map_err(|_| "the data directory cannot be opened again")?;
-            refill_log(&*disk, &flags)
+            refill_log(directory.disk(), &flags)
         })?;
         let refilled = tokio::select! {
             biased;
-            () = control.stopping(), if hosting.owns_process => return Ok(()),
+            () = control.stopping(), if machine.0.owns_process => return Ok(()),
             answer = answered => answer.expect("the thread answers unless it has panicked"),
         };
         // The answer is the last thing that the thread does.

@@ -1,24 +1,19 @@
-//! Runs a member with the real disk and the real network, and stops it in order. Also has the event
-//! loop and the signals of a process.
+//! Runs a member with the real disk and the real network. Also has the event loop and the signals of
+//! a process.
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_archive::archiver::Pace;
-use holdfast_core::api::status::Role;
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::Fault;
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
-use holdfast_member::driver_loop::LogEnd;
 use holdfast_member::edge::{HelperThreads, ThreadWake};
 use holdfast_member::member::{Disks, Member};
 use holdfast_member::telemetry::observer::Observer;
-use holdfast_net::grpc::{self, GrpcOptions};
-use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::disk::FileDisk;
@@ -29,8 +24,9 @@ use tokio::task::{LocalSet, spawn_local};
 use tracing::info;
 
 use super::archived_values::ArchivedValues;
-use super::control::{Control, Failure, Request, Stop};
+use super::control::{Control, Failure, Stop};
 use super::descriptors::Shares;
+use super::serving::{FurtherEdges, serve_until_stopped};
 use crate::archive::keys::PublicKeys;
 use crate::archive::location;
 use crate::archive::location::{ArchiveLocation, Kind};
@@ -41,17 +37,6 @@ use crate::edge_threads::EdgeThreads;
 use crate::http::client_ports::ClientHttp;
 use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
 use crate::metrics::{Metrics, Sources};
-
-/// How long a leader that stops waits for another to take over.
-const HANDOVER: Duration = Duration::from_millis(1200);
-
-/// How long a member that stops waits for its open calls, and for its clients to read the answers
-/// and disconnect. A connection gives its calls slightly less time to end.
-const DRAIN: Duration = Duration::from_secs(6);
-
-/// How long a member that stops waits for its checkpoint. Without one the next start replays the
-/// log.
-const SAVE: Duration = Duration::from_secs(5);
 
 /// How a process ended.
 #[derive(Debug)]
@@ -101,6 +86,15 @@ pub fn event_loop() -> Result<Runtime, Fault> {
         .event_interval(31)
         .build()
         .map_err(|error| Fault::new("starting the event loop", "the process", error))
+}
+
+/// Blocks until `work` has ended on a new event loop.
+pub(super) fn on_own_event_loop<T>(work: impl Future<Output = T>) -> Result<T, Fault> {
+    let event_loop = event_loop()?;
+    let done = LocalSet::new().block_on(&event_loop, work);
+    // The system's resolver may still look up a name, and may take long.
+    event_loop.shutdown_timeout(Duration::from_millis(100));
+    Ok(done)
 }
 
 /// Does `work`, which may block, on a thread of its own. A signal ends the wait for the thread,
@@ -216,62 +210,21 @@ pub(super) async fn run_until_stopped(
     }
     let mut web = ClientHttp::open(&member, probe, config.http).await?;
     web.accept();
-    tokio::select! {
-        biased;
-        () = control.stopping() => return Ok(()),
-        fault = halted(&member, &threads) => return Err(Failure::Halted(fault)),
-        served = member.serve_clients(web.beside_grpc(), threads.clone()) => served?,
-    }
-    web.start();
-    serve_owner(&member, control.clone());
-    tokio::select! {
-        biased;
-        () = control.stopping() => {}
-        fault = halted(&member, &threads) => return Err(Failure::Halted(fault)),
-    }
-    tokio::select! {
-        biased;
-        () = control.killed() => {}
-        () = stop(&member, &threads) => {}
-    }
-    member.fault.take().map_or(Ok(()), |fault| Err(Failure::Halted(fault)))
+    serve_until_stopped(&member, (web.beside_grpc(), threads), control, || web.start()).await
 }
 
-/// Waits for a fault of the driver or of an edge's thread.
-async fn halted(member: &Member<TokioRuntime>, threads: &EdgeThreads) -> Fault {
-    tokio::select! {
-        biased;
-        () = member.stopped.notified() => {
-            member.fault.take().expect("the driver leaves its fault before it rings")
-        }
-        fault = threads.failed() => fault,
+impl FurtherEdges for EdgeThreads {
+    fn stop(&self) {
+        EdgeThreads::stop(self);
     }
-}
 
-/// Reports the member as ready, and serves the requests of its owner.
-fn serve_owner(member: &Member<TokioRuntime>, control: Arc<Control>) {
-    let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
-    *options = member.config.connections.clone();
-    // The other end is in this process, and cannot vanish without closing the connection.
-    options.keepalive = None;
-    let (services, streams) = (member.services.clone(), member.streams.clone());
-    let (peers, mut requests) = (member.peers.clone(), control.set_ready());
-    spawn_local(async move {
-        while let Some(request) = requests.recv().await.filter(|_| !control.is_stopping()) {
-            match request {
-                Request::Serve(io) => {
-                    let (services, streams) = (services.clone(), streams.clone());
-                    spawn_local(grpc::serve(io, Bytes::new(), services, streams, options.clone()));
-                }
-                Request::ConnectedPeers(answer) => {
-                    let mut connected = Vec::new();
-                    peers.tallies(&mut |peer, _, is_up| connected.extend(is_up.then_some(peer)));
-                    // Sending fails if the owner has stopped waiting.
-                    drop(answer.send(connected));
-                }
-            }
-        }
-    });
+    fn connections(&self) -> usize {
+        EdgeThreads::connections(self)
+    }
+
+    async fn failed(&self) -> Fault {
+        EdgeThreads::failed(self).await
+    }
 }
 
 /// Starts the thread that writes the archive of a cluster. A missing directory is made.
@@ -295,39 +248,6 @@ fn open_archive(
     let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
     let (depot, pace) = (Box::new(thread), Pace::default());
     Ok(ArchiveConfig { depot, retention: flags.retention, pace })
-}
-
-/// Stops a member in this order: it accepts no more clients and hands over the leadership, the open
-/// calls end, the applied state is saved, and the end of the log is noted.
-async fn stop(member: &Member<TokioRuntime>, threads: &EdgeThreads) {
-    member.close();
-    member.sessions.borrow_mut().hand_over();
-    member.sessions.borrow_mut().stop();
-    member.streams.drain();
-    threads.stop();
-    let leads = || member.sessions.borrow().view().status().role == Role::Leader;
-    let alone = member.peers.connected() == 0;
-    wait_until(HANDOVER, || alone || !leads()).await;
-    wait_until(DRAIN, || member.streams.connections() + threads.connections() == 0).await;
-    let archive = member.archive.as_ref();
-    archive.inspect(|archive| archive.borrow_mut().stop());
-    wait_until(SAVE, || member.sessions.borrow().view().status().is_saved()).await;
-    // All members may be stopping, so each one writes the entries that the archive lacks. What is
-    // left stays in the log until the next start.
-    wait_until(SAVE, || archive.is_none_or(|one| !one.borrow().delays_stop())).await;
-    member.log_end.set(LogEnd::Wanted);
-    member.wake.notify_one();
-    wait_until(NOTE_LOG_END, || member.log_end.get() == LogEnd::Noted).await;
-}
-
-/// The longest wait for one small write. A full disk may refuse it.
-const NOTE_LOG_END: Duration = Duration::from_secs(1);
-
-async fn wait_until(patience: Duration, done: impl Fn() -> bool) {
-    let start = std::time::Instant::now();
-    while !done() && start.elapsed() < patience {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// The signals that ask this process to stop. A signal is kept if nobody waits for it.

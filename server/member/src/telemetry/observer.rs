@@ -10,6 +10,8 @@ use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
+use crate::driver::Driver;
+
 /// The times of a driver's turn and some of its results, for measurements.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnTimes {
@@ -30,6 +32,14 @@ pub trait Observer {
     /// Called after each turn of the driver.
     fn turned(&self, status: &Status, facts: &[Fact]);
 
+    /// Called before each turn of the driver. The simulator checks its laws here.
+    #[doc(hidden)]
+    fn before_turn(&self, _driver: &Driver) {}
+
+    /// Called after each turn that has succeeded, before its output is handed out.
+    #[doc(hidden)]
+    fn after_turn(&self, _driver: &Driver) {}
+
     /// Called with the changes that were published and the newest revision.
     fn published(&self, _now: Instant, _revision: Revision, _events: &[Event]) {}
 
@@ -45,6 +55,12 @@ pub trait Observer {
 
     /// Called with a warning for the operator.
     fn warn(&self, message: &str);
+
+    /// Called with a warning of the first edge, which compares the data of the members.
+    #[doc(hidden)]
+    fn warn_of_edge(&self, message: &str) {
+        self.warn(message);
+    }
 
     /// Called when the member serves clients at these addresses.
     fn ready(&self, addresses: &[String]);

@@ -1,0 +1,261 @@
+//! What the start of a member needs from its machine: a data directory, certificates, a network and
+//! threads. [`RealMachine`] gives the real ones, and the madsim world of the simulator gives
+//! simulated ones.
+//!
+//! Worked example: the start asks [`Machine::apart`] to open the directory and to find the member's
+//! identity. Then [`Machine::serve`] runs the member until it ends.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_core::store::Fault;
+use holdfast_member::config::MemberConfig;
+use holdfast_member::identity::Hex;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
+use holdfast_tls::MemberTls;
+use tokio::task::LocalSet;
+use tracing::{info, warn};
+
+use super::budget::Budget;
+use super::control::{Control, Failure};
+use super::observer::Log;
+use super::supervisor::{self, ProcessConfig};
+use super::{Hosting, addresses, takeover};
+use crate::config::{Config, HttpFlags, TracingFlags};
+use crate::datadir::DataDir;
+use crate::metrics::{MemorySources, Metrics};
+use crate::traces::exporter::Exporter;
+
+/// How long an embedded member waits for the lock of its directory. A child process that another
+/// thread is starting holds copies of all descriptors for a moment, and with them the lock.
+const LOCK_PATIENCE: Duration = Duration::from_millis(250);
+
+/// The machine on which a member starts.
+#[expect(async_fn_in_trait, reason = "the futures stay on their thread")]
+pub trait Machine: Copy + Send + 'static {
+    /// Its network, tasks and clock.
+    type Runtime: Runtime;
+    /// An open data directory.
+    type Directory: Directory;
+
+    /// Does `work`, which may block, away from the member's event loop. `None` if the member is told
+    /// to stop meanwhile.
+    ///
+    /// # Errors
+    /// The system gives no thread or no event loop.
+    async fn apart<T: Send + 'static>(
+        self,
+        config: &Config,
+        control: &Control,
+        work: impl AsyncFnOnce(Self::Runtime) -> T + Send + 'static,
+    ) -> Result<Option<T>, Fault>;
+
+    /// Opens and locks the data directory. It may block.
+    ///
+    /// # Errors
+    /// The directory cannot be used.
+    fn open_directory(self, config: &Config) -> Result<Self::Directory, Failure>;
+
+    /// Reads the certificates and keys that the flags name.
+    ///
+    /// # Errors
+    /// A file is missing or unusable.
+    fn open_tls(self, config: &Config) -> Result<MemberTls, Fault>;
+
+    /// Runs the member until an order or a fault ends it. All its tasks have ended afterwards.
+    ///
+    /// # Errors
+    /// The member cannot start, or a fault has halted it.
+    async fn serve(
+        self,
+        config: &Config,
+        member: MemberConfig,
+        directory: &Self::Directory,
+        control: &Arc<Control>,
+    ) -> Result<(), Failure>;
+}
+
+/// A data directory that this process has locked.
+pub trait Directory: Send + 'static {
+    /// The files of the log and of the state.
+    fn disk(&self) -> &dyn Disk;
+
+    /// Whether [`Directory::give_up_files`] is possible.
+    fn can_give_up_files(&self) -> bool;
+
+    /// Closes the directory. It is empty when it is next opened.
+    ///
+    /// # Errors
+    /// The system cannot note the decision.
+    fn give_up_files(self) -> Result<(), Fault>;
+
+    /// Makes each later opening fail with this reason.
+    ///
+    /// # Errors
+    /// The system cannot write the mark.
+    fn mark_unusable(&self, why: &Fault) -> io::Result<()>;
+}
+
+/// The machine on which this process runs.
+#[derive(Clone, Copy)]
+pub(super) struct RealMachine(pub Hosting);
+
+/// A data directory in the file system.
+pub(super) struct RealDirectory {
+    folders: DataDir,
+    disk: Arc<FileDisk>,
+}
+
+impl Machine for RealMachine {
+    type Runtime = TokioRuntime;
+    type Directory = RealDirectory;
+
+    async fn apart<T: Send + 'static>(
+        self,
+        config: &Config,
+        control: &Control,
+        work: impl AsyncFnOnce(TokioRuntime) -> T + Send + 'static,
+    ) -> Result<Option<T>, Fault> {
+        let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
+        let (thread, answered) =
+            supervisor::on_start_thread(move || supervisor::on_own_event_loop(work(runtime)))?;
+        let done = tokio::select! {
+            biased;
+            () = control.stopping(), if self.0.owns_process => return Ok(None),
+            answer = answered => answer.expect("the thread answers unless it has panicked"),
+        };
+        // The answer is the last thing that the thread does.
+        drop(thread.join());
+        done.map(Some)
+    }
+
+    fn open_directory(self, config: &Config) -> Result<RealDirectory, Failure> {
+        let patience = if self.0.owns_process { Duration::MAX } else { LOCK_PATIENCE };
+        RealDirectory::open(config, patience)
+    }
+
+    fn open_tls(self, config: &Config) -> Result<MemberTls, Fault> {
+        MemberTls::open(config)
+    }
+
+    async fn serve(
+        self,
+        config: &Config,
+        member: MemberConfig,
+        directory: &RealDirectory,
+        control: &Arc<Control>,
+    ) -> Result<(), Failure> {
+        LocalSet::new().run_until(self.run_member(config, member, &directory.disk, control)).await
+    }
+}
+
+impl RealMachine {
+    async fn run_member(
+        self,
+        config: &Config,
+        mut member: MemberConfig,
+        disk: &Arc<FileDisk>,
+        control: &Arc<Control>,
+    ) -> Result<(), Failure> {
+        let RealMachine(hosting) = self;
+        let exporter = config.tracing.as_ref().map(exporter).transpose()?;
+        let budget = Budget::of(config);
+        let mut _budget_thread = None;
+        if hosting.owns_process {
+            let refused = |error| Fault::new("starting a thread", "the memory budget", error);
+            let (cache, thread) = budget.adjusted_cache().map_err(refused)?;
+            (member.boot.engine.cache, _budget_thread) = (cache, Some(thread));
+        }
+        member.boot.wal = hosting.wal;
+        member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
+        member.connections.keeps_trace_parents = exporter.is_some();
+        info!(
+            name = config.name,
+            member_id = %Hex(member.boot.member.0),
+            cluster_id = %Hex(member.boot.cluster.0),
+            data_dir = %config.data_dir.display(),
+            listen_client_urls = ?member.listen_clients,
+            listen_peer_urls = ?member.listen_peers,
+            "snapshot-count" = config.limits.checkpoint_entries,
+            "snapshot-catchup-entries" = config.limits.catchup_entries,
+            "v2-deprecation" = "write-only",
+            "starting a holdfast member",
+        );
+        let metrics = Metrics::new(member.boot.member).with_tls(member.tls.tallies());
+        metrics.count_repairs(control.has_repaired_log.load(Ordering::Relaxed).into());
+        let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
+        let memory = MemorySources { budget_bytes: budget.0, cache, answers };
+        let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
+        let log = Rc::new(Log::new(&member, metrics.clone(), control.clone()));
+        let profiles = config.http.profiles && hosting.owns_process;
+        let process = ProcessConfig {
+            member,
+            disk_driver: config.disk_driver,
+            reuse_port: config.reuse_port,
+            listen_metrics: addresses(&config.listen_metrics),
+            http: HttpFlags { profiles, ..config.http.clone() },
+            metrics,
+            archive: config.archive.clone(),
+        };
+        let ended = supervisor::run_until_stopped(disk.clone(), process, log, control).await;
+        if let Some(exporter) = exporter {
+            exporter.finish();
+        }
+        ended
+    }
+}
+
+fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
+    let started = Exporter::start(flags);
+    started.map_err(|error| Fault::new("preparing to send traces", flags.address.clone(), error))
+}
+
+impl RealDirectory {
+    /// `patience` is the longest wait for a directory that is in use.
+    pub(super) fn open(config: &Config, patience: Duration) -> Result<RealDirectory, Failure> {
+        let place = config.data_dir.display().to_string();
+        let refused =
+            |cause: String| Fault::new("opening the data directory", place.clone(), cause);
+        let folders = DataDir::prepare(&config.data_dir).map_err(refused)?;
+        let folders = folders.with_log(config.wal_dir.as_deref()).served();
+        for warning in &folders.warnings {
+            warn!("{warning}");
+        }
+        // Data that cannot be taken over is refused before anything is changed.
+        takeover::find(config).map_err(refused)?;
+        let options = FileOptions { no_fsync: config.unsafe_no_fsync };
+        let disk = folders.open_within(options, patience).map_err(refused)?;
+        let disk = Arc::new(disk.ok_or_else(|| Failure::InUse(refused("it is in use".into())))?);
+        // The directory may have changed while this process has waited for it.
+        if let Some(etcd) = takeover::find(config).map_err(refused)? {
+            let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
+            takeover::take_over(config, &disk, &etcd).map_err(refused)?;
+        }
+        folders.conclude_takeover();
+        Ok(RealDirectory { folders, disk })
+    }
+}
+
+impl Directory for RealDirectory {
+    fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    fn can_give_up_files(&self) -> bool {
+        self.folders.can_give_up_files()
+    }
+
+    fn give_up_files(self) -> Result<(), Fault> {
+        let refused = |cause| Fault::new("moving the files aside", self.folders.place(), cause);
+        self.folders.give_up_files().map_err(refused)
+    }
+
+    fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
+        self.folders.mark_unusable(why)
+    }
+}

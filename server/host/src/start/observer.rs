@@ -1,0 +1,78 @@
+//! Turns the facts and warnings of a member into log lines and metrics.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::response::Event;
+use holdfast_core::api::status::Status;
+use holdfast_core::id::Revision;
+use holdfast_core::node::Replacement;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::time::Instant;
+use holdfast_member::config::MemberConfig;
+use holdfast_member::telemetry::observer::{Observer, TurnTimes};
+use holdfast_member::telemetry::slow_log::SlowDriver;
+use tracing::warn;
+
+use super::control::Control;
+use super::facts;
+use crate::http::client_ports::log_serving;
+use crate::metrics::Metrics;
+
+/// The observer of a member on a real machine.
+pub(super) struct Log {
+    own: facts::Own,
+    metrics: Rc<Metrics>,
+    slow: SlowDriver,
+    control: Arc<Control>,
+}
+
+impl Log {
+    pub(super) fn new(member: &MemberConfig, metrics: Rc<Metrics>, control: Arc<Control>) -> Log {
+        let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
+        Log { own, metrics, slow: SlowDriver::new(member.slow), control }
+    }
+}
+
+impl Observer for Log {
+    fn turned(&self, status: &Status, facts: &[Fact]) {
+        self.metrics.observe(status, facts);
+        for fact in facts {
+            facts::log(self.own, fact);
+            if let Fact::LeaderChanged { leader, .. } = fact {
+                self.control.set_leader(*leader);
+            }
+        }
+    }
+
+    fn published(&self, now: Instant, revision: Revision, events: &[Event]) {
+        self.metrics.published(now, revision, events);
+        self.slow.published(events);
+    }
+
+    fn measured(&self, status: &Status, turn: &TurnTimes) {
+        if let Some(exceeded) = self.metrics.measure(status, turn) {
+            self.slow.late(turn.ended, exceeded);
+        }
+        self.slow.measured(turn);
+    }
+
+    fn synced(&self, bytes: u64, took: Duration) {
+        self.metrics.wal_synced(bytes, took);
+        self.slow.synced(self.metrics.now(), took);
+    }
+
+    fn replacing(&self, event: &Replacement) {
+        self.metrics.replacements.learn(event);
+        facts::log_replacement(event);
+    }
+
+    fn warn(&self, message: &str) {
+        warn!("{message}");
+    }
+
+    fn ready(&self, addresses: &[String]) {
+        addresses.iter().for_each(|address| log_serving("grpc+http", address));
+    }
+}
