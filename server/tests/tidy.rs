@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 20] = [
+const EDGES: [(&str, &str); 21] = [
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -28,7 +28,8 @@ const EDGES: [(&str, &str); 20] = [
     ("server/host", "archive bolt client core etcdfile jepsen member net storage tls"),
     ("server/cli", "archive bolt client core etcdfile host member net storage tls"),
     ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
-    ("sim", "archive core member model net report storage tls"),
+    ("sim", "archive core member model net report storage"),
+    ("sim/madsim", "core host member net sim storage tls"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),

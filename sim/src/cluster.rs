@@ -23,6 +23,7 @@ use crate::hardware::disk::SimDisk;
 use crate::hardware::network::{Network, Quality};
 use member::Slot;
 
+pub(crate) mod asked;
 pub(crate) mod edges;
 pub(crate) mod endpoint;
 mod grpc_server;

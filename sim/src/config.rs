@@ -9,13 +9,15 @@
 //!  2. The drawn limits pass [`Limits::validate`].
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::limits::Limits;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::edge::HashChecks;
-use holdfast_storage::engine::Sizes;
+use holdfast_storage::engine::{EngineOptions, Sizes, ValueCache};
+use holdfast_storage::wal::WalOptions;
 
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::{Latency, Overwrites};
@@ -231,12 +233,21 @@ pub struct ReadersMix {
 impl SeedConfig {
     /// The configuration of a seed.
     pub fn draw(seed: u64) -> SeedConfig {
+        SeedConfig::draw_with(seed, transport::draw(RngPurpose::Transport.rng(seed)))
+    }
+
+    /// The configuration of a seed in a world whose clients always use HTTP/2.
+    #[doc(hidden)]
+    pub fn draw_over_http2(seed: u64) -> SeedConfig {
+        SeedConfig::draw_with(seed, Some(transport::draw_mix(&mut RngPurpose::Transport.rng(seed))))
+    }
+
+    fn draw_with(seed: u64, transport: Option<TransportMix>) -> SeedConfig {
         let mut rng = RngPurpose::Limits.rng(seed);
         let drawn = *pick(&mut rng, &[3, 3, 3, 3, 3, 3, 3, 5, 5, 1]);
         let mut changes = RngPurpose::Membership.rng(seed);
         // Half of the seeds have membership changes. Only some of these begin with 2, 4 or 7
         // members.
-        let transport = transport::draw(RngPurpose::Transport.rng(seed));
         let (members, spares) = match changes.below(20) {
             0 => (7, 1),
             1 | 2 => (4, 2),
@@ -327,6 +338,22 @@ impl SeedConfig {
         }
     }
 
+    /// The options of a member's log.
+    #[doc(hidden)]
+    pub fn wal_options(&self) -> WalOptions {
+        let StorageMix { segment_bytes, group_bytes, reserve_bytes, .. } = self.storage;
+        let depth = self.limits.batches_in_flight_max;
+        WalOptions { segment_bytes, depth, group_bytes, reserve_bytes }
+    }
+
+    /// The options of a member's storage engine, with an empty cache.
+    #[doc(hidden)]
+    pub fn engine_options(&self, seed: u64) -> EngineOptions {
+        let StorageMix { cache_bytes, chunk_bytes, rewrite_bytes, sizes, .. } = self.storage;
+        let cache = Arc::new(ValueCache::new(cache_bytes));
+        EngineOptions { cache, chunk_bytes, rewrite_bytes, sizes, seed }
+    }
+
     /// The highest rate that a clock can have in this seed. A lease may expire early by this
     /// factor.
     pub fn rate_max(&self) -> u64 {
@@ -346,7 +373,8 @@ pub(crate) fn member_id(place: usize) -> MemberId {
 }
 
 /// The index of the member with this id. The markers of histories are no members.
-pub(crate) fn place_of(id: MemberId) -> Option<usize> {
+#[doc(hidden)]
+pub fn place_of(id: MemberId) -> Option<usize> {
     id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
 }
 

@@ -155,6 +155,7 @@ mod raft;
 mod script;
 pub(crate) mod state_comparison;
 mod storage;
+mod timeline;
 #[cfg(test)]
 mod trial;
 pub(crate) mod verifier;
@@ -531,6 +532,13 @@ pub trait Checker {
 /// The id itself, if the table of this module has such a law.
 pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
+}
+
+/// The sentence of a law in the table of this module.
+pub(crate) fn statement(id: &str) -> Option<&'static str> {
+    let row =
+        |line: &'static str| line.strip_prefix("//! | ")?.strip_prefix(id)?.strip_prefix(" | ");
+    include_str!("laws.rs").lines().find_map(row)?.split(" | ").next()
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.

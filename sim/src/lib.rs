@@ -18,8 +18,28 @@ pub mod hardware;
 pub mod laws;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+#[doc(hidden)]
+pub mod page;
+#[doc(hidden)]
+pub mod program;
+#[doc(hidden)]
+pub mod simulator;
 mod traffic;
 pub mod world;
+
+/// The parts that the madsim world shares with this one.
+#[doc(hidden)]
+pub mod shared {
+    pub use crate::cluster::asked::Asked;
+    pub use crate::cluster::member::panic_message;
+    pub use crate::cluster::member_log::LogOf;
+    pub use crate::cluster::start::auth_options;
+    pub use crate::context::counts::OPERATIONS_MIN;
+    pub use crate::faults::bad_disk::places;
+    pub use crate::laws::verifier::{Verifier, commands_of};
+    pub use crate::traffic::http2::token_of;
+    pub use crate::traffic::requests::is_write;
+}
 
 mod old_paths;
 /// The model of etcd, with which the checkers compare answers.

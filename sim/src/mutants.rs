@@ -14,14 +14,16 @@
 //! Worked example: the search for M38 starts at a seed at which K1 has caught it, and succeeds at
 //! once.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_core::support::mutant;
 
 use crate::config::VARIATION;
+use crate::simulator::Simulator;
 use crate::world::report::Report;
-use crate::world::{RunOptions, run, run_with};
+use crate::world::{RunOptions, run};
 
 mod table;
 
@@ -47,25 +49,84 @@ pub struct Mutant {
     pub what: &'static str,
 }
 
+impl Simulator {
+    /// The bugs that this world must catch.
+    pub fn mutants(&self) -> &'static [Mutant] {
+        if self.is_madsim { &table::OF_MADSIM } else { &MUTANTS }
+    }
+
+    /// Searches for the bugs of this world, or for those in the variable `SIM_MUTANT`. Returns the
+    /// numbers of those that no seed catches.
+    pub fn survivors(&self) -> Vec<u16> {
+        let number = |text: &str| {
+            let mut known = MUTANTS.iter().chain(&table::OF_MADSIM).map(|mutant| mutant.number);
+            let number = known.find(|number| number.to_string() == text);
+            number.unwrap_or_else(|| panic!("{text} is no number of a planted bug, such as 3"))
+        };
+        let wanted = std::env::var("SIM_MUTANT").ok();
+        let wanted: Option<Vec<u16>> = wanted.map(|text| text.split(',').map(number).collect());
+        let is_wanted = |number| wanted.as_ref().is_none_or(|wanted| wanted.contains(&number));
+        let mutants = Mutex::new(self.mutants().iter().filter(|mutant| is_wanted(mutant.number)));
+        let survivors = Mutex::new(Vec::new());
+        // Many bugs are caught at the same seed, which needs only one run without a bug.
+        let run_without = Mutex::new(BTreeSet::new());
+        let next = || mutants.lock().expect("nothing panics here").next();
+        let hunt = || {
+            while let Some(mutant @ Mutant { number, checker, what, .. }) = next() {
+                let Some(Report { seed, violation, .. }) = mutant.hunt_near_in(self) else {
+                    eprintln!("M{number:<3} SURVIVED {checker:<3} {SEEDS_MAX} seeds: {what}");
+                    survivors.lock().expect("nothing panics here").push(*number);
+                    continue;
+                };
+                if run_without.lock().expect("nothing panics here").insert(seed) {
+                    let without = (self.run)(RunOptions { seed, ..RunOptions::default() }, &|| ());
+                    assert_eq!(self.failure(&without), None, "seed {seed} without any bug");
+                }
+                let seen = violation.map(|violation| violation.what).unwrap_or_default();
+                let short: String = seen.chars().take(100).collect();
+                eprintln!("M{number:<3} caught by {checker:<3} at seed {seed:<4} {what}: {short}");
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(hunt);
+            scope.spawn(hunt);
+        });
+        survivors.into_inner().expect("nothing panics here")
+    }
+}
+
 impl Mutant {
     /// Searches the first seed that catches the bug, among `most` seeds from `from` on. If `from`
     /// does not catch it, two threads search.
     pub fn hunt(&self, from: u64, most: u64) -> Option<Report> {
-        self.search(most, |nth| from + nth)
+        self.hunt_in(&Simulator::EVENTS, from, most)
+    }
+
+    pub(crate) fn hunt_in(&self, world: &Simulator, from: u64, most: u64) -> Option<Report> {
+        self.search(world, most, |nth| from + nth)
     }
 
     /// Searches a seed that catches the bug, beginning with [`Mutant::near`]. A change of the product
     /// changes all runs, but the settings and faults of that seed still suit the bug. So two of three
     /// attempts only vary its delays.
     pub fn hunt_near(&self) -> Option<Report> {
-        self.search(3 * SEEDS_MAX, |nth| match nth % 3 {
+        self.hunt_near_in(&Simulator::EVENTS)
+    }
+
+    fn hunt_near_in(&self, world: &Simulator) -> Option<Report> {
+        self.search(world, 3 * SEEDS_MAX, |nth| match nth % 3 {
             2 => self.near % VARIATION + 1 + nth / 3,
             _ => self.near + nth * VARIATION,
         })
     }
 
-    fn search(&self, most: u64, seed_of: impl Fn(u64) -> u64 + Sync) -> Option<Report> {
-        if let Some(report) = self.caught_at(seed_of(0)) {
+    fn search(
+        &self,
+        world: &Simulator,
+        most: u64,
+        seed_of: impl Fn(u64) -> u64 + Sync,
+    ) -> Option<Report> {
+        if let Some(report) = self.caught_at(world, seed_of(0)) {
             return Some(report);
         }
         let next = AtomicU64::new(1);
@@ -77,7 +138,7 @@ impl Mutant {
                 if nth >= most || caught.lock().expect("nothing panics here").is_some() {
                     return;
                 }
-                if let Some(report) = self.caught_at(seed) {
+                if let Some(report) = self.caught_at(world, seed) {
                     let mut first = caught.lock().expect("nothing panics here");
                     if first.as_ref().is_none_or(|other| other.seed > seed) {
                         *first = Some(report);
@@ -92,9 +153,9 @@ impl Mutant {
         caught.into_inner().expect("nothing panics here")
     }
 
-    fn caught_at(&self, seed: u64) -> Option<Report> {
+    fn caught_at(&self, world: &Simulator, seed: u64) -> Option<Report> {
         let options = RunOptions { seed, only: Some(self.checker), ..RunOptions::default() };
-        let report = run_with(options, || mutant::activate(self.number));
+        let report = (world.run)(options, &|| mutant::activate(self.number));
         report.violation.is_some().then_some(report)
     }
 
@@ -105,8 +166,12 @@ impl Mutant {
 
     /// All other laws that the bug breaks at this seed, if the run continues after violations.
     pub fn noticed_by(&self, seed: u64) -> Vec<&'static str> {
+        self.noticed_in(&Simulator::EVENTS, seed)
+    }
+
+    pub(crate) fn noticed_in(&self, world: &Simulator, seed: u64) -> Vec<&'static str> {
         let options = RunOptions { seed, all: true, ..RunOptions::default() };
-        let report = run_with(options, || mutant::activate(self.number));
+        let report = (world.run)(options, &|| mutant::activate(self.number));
         report.broken.into_keys().filter(|law| *law != self.checker).collect()
     }
 }

@@ -26,7 +26,7 @@ use requests::show_compaction;
 use watches::StreamState;
 
 mod connections;
-mod http2;
+pub(crate) mod http2;
 mod links;
 pub(crate) mod operator;
 pub(crate) mod requests;

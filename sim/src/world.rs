@@ -312,6 +312,7 @@ impl World {
             entries: cx.log().len() as u64,
             ..cx.counts
         };
+        crate::page::offer(&cx.verifier, Moment(0).after(simulated));
         let (checkers, violation) = cx.verifier.finish();
         counts.compared = checkers.compared();
         Report {

@@ -151,6 +151,12 @@ pub enum Bug {
     FailedFlushBelieved = 264,
     FailingDiskGoesOn = 265,
     VoteNotWitnessed = 266,
+    IdentityFromFlags = 270,
+    JoinerTakesMembersForFounders = 271,
+    ClaimNotSent = 272,
+    PeerDialledOnce = 273,
+    EdgesShareRequestIds = 274,
+    FurtherSessionsSilent = 275,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

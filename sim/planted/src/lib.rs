@@ -16,14 +16,14 @@ use std::process::{Command, Stdio};
 use copy::Copy;
 pub use faults::run_fault_test;
 
-/// The test programs that need the bugs. The first one is that of the simulator.
-const TESTS: [&str; 3] = ["mutants", "properties", "engine"];
+/// The test programs that need the bugs. The first two are those of the simulated worlds.
+const TESTS: [&str; 4] = ["mutants", "madsim_mutants", "properties", "engine"];
 
 /// The modules of the program `properties` that must each run a test with the bugs.
 const PROPERTY_MODULES: [&str; 5] =
     ["lessor", "watch", "models::proposals", "models::lost_entries", "models::replacements"];
 
-const FEATURES: [&str; 2] = ["--features", "holdfast-sim/mutants"];
+const FEATURES: [&str; 2] = ["--features", "holdfast-madsim/mutants"];
 
 /// The target folder of the workspace. This program lies in it, and tests lie one folder deeper.
 fn target() -> PathBuf {
@@ -100,7 +100,7 @@ pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
     let mut cargo = cargo("test")?;
     cargo.args(["--workspace"]).args(FEATURES);
     // The numbers concern the simulator only.
-    let tests = if numbers.is_some() { &TESTS[..1] } else { &TESTS[..] };
+    let tests = if numbers.is_some() { &TESTS[..2] } else { &TESTS[..] };
     cargo.args(tests.iter().flat_map(|test| ["--test", test]));
     // The other tests in these files need no bugs.
     cargo.args(["--", "mutant"]);
@@ -136,7 +136,9 @@ pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
 /// It reports a failure, or a patch does not fit the source.
 pub fn run_simulator(words: &[String]) -> Result<(), String> {
     let mut cargo = cargo("run")?;
-    cargo.args(["--profile", "test", "--bin", "holdfast-sim"]).args(FEATURES).arg("--").args(words);
+    let is_madsim = words.iter().any(|word| word.ends_with("madsim"));
+    let program = if is_madsim { "holdfast-madsim" } else { "holdfast-sim" };
+    cargo.args(["--profile", "test", "--bin", program]).args(FEATURES).arg("--").args(words);
     match cargo.status().map_err(|error| format!("cargo does not start: {error}"))?.success() {
         true => Ok(()),
         false => Err("the simulator has reported a failure".to_owned()),

@@ -9,8 +9,9 @@
 
 use holdfast_core::api::query::{Answer, Query};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::id::Revision;
+use holdfast_core::id::{MemberId, Revision};
 
+use crate::config::member_id;
 use crate::hardware::clock::Moment;
 
 pub mod lock;
@@ -69,9 +70,24 @@ pub struct Record {
 pub struct History {
     records: Vec<Record>,
     floor: Revision,
+    /// The id of each member, in a world whose members choose their ids themselves.
+    ids: Vec<MemberId>,
 }
 
 impl History {
+    /// The id of the member with this number.
+    pub(crate) fn member_id(&self, member: usize) -> MemberId {
+        self.ids.get(member).copied().unwrap_or_else(|| member_id(member))
+    }
+
+    /// The number of the member with this id. A new id gets the next number.
+    pub(crate) fn member_number(&mut self, id: MemberId) -> usize {
+        self.ids.iter().position(|known| *known == id).unwrap_or_else(|| {
+            self.ids.push(id);
+            self.ids.len() - 1
+        })
+    }
+
     /// Adds a request that a client sends.
     pub fn invoke(&mut self, record: Record) -> OpId {
         self.records.push(Record { floor: self.floor, ..record });

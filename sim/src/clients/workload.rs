@@ -15,7 +15,7 @@
 //! as unknown, and sends the same put to member 1.
 
 use bytes::Bytes;
-use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
 
@@ -195,5 +195,25 @@ impl Client {
             value.extend_from_slice(&word.to_le_bytes());
         }
         value.into()
+    }
+}
+
+/// Tells the clients what the answer to one of them says about leases.
+#[doc(hidden)]
+pub fn learn_leases(clients: &mut [Client], client: usize, body: &AnswerBody, query: &Query) {
+    match (body, query) {
+        (AnswerBody::LeaseGrant { id, .. }, _) => clients[client].granted(id.0),
+        (AnswerBody::LeaseKeepAlive { id, ttl: 0 }, _) => clients[client].lease_gone(id.0),
+        (AnswerBody::LeaseRevoke, Query::Write(Write::LeaseRevoke { id })) => {
+            clients[client].lease_gone(id.0);
+        }
+        (AnswerBody::LeaseTimeToLive { id, ttl: 0, granted: 1.., .. }, _)
+            if lease::is_shared(id.0) =>
+        {
+            for (place, contender) in clients.iter_mut().enumerate() {
+                contender.contend(place == client);
+            }
+        }
+        _ => {}
     }
 }

@@ -22,22 +22,20 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::id::RequestId;
 use holdfast_core::limits::Limits;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::edge::Edge;
 use holdfast_member::services::{Sessions, SessionsConfig};
 use holdfast_member::telemetry::slow_log::SlowOptions;
-use holdfast_net::call::{FromClient, StreamId};
+use holdfast_net::call::FromClient;
 use holdfast_net::grpc::{GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve};
 use holdfast_net::tls::TlsStream;
 use holdfast_net::wire::{Origin, WireLimits};
 
+use super::asked::Asked;
 use super::edges::SimMailbox;
-use crate::clients::history::OpId;
 use crate::clients::tls::server_session;
-use crate::clients::wire::request::op_of;
 use crate::config::transport::TransportMix;
 use crate::hardware::pipe::Socket;
 use crate::laws::Requests;
@@ -47,38 +45,6 @@ const PASSES: usize = 4;
 
 /// The numbers of calls without an answer, of watch streams, and of connections.
 pub(crate) type Held = (usize, usize, usize);
-
-/// Finds the client request that belongs to each request of the edge.
-struct Asked {
-    /// Pairs that were found since the last [`GrpcServer::collect`].
-    made: Vec<(RequestId, OpId)>,
-    /// The newest request that was examined.
-    last: RequestId,
-    /// The client request of each call. A call that waits for a token or a password gets its
-    /// request at the edge later.
-    calls: BTreeMap<StreamId, OpId>,
-}
-
-impl Asked {
-    /// Examines the edge's new requests. They belong to `op`, if it is given. This must happen
-    /// before the sessions learn that a call was cancelled, because they then forget the call.
-    fn note(&mut self, sessions: &Sessions, op: Option<OpId>) {
-        let last = sessions.view().last_request();
-        for sequence in self.last.sequence + 1..=last.sequence {
-            let id = RequestId { sequence, ..last };
-            let op = op.or_else(|| self.op_of(sessions, id));
-            self.made.extend(op.map(|op| (id, op)));
-        }
-        self.last = last;
-    }
-
-    /// The client request behind a request of the edge. The call may consist of several requests.
-    fn op_of(&self, sessions: &Sessions, id: RequestId) -> Option<OpId> {
-        let call = sessions.view().asker(id)?;
-        let call = sessions.multi_step_call_of(call).unwrap_or(call);
-        self.calls.get(&call).copied()
-    }
-}
 
 /// An edge with its sessions and connections.
 pub(crate) struct GrpcServer {
@@ -136,7 +102,7 @@ impl GrpcServer {
             wake: Rc::new(move || waking.set(true)),
             slow: SlowOptions::default(),
         };
-        let asked = Asked { made: Vec::new(), last: edge.last_request(), calls: BTreeMap::new() };
+        let asked = Asked::new(edge.last_request());
         let mut options = GrpcOptions::new(Rc::new(MemberTimer(timers.clone())));
         *options = config.mix.options.clone();
         GrpcServer {
@@ -226,9 +192,7 @@ impl GrpcServer {
     pub(crate) fn collect(&mut self, inbox: &mut Vec<DriverInput>, requests: &mut Requests) {
         self.woken.set(false);
         self.sessions.borrow_mut().collect(inbox);
-        let mut asked = self.asked.borrow_mut();
-        asked.note(&self.sessions.borrow(), None);
-        requests.ops.extend(asked.made.drain(..));
+        self.asked.borrow_mut().report(&self.sessions.borrow(), requests);
     }
 
     /// Passes the results of a turn to the connections, which then send them.
@@ -273,15 +237,7 @@ struct RecordingServices {
 
 impl Services for RecordingServices {
     fn handle(&mut self, event: FromClient) {
-        let op = match &event {
-            FromClient::Call(call) => {
-                let op = op_of(&call.message);
-                self.asked.borrow_mut().calls.extend(op.map(|op| (call.stream, op)));
-                op
-            }
-            FromClient::Message { message, .. } => op_of(message),
-            _ => None,
-        };
+        let op = self.asked.borrow_mut().hear(&event);
         let mut sessions = self.sessions.borrow_mut();
         if let Some(mailbox) = &self.mailbox {
             // The server's `EdgeWorker` also does this before it handles a message.

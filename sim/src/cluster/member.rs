@@ -19,8 +19,8 @@ use holdfast_member::driver::{Driver, DriverInput};
 use holdfast_member::router::Router;
 use holdfast_net::call::StreamId;
 use holdfast_storage::disk::{DiskOp, Owner, Token};
-use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
-use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
+use holdfast_storage::engine::{EngineIdentity, Import};
+use holdfast_storage::wal::{Wal, WalIdentity};
 
 use super::Cluster;
 use super::edges::Edges;
@@ -225,7 +225,6 @@ impl Slot {
         swarm: &SeedConfig,
         genesis: &[holdfast_core::api::response::Member],
     ) -> BootConfig {
-        let storage = &swarm.storage;
         BootConfig {
             cluster: CLUSTER,
             member: member_id(self.number),
@@ -234,19 +233,8 @@ impl Slot {
             limits: Limits { quota_bytes: swarm.quotas[self.number], ..swarm.limits.clone() },
             seed: self.rng.next(),
             genesis: genesis.to_vec(),
-            wal: WalOptions {
-                segment_bytes: storage.segment_bytes,
-                depth: swarm.limits.batches_in_flight_max,
-                group_bytes: storage.group_bytes,
-                reserve_bytes: storage.reserve_bytes,
-            },
-            engine: EngineOptions {
-                cache: Arc::new(ValueCache::new(storage.cache_bytes)),
-                chunk_bytes: storage.chunk_bytes,
-                rewrite_bytes: storage.rewrite_bytes,
-                sizes: storage.sizes,
-                seed: self.rng.next(),
-            },
+            wal: swarm.wal_options(),
+            engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,
             archives: swarm.archives,
         }
@@ -412,7 +400,8 @@ impl Cluster {
 pub(crate) const OWN_CALL: StreamId = StreamId(u64::MAX);
 
 /// The message of a panic.
-pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+#[doc(hidden)]
+pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_string()
 }

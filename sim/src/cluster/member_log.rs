@@ -8,14 +8,15 @@ use crate::hardware::disk::SimDisk;
 use crate::laws::Terms;
 
 /// Gives the checkers access to a member's log.
-pub(crate) struct LogOf<'a> {
+#[doc(hidden)]
+pub struct LogOf<'a> {
     pub driver: &'a Driver,
     pub disk: &'a SimDisk,
 }
 
 impl LogOf<'_> {
     /// An entry, from memory or from the disk.
-    pub(crate) fn entry(&self, index: Index) -> Option<Entry> {
+    pub fn entry(&self, index: Index) -> Option<Entry> {
         if let Some(entry) = self.driver.node().log_entry(index) {
             return Some(entry);
         }

@@ -209,13 +209,19 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
         auto_compaction: None,
         hash_checks: HashChecks::default(),
         compaction_hashes: CompactionHashes::default(),
-        auth: AuthOptions {
-            tokens: TokenOptions::Simple { ttl: TOKEN_TTL },
-            tokens_max: 8, // so small that some tokens end early
-            hashes_max: 4,
-            ..AuthOptions::default()
-        },
+        auth: auth_options(),
         answers: answers.clone(),
         member_id: id_of_urls,
+    }
+}
+
+/// The settings of passwords and tokens.
+#[doc(hidden)]
+pub fn auth_options() -> AuthOptions {
+    AuthOptions {
+        tokens: TokenOptions::Simple { ttl: TOKEN_TTL },
+        tokens_max: 8, // so small that some tokens end early
+        hashes_max: 4,
+        ..AuthOptions::default()
     }
 }

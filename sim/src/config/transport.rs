@@ -50,11 +50,11 @@ pub struct TransportMix {
 
 /// Draws the connections, for a quarter of the seeds.
 pub(super) fn draw(mut rng: Rng) -> Option<TransportMix> {
-    if !rng.chance(25) {
-        return None;
-    }
-    let rng = &mut rng;
-    Some(TransportMix {
+    rng.chance(25).then(|| draw_mix(&mut rng))
+}
+
+pub(super) fn draw_mix(rng: &mut Rng) -> TransportMix {
+    TransportMix {
         hosts: rng.between(1, 3) as usize,
         apart: rng.chance(60),
         pipe_bytes: *pick(rng, &[256 << 10, 64 << 10, 16 << 10, 3_000]),
@@ -70,7 +70,7 @@ pub(super) fn draw(mut rng: Rng) -> Option<TransportMix> {
         stream_bytes_max: *pick(rng, &[1 << 20, 64 << 10, 4 << 10, 300]),
         options: draw_options(rng),
         tls: rng.chance(30),
-    })
+    }
 }
 
 fn draw_options(rng: &mut Rng) -> Http2Options {

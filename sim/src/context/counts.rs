@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::races::Races;
 
 /// A run must answer at least this many requests.
-pub(crate) const OPERATIONS_MIN: u64 = 200;
+pub const OPERATIONS_MIN: u64 = 200;
 
 /// The counts of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,9 +16,8 @@
 //! later, when the witness has been written. m1 crashes, starts with a virtual tail, and gets its
 //! entries again. The next episode may begin.
 
-pub(crate) mod places;
+pub mod places;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,14 +26,14 @@ use holdfast_core::support::rng::Rng;
 
 use super::schedule::{BadDisk, Damage, Failure, FaultKind, Files};
 use super::{FaultHandler, Faults, resolve};
-use crate::cluster::member::PlannedCrash;
+use crate::cluster::member::{PlannedCrash, Slot};
 use crate::config::{RngPurpose, member_id, place_of};
 use crate::context::Context;
 use crate::context::counts::OPERATIONS_MIN;
 use crate::context::event::{Event, Phase};
 use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
-use places::{Place, starts_whole, superblock, witness};
+use places::{Place, has_identity};
 
 /// The time between two steps of an episode, and between two checks whether a member has healed.
 const STEP: Duration = Duration::from_millis(10);
@@ -207,7 +206,7 @@ impl FaultHandler<'_> {
             BadDisk::EveryMember(damage) => self.select_values(damage, &mut rng),
             BadDisk::Ruin => {
                 let victim = |member: usize| {
-                    let places = places::anywhere(&self.cluster[member], &mut rng);
+                    let places = places::anywhere(&self.cluster[member].disk, &mut rng);
                     self.proving(member, places)
                 };
                 self.running_members().into_iter().filter_map(victim).collect()
@@ -231,14 +230,18 @@ impl FaultHandler<'_> {
         rng: &mut Rng,
     ) -> Option<Victim> {
         let slot = &mut self.cluster[member];
-        let has_identity = slot.disk.is_whole(&witness()) && slot.disk.is_whole(&superblock());
         let needs_whole_log = matches!(files, Files::Superblock | Files::Witness);
-        if !has_identity
+        if !has_identity(&slot.disk)
             || needs_whole_log && !starts_whole(slot, self.cx, Position::default(), true)
         {
             return None;
         }
-        let places = places::select(slot, (damage, files), earlier, rng);
+        let places = places::select(
+            (&slot.disk, slot.shown.written.as_ref()),
+            (damage, files),
+            earlier,
+            rng,
+        );
         self.proving(member, places)
     }
 
@@ -248,8 +251,8 @@ impl FaultHandler<'_> {
         if self.cx.config.spares > 0 {
             return Vec::new();
         }
-        let slots: Vec<_> = members.iter().map(|member| &self.cluster[*member]).collect();
-        let places = places::values_with_good_copies(&slots, damage, self.cx, rng);
+        let disks: Vec<_> = members.iter().map(|member| &*self.cluster[*member].disk).collect();
+        let places = places::values_with_good_copies(&disks, damage, self.cx.model(), rng);
         members
             .into_iter()
             .zip(places)
@@ -271,10 +274,9 @@ impl FaultHandler<'_> {
         let fakes = failure == Failure::FakedFlush;
         let may_lose = !fakes || self.may_copy(member);
         let slot = &mut self.cluster[member];
-        let has_identity = slot.disk.is_whole(&witness()) && slot.disk.is_whole(&superblock());
         // Rule 3: the garbled write may be that of the witness.
         let has_log = fakes || !slot.disk.has_lost_log_file();
-        if !may_lose || !has_identity || !has_log {
+        if !may_lose || !has_identity(&slot.disk) || !has_log {
             return None;
         }
         slot.disk.set_failure(Some(failure));
@@ -343,18 +345,13 @@ impl FaultHandler<'_> {
             let lasts = self.faults.schedule[episode.fault].lasts;
             self.crash(member, episode.rng.chance(50), lasts);
         }
-        let mut files = BTreeSet::new();
-        for place in places.iter().filter(|place| place.is_unchanged(&disk)) {
-            if files.insert(&place.file) {
-                self.cx.say(|| format!("m{member}: {place}"));
-                place.inflict(&disk);
-            }
-        }
+        let hit = places::inflict(places, &disk);
+        hit.iter().for_each(|place| self.cx.say(|| format!("m{member}: {place}")));
         if stops {
             disk.close_files();
         }
-        self.faults.bad_disks.is_ruined |= episode.what == BadDisk::Ruin && !files.is_empty();
-        (!files.is_empty()).then(|| self.damaged(episode, member, last))
+        self.faults.bad_disks.is_ruined |= episode.what == BadDisk::Ruin && !hit.is_empty();
+        (!hit.is_empty()).then(|| self.damaged(episode, member, last))
     }
 
     fn damaged(&mut self, episode: &mut Episode, member: usize, last: Position) -> Stage {
@@ -401,4 +398,10 @@ impl FaultHandler<'_> {
         }
         Some(self.damaged(episode, member, Position::default()))
     }
+}
+
+fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_strict: bool) -> bool {
+    let disk = slot.disk.clone();
+    let start = || (slot.config(&cx.config, &cx.genesis), slot.clock.read(cx.now()));
+    places::starts_whole(&disk, start, last, is_strict)
 }

@@ -2,13 +2,16 @@
 //! log, and the model that has applied this log.
 
 use std::cell::{Cell, OnceCell};
+use std::time::Duration;
 
 use holdfast_core::api::auth::AuthOp;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{Index, Position, Revision};
+use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::id::{Index, MemberId, Position, Revision};
 
+use super::timeline::Timeline;
 use super::{Checkers, Committed, Requests, Scene, Seen, Violation};
 use crate::clients::history::{History, OpId, Outcome, Record};
 use crate::config::SeedConfig;
@@ -16,7 +19,8 @@ use crate::hardware::clock::Moment;
 use crate::model::Model;
 
 /// The checkers of a run with their data, and the violation that ends the run.
-pub(crate) struct Verifier {
+#[doc(hidden)]
+pub struct Verifier {
     history: History,
     model: Model,
     log: Vec<Committed>,
@@ -25,12 +29,16 @@ pub(crate) struct Verifier {
     slowest: u64,
     checkers: Checkers,
     violation: Option<Violation>,
+    /// The request whose event has caused the violation.
+    culprit: Option<OpId>,
+    timeline: Timeline,
     /// The last good copy of something may be lost, so a member may refuse to start.
     is_ruined: bool,
 }
 
+#[doc(hidden)]
 impl Verifier {
-    pub(crate) fn new(checkers: Checkers, genesis: &[Member], slowest: u64) -> Verifier {
+    pub fn new(checkers: Checkers, genesis: &[Member], slowest: u64) -> Verifier {
         Verifier {
             history: History::default(),
             model: Model::with_members(genesis),
@@ -39,59 +47,79 @@ impl Verifier {
             slowest,
             checkers,
             violation: None,
+            culprit: None,
+            timeline: Timeline::default(),
             is_ruined: false,
         }
     }
 
-    pub(crate) fn history(&self) -> &History {
+    pub fn history(&self) -> &History {
         &self.history
     }
 
-    pub(crate) fn model(&self) -> &Model {
+    pub fn model(&self) -> &Model {
         &self.model
     }
 
-    pub(crate) fn log(&self) -> &[Committed] {
+    pub fn log(&self) -> &[Committed] {
         &self.log
     }
 
-    pub(crate) fn requests(&self) -> &Requests {
+    pub fn requests(&self) -> &Requests {
         &self.requests
     }
 
     /// For the edges, which note the client request behind each of their requests.
-    pub(crate) fn requests_mut(&mut self) -> &mut Requests {
+    pub fn requests_mut(&mut self) -> &mut Requests {
         &mut self.requests
     }
 
-    pub(crate) fn violation(&self) -> Option<&Violation> {
+    pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
+    pub(crate) fn culprit(&self) -> Option<OpId> {
+        self.culprit
+    }
+
+    pub(crate) fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    /// Notes a fault for the page of the run. The first word of `text` is its kind.
+    pub fn add_fault(&mut self, text: String, now: Moment, lasts: Duration) {
+        self.timeline.add_fault(text, now, lasts);
+    }
+
+    /// The number by which events name the member with this id. A new id gets the next number.
+    pub fn member_number(&mut self, id: MemberId) -> usize {
+        self.history.member_number(id)
+    }
+
     /// As [`History::invoke`].
-    pub(crate) fn invoke(&mut self, record: Record) -> OpId {
+    pub fn invoke(&mut self, record: Record) -> OpId {
         self.history.invoke(record)
     }
 
     /// As [`History::complete`].
-    pub(crate) fn complete(&mut self, op: OpId, now: Moment, run: u64, outcome: Outcome) {
+    pub fn complete(&mut self, op: OpId, now: Moment, run: u64, outcome: Outcome) {
         self.history.complete(op, now, run, outcome);
     }
 
     /// As [`History::raise_floor`].
-    pub(crate) fn raise_floor(&mut self, revision: Revision) {
+    pub fn raise_floor(&mut self, revision: Revision) {
         self.history.raise_floor(revision);
     }
 
     /// Adds an entry to the committed log. [`Verifier::apply`] must follow for each of its commands.
-    pub(crate) fn commit(&mut self, at: Position, digest: u32, commands: usize, when: Moment) {
+    pub fn commit(&mut self, at: Position, digest: u32, commands: usize, when: Moment) {
         let steps_before = self.model.steps().len();
         let steps_after = steps_before + commands;
         self.log.push(Committed { at, digest, steps_before, steps_after, when });
     }
 
     /// Applies a command of the entry `index` to the model. Returns its index among the model's steps.
-    pub(crate) fn apply(&mut self, index: Index, command: &Command) -> usize {
+    pub fn apply(&mut self, index: Index, command: &Command) -> usize {
         let step = self.model.steps().len();
         self.model.apply_at(index, &command.identity, &command.op);
         if let Some(op) = self.requests.ops.get(&command.id) {
@@ -106,18 +134,18 @@ impl Verifier {
     }
 
     /// Ends the checking of some laws.
-    #[cfg(test)]
-    pub(crate) fn leave_out(&mut self, laws: &[&str]) {
+    pub fn leave_out(&mut self, laws: &[&str]) {
         self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
     }
 
     /// Replaces the model, for a cluster that begins with a restored state.
-    pub(crate) fn set_model(&mut self, model: Model) {
+    pub fn set_model(&mut self, model: Model) {
         self.model = model;
     }
 
     /// Shows an event to the checkers. `is_past` marks an event from before this run.
-    pub(crate) fn see(&mut self, seen: &Seen<'_>, is_past: bool, now: Moment, config: &SeedConfig) {
+    pub fn see(&mut self, seen: &Seen<'_>, is_past: bool, now: Moment, config: &SeedConfig) {
+        self.timeline.see(seen, now);
         self.is_ruined |= matches!(seen, Seen::Ruined);
         if self.is_ruined && matches!(seen, Seen::BootFailed { .. }) {
             return;
@@ -133,13 +161,22 @@ impl Verifier {
             comparisons: Cell::new(0),
             digest: OnceCell::new(),
         };
-        if let Err(violation) = self.checkers.see(&scene, seen, is_past) {
-            self.violation.get_or_insert(violation);
+        if let Err(violation) = self.checkers.see(&scene, seen, is_past)
+            && self.violation.is_none()
+        {
+            self.violation = Some(violation);
+            self.culprit = match seen {
+                Seen::Returned { op } | Seen::Refused { op, .. } | Seen::Replied { op } => {
+                    Some(*op)
+                }
+                Seen::Committed { id, .. } => self.requests.ops.get(id).copied(),
+                _ => None,
+            };
         }
     }
 
     /// Takes a violation that was detected outside the checkers.
-    pub(crate) fn broke(&mut self, violation: Violation) {
+    pub fn broke(&mut self, violation: Violation) {
         if self.checkers.listens_to(violation.checker) {
             match self.checkers.go_on {
                 true => drop(self.checkers.broken.entry(violation.checker).or_insert(violation)),
@@ -149,12 +186,40 @@ impl Verifier {
     }
 
     /// The checkers with their counts and violations, and the violation that has ended the run.
-    pub(crate) fn finish(self) -> (Checkers, Option<Violation>) {
+    pub fn finish(self) -> (Checkers, Option<Violation>) {
         (self.checkers, self.violation)
     }
 }
 
 /// The position of an entry in the committed log.
-pub(crate) fn log_place(index: Index) -> Option<usize> {
+pub fn log_place(index: Index) -> Option<usize> {
     index.0.checked_sub(1).map(|place| place as usize)
+}
+
+/// The commands of an entry that a member has applied as `at`, with this digest.
+///
+/// # Errors
+/// The member has another entry, or none. That breaks R2.
+#[doc(hidden)]
+pub fn commands_of(
+    member: usize,
+    entry: Option<&Entry>,
+    (at, digest): (Position, u32),
+) -> Result<Vec<Command>, String> {
+    let entry = entry.filter(|entry| entry.at == at);
+    let entry =
+        entry.ok_or_else(|| format!("member {member} applied {at} and does not have it"))?;
+    let holds = crc32fast::hash(&entry.data);
+    if holds != digest {
+        return Err(format!("member {member} applied {at} with {digest:08x}, holds {holds:08x}"));
+    }
+    let commands = match entry.kind {
+        _ if entry.data.is_empty() => Ok(Vec::new()),
+        EntryKind::Normal => codec::decode_entry(&entry.data),
+        _ => codec::decode_change(&entry.data).map(|command| vec![command]),
+    };
+    let mut commands = commands.map_err(|_| format!("{at} cannot be read"))?;
+    // The command that carries the time of the entry is nobody's request.
+    commands.drain(..usize::from(codec::time_of(&entry.data).is_some()));
+    Ok(commands)
 }

@@ -503,7 +503,8 @@ impl TrafficHandler<'_> {
 }
 
 /// The header that contains a token.
-fn token_of(by: &Credential) -> Option<(&str, &str)> {
+#[doc(hidden)]
+pub fn token_of(by: &Credential) -> Option<(&str, &str)> {
     match by {
         Credential::Token(token) => Some(("token", &token.0)),
         Credential::None | Credential::Certificate(_) | Credential::System => None,

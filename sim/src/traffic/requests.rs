@@ -13,7 +13,7 @@ use holdfast_storage::snapshot::Snapshot;
 use super::{Traffic, TrafficHandler};
 use crate::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::clients::workload::users::Account;
-use crate::clients::workload::{KnownRevisions, lease};
+use crate::clients::workload::{KnownRevisions, learn_leases};
 use crate::cluster::endpoint::Endpoint;
 use crate::cluster::member::Slot;
 use crate::context::Context;
@@ -21,7 +21,8 @@ use crate::context::event::{Event, Phase};
 use crate::laws::Seen;
 
 /// Whether a request goes through the log.
-pub(crate) fn is_write(query: &Query) -> bool {
+#[doc(hidden)]
+pub fn is_write(query: &Query) -> bool {
     match query {
         Query::Write(write) => !matches!(write, Write::MemberAdd { .. } | Write::MemberChange(_)),
         Query::Auth(query) => !matches!(query, AuthQuery::Authenticate { .. }),
@@ -118,7 +119,7 @@ impl TrafficHandler<'_> {
         }
         match &answered {
             Ok(answer) => {
-                self.traffic.learn_leases(client, &answer.body, &query);
+                learn_leases(&mut self.traffic.clients, client, &answer.body, &query);
                 self.traffic.clients[client].wander(self.cluster.len());
             }
             Err(rejection) => {
@@ -202,24 +203,6 @@ impl Traffic {
         if let Some(when) = first {
             let (run, answered) = (slot.process_number, Box::new(answered));
             cx.at(when, Event::Answer { op, run, answered });
-        }
-    }
-
-    fn learn_leases(&mut self, client: usize, body: &AnswerBody, query: &Query) {
-        match (body, query) {
-            (AnswerBody::LeaseGrant { id, .. }, _) => self.clients[client].granted(id.0),
-            (AnswerBody::LeaseKeepAlive { id, ttl: 0 }, _) => self.clients[client].lease_gone(id.0),
-            (AnswerBody::LeaseRevoke, Query::Write(Write::LeaseRevoke { id })) => {
-                self.clients[client].lease_gone(id.0);
-            }
-            (AnswerBody::LeaseTimeToLive { id, ttl: 0, granted: 1.., .. }, _)
-                if lease::is_shared(id.0) =>
-            {
-                for (place, contender) in self.clients.iter_mut().enumerate() {
-                    contender.contend(place == client);
-                }
-            }
-            _ => {}
         }
     }
 }

@@ -20,9 +20,6 @@ use crate::laws::Seen;
 /// slow client.
 const WINDOW: u32 = 4;
 
-/// The most progress requests that may be open at the end. A client sends one every second.
-const UNHEARD_MAX: u32 = 4;
-
 /// The network state of a watching client's present stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamState {
@@ -304,7 +301,9 @@ impl Traffic {
     pub(crate) fn waiting_watchers(&self, cx: &Context) -> Vec<(usize, String)> {
         let reading =
             (0..self.watchers.len()).filter(|client| !self.has_stopped_reading(*client, cx));
-        reading.filter_map(|client| Some((client, self.missing_events(client, cx)?))).collect()
+        reading
+            .filter_map(|client| Some((client, self.watchers[client].missing_events(cx.model())?)))
+            .collect()
     }
 
     /// The last time at which a watching client was behind for a reason of its own. A connection
@@ -317,21 +316,5 @@ impl Traffic {
             refused.or(self.streams[client].last_events)
         });
         progress.max()
-    }
-
-    /// What a watching client still waits for.
-    fn missing_events(&self, client: usize, cx: &Context) -> Option<String> {
-        let owed = self.watchers[client].watchers().find_map(|(spec, next)| {
-            let mut changes = cx.model().changes_from(next).iter();
-            let missed = changes.find(|change| spec.wants(&change.key, change.delete))?;
-            (next.0 > 0).then(|| (spec.id, next, missed.at, missed.key.clone()))
-        });
-        if let Some((id, next, at, key)) = owed {
-            return Some(format!("watcher {id:?} waits at {next} for {key:?} at {at}"));
-        }
-        let watching = &self.watchers[client];
-        let times = watching.unheard;
-        (times > UNHEARD_MAX && watching.is_current(cx.model().revision()))
-            .then(|| format!("watching client {client} has asked {times} times how far it is"))
     }
 }

@@ -8,7 +8,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
 use holdfast_core::api::status::Role;
-use holdfast_core::entry::{EntryKind, codec};
+use holdfast_core::entry::codec;
 use holdfast_core::id::{Index, Position};
 use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
@@ -18,7 +18,7 @@ use crate::cluster::member_log::LogOf;
 use crate::config::place_of;
 use crate::context::races::Race;
 use crate::laws::Seen;
-use crate::laws::verifier::log_place;
+use crate::laws::verifier::{commands_of, log_place};
 
 impl World {
     /// Takes the facts that a member reports. An entry that no member has applied before extends
@@ -107,28 +107,11 @@ impl World {
         let sent = self.cluster.sent_entries.remove(&at);
         self.cluster.sent_entries.retain(|other, _| other.index > at.index);
         let entry = entry.or(sent.filter(|_| disk.has_had_damaged_log()));
-        let Some(entry) = entry.filter(|entry| entry.at == at) else {
-            return self
-                .cx
-                .broke("R2", format!("member {member} applied {at} and does not have it"));
+        let commands = match commands_of(member, entry.as_ref(), (at, digest)) {
+            Ok(commands) => commands,
+            Err(what) => return self.cx.broke("R2", what),
         };
-        let holds = crc32fast::hash(&entry.data);
-        if holds != digest {
-            let what = format!("member {member} applied {at} with {digest:08x}, holds {holds:08x}");
-            return self.cx.broke("R2", what);
-        }
-        let commands = match entry.kind {
-            _ if entry.data.is_empty() => Ok(Vec::new()),
-            EntryKind::Normal => codec::decode_entry(&entry.data),
-            _ => codec::decode_change(&entry.data).map(|command| vec![command]),
-        };
-        let Ok(mut commands) = commands else {
-            return self.cx.broke("R2", format!("{at} cannot be read"));
-        };
-        // The command that carries the time of the entry is nobody's request.
-        let time = codec::time_of(&entry.data);
-        commands.drain(..usize::from(time.is_some()));
-        self.archive.remember_time(time);
+        self.archive.remember_time(entry.and_then(|entry| codec::time_of(&entry.data)));
         self.cx.verifier.commit(at, digest, commands.len(), self.cx.now());
         for command in commands {
             let before = (self.cx.model().users().revision(), self.cx.model().alarms().clone());

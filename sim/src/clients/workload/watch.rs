@@ -26,6 +26,10 @@ use super::{kv, lease};
 use crate::clients::history::OpId;
 use crate::clients::pair::Pair;
 use crate::config::{RngPurpose, SeedConfig};
+use crate::model::Model;
+
+/// The most progress requests that may be open at the end. A client sends one every second.
+const UNHEARD_MAX: u32 = 4;
 
 /// Identifies a watcher for the whole run, by its client and its index in the client.
 pub type WatcherId = (usize, usize);
@@ -291,6 +295,22 @@ impl WatchClient {
         any && self.asked.is_empty() && alive.all(|watcher| watcher.chosen <= newest)
     }
 
+    /// What the client still waits for.
+    #[doc(hidden)]
+    pub fn missing_events(&self, model: &Model) -> Option<String> {
+        let owed = self.watchers().find_map(|(spec, next)| {
+            let mut changes = model.changes_from(next).iter();
+            let missed = changes.find(|change| spec.wants(&change.key, change.delete))?;
+            (next.0 > 0).then(|| (spec.id, next, missed.at, missed.key.clone()))
+        });
+        if let Some((id, next, at, key)) = owed {
+            return Some(format!("watcher {id:?} waits at {next} for {key:?} at {at}"));
+        }
+        let (client, times) = (self.number, self.unheard);
+        (times > UNHEARD_MAX && self.is_current(model.revision()))
+            .then(|| format!("watching client {client} has asked {times} times how far it is"))
+    }
+
     /// The options of the watcher with this id in the protocol.
     pub fn spec(&self, id: i64) -> &WatchSpec {
         &self.watchers[id as usize - 1].spec
@@ -344,7 +364,8 @@ impl WatchClient {
 }
 
 /// Whether a member ends a watcher because a value stays damaged.
-pub(crate) fn is_for_damage(response: &WatchResponse) -> bool {
+#[doc(hidden)]
+pub fn is_for_damage(response: &WatchResponse) -> bool {
     response.canceled && response.cancel_reason.contains("code = DataLoss")
 }
 

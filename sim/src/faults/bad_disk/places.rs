@@ -10,22 +10,23 @@ use std::sync::Arc;
 use holdfast_core::id::{Position, RevSub};
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
-use holdfast_member::driver::recovery::boot;
+use holdfast_core::time::Instant;
+use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_storage::disk::{BLOCK, FileName};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::RecoveryNote;
 
-use crate::cluster::member::Slot;
-use crate::context::Context;
 use crate::faults::schedule::{Damage, Files};
 use crate::hardware::disk::SimDisk;
 use crate::laws::state_comparison::digest;
+use crate::model::Model;
 
 /// The ends of the names of the state's files.
 const STATE: [&str; 6] = [".values", ".values", ".values", ".pages", ".changes", ".manifest"];
 
 /// A byte of a file, and the damage for it.
-pub(crate) struct Place {
+pub struct Place {
+    /// The file.
     pub file: FileName,
     at: usize,
     damage: Damage,
@@ -39,8 +40,13 @@ pub(crate) fn witness() -> FileName {
     FileName::new("wal", "end")
 }
 
-pub(super) fn superblock() -> FileName {
+fn superblock() -> FileName {
     FileName::new("data", "superblock")
+}
+
+/// Whether the two files that say whose disk this is have no damage.
+pub fn has_identity(disk: &SimDisk) -> bool {
+    disk.is_whole(&witness()) && disk.is_whole(&superblock())
 }
 
 fn block_of(content: &[u8], at: usize) -> &[u8] {
@@ -68,13 +74,13 @@ impl Place {
     }
 
     /// Whether a start notices the damage even if it hits the newest write.
-    pub(super) fn leaves_a_trace(&self) -> bool {
+    pub fn leaves_a_trace(&self) -> bool {
         !self.file.name().ends_with(".seg")
             || matches!(self.damage, Damage::Deleted | Damage::GarbageFile | Damage::Cut)
     }
 
     /// Whether the file still has the selected block.
-    pub(super) fn is_unchanged(&self, disk: &SimDisk) -> bool {
+    fn is_unchanged(&self, disk: &SimDisk) -> bool {
         block_of(&disk.content(&self.file), self.at) == self.block
     }
 
@@ -92,9 +98,22 @@ impl fmt::Display for Place {
     }
 }
 
-/// One or several places in files of a kind.
-pub(super) fn select(
-    slot: &Slot,
+/// Damages the first place in each file that has not changed since it was selected, and returns
+/// these places.
+pub fn inflict<'a>(places: &'a [Place], disk: &SimDisk) -> Vec<&'a Place> {
+    let (mut files, mut hit) = (BTreeSet::new(), Vec::new());
+    for place in places.iter().filter(|place| place.is_unchanged(disk)) {
+        if files.insert(&place.file) {
+            place.inflict(disk);
+            hit.push(place);
+        }
+    }
+    hit
+}
+
+/// One or several places in files of a kind. `written` is the segment that was written last.
+pub fn select(
+    (disk, written): (&SimDisk, Option<&FileName>),
     (damage, files): (Damage, Files),
     earlier: Option<&SimDisk>,
     rng: &mut Rng,
@@ -103,41 +122,41 @@ pub(super) fn select(
     let ends = match files {
         Files::State => vec![of_state(), of_state()],
         Files::Log => vec![".seg", ".seg"],
-        Files::EndOfLog => slot.shown.written.iter().map(FileName::name).collect(),
+        Files::EndOfLog => written.into_iter().map(FileName::name).collect(),
         Files::LogAndState => vec![".seg", of_state()],
         Files::Superblock => vec!["superblock"],
         Files::Witness => vec!["end"],
     };
     let count = if files == Files::LogAndState || rng.chance(25) { 2 } else { 1 };
-    let draw = |end| Place::draw((&slot.disk, earlier), end, damage, rng);
+    let draw = |end| Place::draw((disk, earlier), end, damage, rng);
     ends.into_iter().take(count).filter_map(draw).collect()
 }
 
 /// Some places in any files but the witness.
-pub(super) fn anywhere(slot: &Slot, rng: &mut Rng) -> Vec<Place> {
+pub(super) fn anywhere(disk: &SimDisk, rng: &mut Rng) -> Vec<Place> {
     let ends = [&STATE[..], &[".seg", ".seg", ".seg", "superblock"]].concat();
     let count = rng.between(1, 4);
     let draw = |_| {
         let end = ends[rng.below(ends.len() as u64) as usize];
         let damage = Damage::ALL[rng.below(Damage::ALL.len() as u64) as usize];
-        Place::draw((&slot.disk, None), end, damage, rng)
+        Place::draw((disk, None), end, damage, rng)
     };
     (0..count).filter_map(draw).collect()
 }
 
 /// A place in the values of each member, so that another member can still read each lost record.
 /// Empty if some attempts find no such places.
-pub(super) fn values_with_good_copies(
-    slots: &[&Slot],
+pub fn values_with_good_copies(
+    disks: &[&SimDisk],
     damage: Damage,
-    cx: &Context,
+    model: &Model,
     rng: &mut Rng,
 ) -> Vec<Vec<Place>> {
-    let before: Vec<_> = slots.iter().map(|slot| readable(&slot.disk, None, cx)).collect();
+    let before: Vec<_> = disks.iter().map(|disk| readable(disk, None, model)).collect();
     let mut attempt = |_| {
-        let draw = |slot: &&Slot| Place::draw((&slot.disk, None), ".values", damage, rng);
-        let places: Vec<Place> = slots.iter().map(draw).collect::<Option<_>>()?;
-        let left = slots.iter().zip(&places).map(|(slot, one)| readable(&slot.disk, Some(one), cx));
+        let draw = |disk: &&SimDisk| Place::draw((disk, None), ".values", damage, rng);
+        let places: Vec<Place> = disks.iter().map(draw).collect::<Option<_>>()?;
+        let left = disks.iter().zip(&places).map(|(disk, one)| readable(disk, Some(one), model));
         let left: BTreeSet<RevSub> =
             left.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
         let has_all = before.iter().all(|had| had.as_ref().is_some_and(|had| had.is_subset(&left)));
@@ -147,25 +166,31 @@ pub(super) fn values_with_good_copies(
 }
 
 /// The records that can be read from the checkpoint on a copy of a disk, after a damage.
-fn readable(disk: &SimDisk, place: Option<&Place>, cx: &Context) -> Option<BTreeSet<RevSub>> {
+fn readable(disk: &SimDisk, place: Option<&Place>, model: &Model) -> Option<BTreeSet<RevSub>> {
     let copy = Arc::new(disk.copied(Rng::new(0)));
     place.into_iter().for_each(|place| place.inflict(&copy));
     let whose = Engine::identity(&*copy).ok()?;
     let view = Engine::open(copy, whose, EngineOptions::default()).ok()?.snapshot();
-    let changes = cx.model().changes().iter().map(|change| change.at);
+    let changes = model.changes().iter().map(|change| change.at);
     let saved = changes.take_while(|at| at.main <= view.mark().revision);
     Some(saved.filter(|at| view.record(*at).is_ok()).collect())
 }
 
 /// Whether a start from a copy of the member's disk has all its data, and a log up to `last`. With
-/// `is_strict`, the log must not even have damage in entries that are not needed any more.
-pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_strict: bool) -> bool {
-    if is_strict && slot.disk.has_lost_log_file() {
+/// `is_strict`, the log must not even have damage in entries that are not needed any more. `start`
+/// gives the member's settings and the time on its clock.
+pub fn starts_whole(
+    disk: &SimDisk,
+    start: impl FnOnce() -> (BootConfig, Instant),
+    last: Position,
+    is_strict: bool,
+) -> bool {
+    if is_strict && disk.has_lost_log_file() {
         return false;
     }
-    let copy = Arc::new(slot.disk.copied(Rng::new(0)));
+    let copy = Arc::new(disk.copied(Rng::new(0)));
     copy.set_capacity(u64::MAX / 2);
-    let (config, now) = (slot.config(&cx.config, &cx.genesis), slot.clock.read(cx.now()));
+    let (config, now) = start();
     boot(copy.clone(), &config, now).is_ok_and(|booted| {
         let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
         let state = booted.engine.snapshot();
@@ -173,11 +198,9 @@ pub(super) fn starts_whole(slot: &mut Slot, cx: &Context, last: Position, is_str
         // checkpoint of the running member may still refer to such a file.
         let kept = copy.files();
         let may_be_named = |file: &(FileName, usize)| {
-            file.0.name().ends_with(".values")
-                && !slot.disk.is_whole(&file.0)
-                && !kept.contains(file)
+            file.0.name().ends_with(".values") && !disk.is_whole(&file.0) && !kept.contains(file)
         };
-        if slot.disk.files().iter().any(may_be_named) {
+        if disk.files().iter().any(may_be_named) {
             return false;
         }
         booted.node.virtual_tail().is_none()

@@ -53,8 +53,19 @@ pub enum Files {
 }
 
 impl BadDisk {
+    /// Draws one fault of a seed. Each seed prefers other kinds.
+    #[doc(hidden)]
+    pub fn draw(seed: u64, rng: &mut Rng) -> BadDisk {
+        let kinds = weighted_kinds(&mut RngPurpose::BadDisks.rng(seed).fork(1).fork(0));
+        match kinds[rng.below(kinds.len() as u64) as usize] {
+            BadDisk::Damage { damage, .. } => draw_damage(damage, rng),
+            what => what,
+        }
+    }
+
     /// The row in the table of counts.
-    pub(crate) fn name(self) -> String {
+    #[doc(hidden)]
+    pub fn name(self) -> String {
         match self {
             BadDisk::Damage { damage, .. } => format!("{damage:?}"),
             BadDisk::Failure(failure) => format!("{failure:?}"),
@@ -74,15 +85,10 @@ pub(super) fn add(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let mut push = |at: u64, lasts, kind| {
         faults.push(Fault { ordinal: faults.len() as u32, at: Moment(at), lasts, kind });
     };
-    let kinds = weighted_kinds(&mut root.fork(0));
     for number in 1..=12 {
         let mut rng = root.fork(number);
         let (at, target) = (rng.between(6 * SECOND, chaos - 14 * SECOND), target(&mut rng, swarm));
-        let what = kinds[rng.below(kinds.len() as u64) as usize];
-        let what = match what {
-            BadDisk::Damage { damage, .. } => draw_damage(damage, &mut rng),
-            what => what,
-        };
+        let what = BadDisk::draw(swarm.seed, &mut rng);
         let longest =
             if what == BadDisk::Failure(Failure::AllWritesOfState) { 10_000 } else { 3_000 };
         push(at, millis(&mut rng, 20, longest), FaultKind::BadDisk { target, what });

@@ -124,7 +124,8 @@ impl SimDisk {
     }
 
     /// The process has ended, so it has no file open any more.
-    pub(crate) fn close_files(&self) {
+    #[doc(hidden)]
+    pub fn close_files(&self) {
         self.lock().unlinked.clear();
     }
 
@@ -135,29 +136,34 @@ impl SimDisk {
     }
 
     /// Whether a read has met an unreadable sector since the last call.
-    pub(crate) fn take_failed_read(&self) -> bool {
+    #[doc(hidden)]
+    pub fn take_failed_read(&self) -> bool {
         std::mem::take(&mut self.lock().has_failed_read)
     }
 
     /// The sectors that were to fail once can be read from now on.
-    pub(crate) fn end_transient_errors(&self) {
+    #[doc(hidden)]
+    pub fn end_transient_errors(&self) {
         for file in self.lock().files.values_mut() {
             file.marks.retain(|_, mark| *mark != Mark::UnreadableOnce);
         }
     }
 
     /// Whether any file has ever been damaged.
-    pub(crate) fn has_had_damage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_had_damage(&self) -> bool {
         !self.lock().damaged.is_empty()
     }
 
     /// Whether a file with log entries has ever been damaged.
-    pub(crate) fn has_had_damaged_log(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_had_damaged_log(&self) -> bool {
         self.lock().damaged.iter().any(|name| name.name().ends_with(".seg"))
     }
 
     /// Whether the running process may write to a file of the log that is cut or gone.
-    pub(crate) fn has_lost_log_file(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_lost_log_file(&self) -> bool {
         let state = self.lock();
         let is_cut = |file: &File| file.marks.keys().any(|at| at * SECTOR >= file.bytes.len());
         state.unlinked.iter().any(|name| name.folder() == "wal")

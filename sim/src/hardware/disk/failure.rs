@@ -50,23 +50,27 @@ struct Faked {
 
 impl SimDisk {
     /// Sets the way in which the disk fails from now on. A faked flush becomes a true one.
-    pub(crate) fn set_failure(&self, failure: Option<Failure>) {
+    #[doc(hidden)]
+    pub fn set_failure(&self, failure: Option<Failure>) {
         let failures = &mut self.lock().failures;
         (failures.armed, failures.faked) = (failure, Vec::new());
     }
 
     /// The times that a failure has had an effect.
-    pub(crate) fn failures(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn failures(&self) -> u64 {
         self.lock().failures.effects
     }
 
     /// Whether the disk has faked a flush.
-    pub(crate) fn has_faked_flush(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_faked_flush(&self) -> bool {
         !self.lock().failures.faked.is_empty()
     }
 
     /// Loses the write whose flush was faked. The power must fail at once.
-    pub(crate) fn admit_faked_flush(&self) {
+    #[doc(hidden)]
+    pub fn admit_faked_flush(&self) {
         self.lock().lose_faked_flush();
     }
 }

@@ -11,7 +11,6 @@ use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
 
 use super::voters::{Configs, Voters, is_quorum};
-use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
 
 /// The granted votes, and the ids that each member knows to be removed.
@@ -37,7 +36,7 @@ impl Checker for WhoVotes {
                 RaftKind::RequestVote => self.asked(scene, *member, *to),
                 RaftKind::RequestVoteResponse if !message.reject => {
                     let votes = self.votes.entry((*to, message.term)).or_default();
-                    votes.insert(member_id(*member));
+                    votes.insert(scene.history.member_id(*member));
                     Ok(())
                 }
                 _ => Ok(()),
@@ -71,7 +70,7 @@ impl WhoVotes {
 
     fn elected(&self, scene: &Scene<'_>, member: usize, term: Term) -> Result<(), String> {
         scene.compared();
-        let own = member_id(member);
+        let own = scene.history.member_id(member);
         let given = self.votes.get(&(own, term));
         let has = |id| id == own || given.is_some_and(|given| given.contains(&id));
         let configs = self.configs.of(scene, member);

@@ -11,7 +11,6 @@ use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
 use super::voters::{Configs, Voters, is_quorum};
-use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
 
 /// The acknowledgements that each leader has received, and the last entry that it has committed.
@@ -36,7 +35,7 @@ impl Checker for QuorumsMeet {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
                 RaftKind::AppendResponse if !message.reject => {
                     let acknowledged = self.acknowledged.entry((*to, message.term)).or_default();
-                    let last = acknowledged.entry(member_id(*member)).or_default();
+                    let last = acknowledged.entry(scene.history.member_id(*member)).or_default();
                     *last = (*last).max(message.log.index);
                     Ok(())
                 }
@@ -68,7 +67,7 @@ impl QuorumsMeet {
         durable: Index,
     ) -> Result<(), String> {
         scene.compared();
-        let own = member_id(member);
+        let own = scene.history.member_id(member);
         let acknowledged = self.acknowledged.get(&(own, term));
         let count = |voters: &Voters, index: Index| {
             is_quorum(voters, |id| {

@@ -13,7 +13,6 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, MemberId};
 use holdfast_core::node::fact::Fact;
 
-use crate::config::member_id;
 use crate::hardware::clock::Moment;
 use crate::laws::{Scene, Seen};
 
@@ -38,7 +37,7 @@ impl Configs {
     /// Follows membership changes and applied entries.
     pub fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) {
         if self.all.is_empty() {
-            let first = (0..scene.swarm.members).map(member_id).collect();
+            let first = (0..scene.swarm.members).map(|n| scene.history.member_id(n)).collect();
             self.all.insert(Index(0), first);
         }
         match seen {

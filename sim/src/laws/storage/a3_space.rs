@@ -24,7 +24,6 @@ use holdfast_core::machine;
 use holdfast_core::store::View;
 
 use crate::clients::history::{OpId, Outcome};
-use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::space::{cost, slack};
 
@@ -111,7 +110,7 @@ impl OnlyWhatAdds {
     fn cleared(&self, scene: &Scene<'_>) -> Result<(), String> {
         let stored = scene.model.steps().last().map_or(0, |last| last.stored);
         for member in self.running.iter().copied() {
-            let id = member_id(member);
+            let id = scene.history.member_id(member);
             let alarm = Alarm { member: id, kind: AlarmKind::NoSpace };
             let quota = scene.swarm.quotas[member].filter(|_| self.raised.contains(&id));
             let has_room = quota.is_some_and(|quota| stored + slack(stored) < quota - quota / 8);

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
-use crate::config::member_id;
 use crate::laws::{Checker, Scene, Seen};
 
 /// The acknowledgements of the members, and the logs of the candidates.
@@ -63,9 +62,10 @@ impl VotesAsBefore {
                 *last = Position { term, index: message.log.index }.max(*last);
                 return Ok(());
             }
-            RaftKind::RequestVote => {
-                *self.candidates.entry((member_id(member), term)).or_insert(message.log)
-            }
+            RaftKind::RequestVote => *self
+                .candidates
+                .entry((scene.history.member_id(member), term))
+                .or_insert(message.log),
             RaftKind::RequestVoteResponse if self.candidates.contains_key(&(to, term)) => {
                 self.candidates[&(to, term)]
             }

@@ -1,0 +1,212 @@
+//! Carries out the faults of bad disks, by the rules of `sim/src/faults/bad_disk.rs`.
+//!
+//! Worked example: a bit is to flip in the log of h1. The fault waits until the log's witness names
+//! the batch, flips the bit and ends the process. The fault is over when a start from a copy of the
+//! disk lacks nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::id::{Position, WalSeq};
+use holdfast_member::driver::Driver;
+use holdfast_member::driver::recovery::BootConfig;
+use holdfast_sim::faults::schedule::{BadDisk, Damage, Failure, Files};
+use holdfast_sim::laws::Seen;
+use holdfast_sim::shared::places::{self, Place, has_identity};
+use madsim::time::sleep;
+
+use super::Injection;
+use crate::host::crash;
+use crate::world::host_state::Host;
+use crate::world::{TICK, World, truth};
+
+/// The time between two checks whether a member has healed. Each check recovers a copy of its disk.
+const HEALING_STEP: Duration = Duration::from_millis(400);
+
+/// Errors of writes and flushes lose nothing that was acknowledged.
+pub(super) fn destroys_data(what: BadDisk) -> bool {
+    match what {
+        BadDisk::Failure(failure) => matches!(failure, Failure::FakedFlush | Failure::GarbledWrite),
+        BadDisk::Damage { .. } | BadDisk::EveryMember(_) | BadDisk::Ruin => true,
+    }
+}
+
+impl Injection<'_> {
+    pub(super) async fn spoil_disk(&mut self, what: BadDisk) {
+        let (world, host) = (self.world, self.host);
+        if destroys_data(what) && (self.voters() < 3 || !has_identity(&host.disk())) {
+            return;
+        }
+        let found_before = world.counts.borrow().damage_found;
+        let has_mattered = match what {
+            BadDisk::Failure(failure) => self.fail(failure).await,
+            BadDisk::Damage { damage, files, stops } => self.damage(damage, files, stops).await,
+            BadDisk::EveryMember(damage) => self.damage_all(damage).await,
+            BadDisk::Ruin => unreachable!("only the first world draws it"),
+        };
+        let Some(has_mattered) = has_mattered else { return };
+        world.count(|counts| {
+            let has_mattered = has_mattered || counts.damage_found > found_before;
+            let (happened, mattered) = counts.bad_disks.entry(what.name()).or_default();
+            (*happened, *mattered) = (*happened + 1, *mattered + u64::from(has_mattered));
+        });
+    }
+
+    /// Returns whether an operation has met the failure. `None` if the fault cannot happen now.
+    async fn fail(&mut self, failure: Failure) -> Option<bool> {
+        let (world, host, disk) = (self.world, self.host, self.host.disk());
+        let (before, process) = (disk.failures(), host.process());
+        // The garbled write may be that of the witness, which no member may lose with its log.
+        let is_too_much = failure == Failure::GarbledWrite && disk.has_lost_log_file();
+        if is_too_much || std::mem::replace(&mut host.state.borrow_mut().is_failing, true) {
+            return None;
+        }
+        disk.set_failure(Some(failure));
+        let mut lost_flush = None;
+        match failure {
+            Failure::GarbledWrite => {
+                host.state.borrow_mut().crash_at_write = Some((true, TICK * 20));
+                world.in_chaos(|| host.process() != process).await;
+            }
+            Failure::FakedFlush => {
+                let has_ended = || host.process() != process;
+                if world.in_chaos(|| has_ended() || disk.has_faked_flush()).await && !has_ended() {
+                    lost_flush =
+                        host.status().map(|status| (status, disk.copied(self.rng.fork(0))));
+                    lost_flush.iter().for_each(|_| disk.admit_faked_flush());
+                    crash(world, host, true, TICK);
+                }
+            }
+            _ => world.endure(self.fault.lasts).await,
+        }
+        disk.set_failure(None);
+        host.state.borrow_mut().is_failing = false;
+        if let Some((status, newest)) = lost_flush {
+            set_damaged(world, host);
+            self.return_without_promises(status, Arc::new(newest)).await;
+            heal(world, host, Position::default()).await;
+        }
+        Some(disk.failures() > before)
+    }
+
+    async fn damage(&mut self, damage: Damage, files: Files, stops: bool) -> Option<bool> {
+        let (world, host) = (self.world, self.host);
+        let earlier = (damage == Damage::Stale).then(|| host.disk().copied(self.rng.fork(0)));
+        if earlier.is_some() {
+            world.endure(self.fault.lasts).await;
+        }
+        let needs_whole_log = matches!(files, Files::Superblock | Files::Witness);
+        if !has_identity(&host.disk())
+            || needs_whole_log && !starts_whole(world, host, Position::default(), true)
+        {
+            return None;
+        }
+        let (disk, written) = (host.disk(), host.state.borrow().written.clone());
+        let (what, rng) = ((damage, files), &mut self.rng);
+        let places = places::select((&disk, written.as_ref()), what, earlier.as_ref(), rng);
+        let last = prove(host, &places).await?;
+        self.inflict(host, &places, stops).then_some(())?;
+        Some(heal(world, host, last).await)
+    }
+
+    /// Damages values on all members, so that each record keeps one good copy.
+    async fn damage_all(&mut self, damage: Damage) -> Option<bool> {
+        let world = self.world;
+        let hosts: Vec<&Host> = world.members().into_iter().map(|(host, _)| host).collect();
+        let disks: Vec<_> = hosts.iter().map(|host| host.disk()).collect();
+        let disks: Vec<_> = disks.iter().map(Arc::as_ref).collect();
+        let places = places::values_with_good_copies(&disks, damage, &world.model(), &mut self.rng);
+        let mut hit = Vec::new();
+        for (host, places) in hosts.into_iter().zip(places) {
+            let stops = self.rng.chance(50);
+            hit.extend(self.inflict(host, &places, stops).then_some(host));
+        }
+        let mut has_mattered = None;
+        for host in hit {
+            has_mattered = has_mattered.max(Some(heal(world, host, Position::default()).await));
+        }
+        has_mattered
+    }
+
+    /// Returns whether anything was damaged.
+    fn inflict(&mut self, host: &Host, places: &[Place], stops: bool) -> bool {
+        let (world, disk) = (self.world, host.disk());
+        if !world.is_chaos() || places.is_empty() {
+            return false;
+        }
+        if stops {
+            crash(world, host, self.rng.chance(50), self.fault.lasts);
+        }
+        let hit = places::inflict(places, &disk);
+        hit.iter().for_each(|place| world.note(format_args!("h{}: {place}", host.number)));
+        if host.process().is_none() {
+            disk.close_files();
+        }
+        if !hit.is_empty() {
+            set_damaged(world, host);
+        }
+        !hit.is_empty()
+    }
+}
+
+/// Waits until a start would notice damage at these places. Returns the end of the member's log, or
+/// `None` if its process ends before.
+async fn prove(host: &Host, places: &[Place]) -> Option<Position> {
+    if !places.iter().all(Place::leaves_a_trace) {
+        let seq = host.visit(|driver| WalSeq(driver.wal().next_seq().0 - 1)).await?;
+        let to_witness = move |driver: &Driver| {
+            (driver.wal().synced() >= seq).then(|| driver.wal().to_witness())
+        };
+        let batch = loop {
+            if let Some(batch) = host.visit(to_witness).await? {
+                break batch;
+            }
+        };
+        while !host.visit(move |driver| driver.wal().is_witnessed(batch)).await? {}
+    }
+    host.visit(|driver| driver.node().durable_last()).await
+}
+
+fn set_damaged(world: &World, host: &Host) {
+    host.state.borrow_mut().is_damaged = true;
+    host.disk().take_failed_read();
+    host.member().into_iter().for_each(|member| world.see(&Seen::Damaged { member }));
+}
+
+/// Waits until a member has all its data again, with a log up to `last`. Returns whether a read of
+/// its disk has failed.
+async fn heal(world: &World, host: &Host, last: Position) -> bool {
+    // A leader may replace the entries that are not committed.
+    let (last, number) = (last.min(world.committed()), host.number);
+    let knows_no_damage = |driver: &Driver| {
+        let engine = driver.engine();
+        driver.node().virtual_tail().is_none()
+            && engine.damage().places == 0
+            && !engine.is_receiving()
+    };
+    let attempt = async || {
+        sleep(HEALING_STEP).await;
+        let is_whole = host.visit(knows_no_damage).await == Some(true)
+            && starts_whole(world, host, last, false);
+        is_whole.then_some(()).ok_or_else(|| format!("h{number} has not repaired its files"))
+    };
+    world.eventually("D5", attempt).await;
+    world.note(format_args!("h{number} has healed"));
+    host.state.borrow_mut().is_damaged = false;
+    host.disk().end_transient_errors();
+    host.member().into_iter().for_each(|member| world.see(&Seen::Healed { member }));
+    host.disk().take_failed_read()
+}
+
+fn starts_whole(world: &World, host: &Host, last: Position, is_strict: bool) -> bool {
+    let Some((_, boot)) = host.state.borrow().member.clone() else { return false };
+    let boot_id = host.state.borrow().boot_id;
+    let engine = world.config.engine_options(boot.seed);
+    let boot = BootConfig { engine, boot_id, force_new: false, ..boot };
+    places::starts_whole(
+        &host.disk(),
+        || (boot, host.clock.borrow().read(truth())),
+        last,
+        is_strict,
+    )
+}

@@ -1,0 +1,129 @@
+//! Faults that lose whole disks: an older copy comes back, a disk is empty, or all members but one are
+//! gone.
+//!
+//! Worked example: h2 loses its disk, and its process starts with the flags that it always had. Its
+//! peers say that its member has run before, so the start is refused until the operator has replaced
+//! the member. With `--experimental-auto-replace` the cluster does that itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::status::Status;
+use holdfast_core::id::Position;
+use holdfast_member::driver::Driver;
+use holdfast_sim::hardware::disk::SimDisk;
+use holdfast_sim::laws::Seen;
+
+use super::Injection;
+use crate::host::{crash, lose_disk};
+use crate::operator::retire;
+use crate::world::TICK;
+
+impl Injection<'_> {
+    /// Copies the disk while the machine is off, and puts the copy in some time later.
+    pub(super) async fn bring_back_copy(&mut self) {
+        let (world, host) = (self.world, self.host);
+        if self.voters() < 3 {
+            return;
+        }
+        crash(world, host, true, TICK * 5);
+        let copy = Arc::new(host.disk().copied(self.rng.fork(0)));
+        world.endure(self.fault.lasts).await;
+        let is_up = world.in_chaos(|| host.is_serving()).await;
+        let Some(status) = host.status().filter(|_| is_up) else { return };
+        crash(world, host, true, TICK * 5);
+        self.return_without_promises(status, host.swap_disk(copy)).await;
+    }
+
+    /// Keeps a stopped member down whose disk lacks what it has promised until `status`. It may return
+    /// when the others have committed a later entry (`core/src/raft/older_copy.rs`). If the faults end
+    /// before, it gets its `newest` disk back.
+    pub(super) async fn return_without_promises(&self, status: Status, newest: Arc<SimDisk>) {
+        let (world, host) = (self.world, self.host);
+        let promised = Position { term: status.term, index: status.last.index };
+        host.holds.update(|holds| holds + 1);
+        if world.in_chaos(|| world.committed() > promised).await {
+            world.note(format_args!("h{} returns with an older disk", host.number));
+            world.count(|counts| counts.older_copies += 1);
+            host.member().into_iter().for_each(|member| world.see(&Seen::Restored { member }));
+        } else {
+            host.swap_disk(newest);
+        }
+        host.holds.update(|holds| holds - 1);
+        let wanted = world.committed();
+        let has_caught_up = async || {
+            let durable = host.visit(|driver| driver.node().durable_last()).await;
+            let lags = || format!("h{} has not caught up with {wanted}", host.number);
+            (durable >= Some(wanted)).then_some(()).ok_or_else(lags)
+        };
+        world.eventually("V3", has_caught_up).await;
+    }
+
+    pub(super) async fn lose_disk(&mut self) {
+        let (world, host) = (self.world, self.host);
+        // A member that has founded its cluster alone would found it again, unless a peer dials it in
+        // time. A partition can prevent that.
+        let has_founded_alone = world.config.members == 1 && host.member() == Some(0);
+        let Some(id) = host.id().filter(|_| self.voters() >= 3 && !has_founded_alone) else {
+            return;
+        };
+        world.count(|counts| counts.wiped += 1);
+        lose_disk(world, host, self.fault.lasts);
+        if world.settings.auto_replace {
+            let is_replaced = async || {
+                let members = world.members();
+                let votes = |id| members.iter().any(|(_, one)| one.id == id && !one.is_learner);
+                let is_back = host.id().is_some_and(|new| new != id && votes(new));
+                is_back.then_some(()).ok_or_else(|| format!("h{} is no voter again", host.number))
+            };
+            return world.eventually("R24", is_replaced).await;
+        }
+        // The process starts several times before the operator notices.
+        world.endure(self.fault.lasts + Duration::from_millis(self.rng.below(4_000))).await;
+        self.operator().remove(id).await;
+        retire(world, host);
+        self.operator().add(host, true).await;
+    }
+
+    /// All other members are lost. The last one has each entry that any member has applied, so no data
+    /// may be missing afterwards.
+    pub(super) async fn force_new(&mut self) {
+        let (world, host) = (self.world, self.host);
+        let last = world.committed();
+        let has_last = move |driver: &Driver| {
+            let node = driver.node();
+            node.durable_last().index >= last.index && node.log_term(last.index) == Some(last.term)
+        };
+        let has_all = host.visit(has_last).await == Some(true) && world.committed() == last;
+        let Some(member) = host.member().filter(|_| has_all && self.may_be_forced()) else {
+            return;
+        };
+        world.forced.set(Some(host.number));
+        world.count(|counts| counts.forced += 1);
+        let others = world.hosts.iter().filter(|one| one.number != host.number && one.is_in_use());
+        others.for_each(|other| retire(world, other));
+        world.see(&Seen::Forced { member });
+        crash(world, host, true, self.fault.lasts);
+        let is_alone = async || match world.forced.get() {
+            Some(number) => Err(format!("h{number} has not begun a new cluster")),
+            None => Ok(()),
+        };
+        world.eventually("V1", is_alone).await;
+        for _ in 0..2 {
+            self.grow(true).await;
+        }
+    }
+
+    /// A forced start empties a refused removal of its member, if it does not know that the entry is
+    /// committed. R2 would report that as a changed entry.
+    fn may_be_forced(&self) -> bool {
+        let (id, model) = (self.host.id(), self.world.model());
+        let removes =
+            |op: &Op| matches!(op, Op::Member(MemberChange::Remove { id: it }) if Some(*it) == id);
+        self.world.is_chaos()
+            && self.voters() > 1
+            && !model.steps().iter().any(|step| removes(&step.op))
+    }
+}

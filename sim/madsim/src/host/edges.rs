@@ -1,0 +1,141 @@
+//! The edges of a process. Further edges run as tasks beside the driver, and not on threads.
+//!
+//! Each call of a client passes through this file, so that the checkers learn which requests of an
+//! edge belong to it.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_core::store::Fault;
+use holdfast_host::start::serving::FurtherEdges;
+use holdfast_member::edge::Helpers;
+use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeWorker};
+use holdfast_member::member::Member;
+use holdfast_member::reception::{Accepted, Gate, Spread};
+use holdfast_member::router::least_loaded;
+use holdfast_member::services::Sessions;
+use holdfast_net::call::FromClient;
+use holdfast_net::grpc::{Services, Sleep};
+use holdfast_net::runtime::Runtime;
+use holdfast_net::tls::MaybeTls;
+use holdfast_sim::laws::Requests;
+use holdfast_sim::shared::Asked;
+
+use crate::network::Stream;
+use crate::runtime::HostRuntime;
+
+/// See the module.
+pub(super) struct Edges {
+    runtime: HostRuntime,
+    /// One for each edge, also for the first.
+    recorders: RefCell<Vec<Rc<Recorder>>>,
+    further: RefCell<Vec<Further>>,
+}
+
+struct Further {
+    mailboxes: Arc<EdgeMailboxes>,
+    worker: Rc<EdgeWorker<HostRuntime>>,
+    recorder: Rc<Recorder>,
+}
+
+/// Notes the client request behind each request of one edge.
+struct Recorder {
+    sessions: Rc<RefCell<Sessions>>,
+    asked: RefCell<Asked>,
+}
+
+/// The services of an edge, with its recorder.
+struct Recorded(Rc<RefCell<dyn Services>>, Rc<Recorder>);
+
+impl Edges {
+    pub fn new(runtime: HostRuntime) -> Edges {
+        Edges { runtime, recorders: RefCell::default(), further: RefCell::default() }
+    }
+
+    /// Starts the further edges of a member, and begins to record the calls of all edges.
+    pub fn start(&self, member: &mut Member<HostRuntime>, seed: u64) {
+        let first = Recorded(member.services.clone(), self.record(&member.sessions));
+        member.services = Rc::new(RefCell::new(first));
+        for own in member.take_further() {
+            let (mailboxes, helpers) =
+                (own.mailboxes.clone(), Helpers::inline(seed ^ own.number as u64));
+            let worker = EdgeWorker::new(own, self.runtime.clone(), helpers);
+            let (running, recorder) = (worker.clone(), self.record(worker.sessions()));
+            self.runtime.spawn(async move { running.run().await });
+            self.further.borrow_mut().push(Further { mailboxes, worker, recorder });
+        }
+    }
+
+    fn record(&self, sessions: &Rc<RefCell<Sessions>>) -> Rc<Recorder> {
+        let asked = RefCell::new(Asked::new(sessions.borrow().view().last_request()));
+        let recorder = Rc::new(Recorder { sessions: sessions.clone(), asked });
+        self.recorders.borrow_mut().push(recorder.clone());
+        recorder
+    }
+
+    /// Tells the checkers the client request behind each new request of the edges.
+    pub fn report(&self, requests: &mut Requests) {
+        for Recorder { sessions, asked } in self.recorders.borrow().iter().map(Rc::as_ref) {
+            asked.borrow_mut().report(&sessions.borrow(), requests);
+        }
+    }
+}
+
+impl Services for Recorded {
+    fn handle(&mut self, event: FromClient) {
+        let Recorded(services, recorder) = self;
+        recorder.asked.borrow_mut().hear(&event);
+        // The event may cancel a call, and the sessions then forget its requests.
+        recorder.asked.borrow_mut().note(&recorder.sessions.borrow(), None);
+        services.borrow_mut().handle(event);
+    }
+
+    fn batch_end(&mut self) {
+        self.0.borrow_mut().batch_end();
+    }
+}
+
+impl Spread<Stream> for Edges {
+    fn give(&self, own: usize, accepted: Accepted<Stream>) -> Option<Accepted<Stream>> {
+        let further = self.further.borrow();
+        let counts = further.iter().map(|edge| edge.mailboxes.connections());
+        let place = least_loaded(std::iter::once(own).chain(counts));
+        let Some(edge) = place.checked_sub(1).map(|place| &further[place]) else {
+            return Some(accepted);
+        };
+        let counted = Counted::new(&edge.mailboxes);
+        let (worker, recorder) = (edge.worker.clone(), edge.recorder.clone());
+        self.runtime.spawn(async move {
+            let wrap = |services| Rc::new(RefCell::new(Recorded(services, recorder))) as _;
+            worker.serve_through(accepted, wrap).await;
+            drop(counted);
+        });
+        None
+    }
+}
+
+impl FurtherEdges for Edges {
+    fn stop(&self) {
+        self.further.borrow().iter().for_each(|edge| edge.mailboxes.stop());
+    }
+
+    fn connections(&self) -> usize {
+        self.further.borrow().iter().map(|edge| edge.mailboxes.connections()).sum()
+    }
+
+    /// A panic of a task ends the whole run.
+    async fn failed(&self) -> Fault {
+        std::future::pending().await
+    }
+}
+
+/// Closes the connections that are not gRPC.
+pub(super) struct GrpcOnly;
+
+impl Gate<Stream> for GrpcOnly {
+    fn serve(&self, _: MaybeTls<Stream>, _: Bytes) -> Sleep {
+        Box::pin(async {})
+    }
+}

@@ -1,0 +1,30 @@
+//! The madsim world: whole members, from their command lines on, with faults and checkers.
+//!
+//! Each member runs the shipped start, which finds its identity in its data directory or asks its
+//! peers. Then it runs the shipped driver loop, peer connections, TLS, sessions and orderly stop, as
+//! tasks of madsim. The disks, the clients' requests and the checkers are those of `holdfast-sim`.
+//! `run.rs` runs a seed, and `faults/schedule.rs` lists the faults.
+//!
+//! Leaves out what needs threads or a real file system: the folders of the data directory and their
+//! locks, discovery, HTTP/1, metrics and the archive. madsim's connections have no backpressure, and
+//! all its nodes share one wall clock.
+//!
+//! Law: the same seed, mask and build always give the same trace, on any thread.
+
+#![cfg(madsim)]
+
+mod certificates;
+mod clients;
+mod faults;
+mod host;
+mod network;
+mod operator;
+mod run;
+mod runtime;
+mod world;
+
+use holdfast_sim::simulator::Simulator;
+
+/// This world, for the commands of the simulator.
+#[doc(hidden)]
+pub const MADSIM: Simulator = Simulator { is_madsim: true, run: run::run, faults: run::faults_of };

@@ -1,0 +1,171 @@
+//! The network of madsim, with what it lacks of a kernel's TCP: resets, and silence.
+//!
+//! Laws:
+//!  1. A dial across a cut link, or to a machine without power, gets no answer until that ends.
+//!  2. A connection to a machine without power stays silent. It ends when the power returns.
+//!  3. A write is sent at once, and a flush does nothing. madsim sends a packet even for an empty
+//!     flush, so that two ends of HTTP/2 would answer each other for ever.
+//!
+//! Worked example: h1 loses its power. h0 goes on writing to its connection, and notices the loss
+//! only because its ping gets no answer.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use madsim::net::{NetSim, TcpStream};
+use madsim::task::NodeId;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The time after which a kernel repeats a dial.
+const DIAL_AGAIN: Duration = Duration::from_secs(1);
+
+/// The links and connections of a run.
+#[derive(Clone, Default)]
+pub(crate) struct Network(Rc<RefCell<Links>>);
+
+#[derive(Default)]
+struct Links {
+    nodes: BTreeMap<IpAddr, NodeId>,
+    /// The number of faults that cut each link, given as sender and receiver.
+    cuts: BTreeMap<(IpAddr, IpAddr), u32>,
+    without_power: BTreeSet<IpAddr>,
+    ends: Vec<Weak<RefCell<End>>>,
+}
+
+/// One end of a connection.
+pub(crate) struct Stream(Rc<RefCell<End>>);
+
+struct End {
+    /// `None` after a reset.
+    stream: Option<TcpStream>,
+    own: IpAddr,
+    remote: SocketAddr,
+    /// Law 2.
+    is_silent: bool,
+    reader: Option<Waker>,
+}
+
+impl Network {
+    pub fn add_node(&self, address: IpAddr, node: NodeId) {
+        self.0.borrow_mut().nodes.insert(address, node);
+    }
+
+    /// Cuts links, or takes back one cut of each.
+    pub fn set_cut(&self, links: &[(IpAddr, IpAddr)], is_cut: bool) {
+        let Links { nodes, cuts, .. } = &mut *self.0.borrow_mut();
+        for (from, to) in links {
+            let count = cuts.entry((*from, *to)).or_default();
+            *count = if is_cut { *count + 1 } else { *count - 1 };
+            match *count {
+                0 => NetSim::current().unclog_link(nodes[from], nodes[to]),
+                _ => NetSim::current().clog_link(nodes[from], nodes[to]),
+            }
+        }
+    }
+
+    /// Switches a machine on or off.
+    pub fn set_power(&self, machine: IpAddr, is_on: bool) {
+        let has_changed = match is_on {
+            true => self.0.borrow_mut().without_power.remove(&machine),
+            false => self.0.borrow_mut().without_power.insert(machine),
+        };
+        if has_changed {
+            self.change(|end| {
+                if end.remote.ip() == machine {
+                    end.is_silent = !is_on;
+                }
+            });
+        }
+    }
+
+    /// Resets the connections that `is_hit` selects by their two addresses.
+    pub fn reset(&self, is_hit: impl Fn(IpAddr, IpAddr) -> bool) {
+        self.change(|end| drop(end.stream.take_if(|_| is_hit(end.own, end.remote.ip()))));
+    }
+
+    /// Changes the end of each connection, and wakes its reader.
+    fn change(&self, change: impl Fn(&mut End)) {
+        let ends: Vec<_> = self.0.borrow().ends.iter().filter_map(Weak::upgrade).collect();
+        for end in ends {
+            change(&mut end.borrow_mut());
+            end.borrow_mut().reader.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Connects to `host:port`.
+    pub async fn dial(&self, own: IpAddr, address: &str) -> io::Result<Stream> {
+        let remote: SocketAddr = address.parse().map_err(io::Error::other)?;
+        let is_silent = || {
+            let links = self.0.borrow();
+            let is_cut = |link| links.cuts.get(&link).is_some_and(|count| *count > 0);
+            let other = remote.ip();
+            is_cut((own, other)) || is_cut((other, own)) || links.without_power.contains(&other)
+        };
+        while is_silent() {
+            madsim::time::sleep(DIAL_AGAIN).await;
+        }
+        Ok(self.add_end(TcpStream::connect(remote).await?, own, remote))
+    }
+
+    pub fn add_end(&self, stream: TcpStream, own: IpAddr, remote: SocketAddr) -> Stream {
+        let end = End { stream: Some(stream), own, remote, is_silent: false, reader: None };
+        let (end, ends) = (Rc::new(RefCell::new(end)), &mut self.0.borrow_mut().ends);
+        ends.retain(|end| end.strong_count() > 0);
+        ends.push(Rc::downgrade(&end));
+        Stream(end)
+    }
+}
+
+impl Stream {
+    pub fn remote(&self) -> SocketAddr {
+        self.0.borrow().remote
+    }
+}
+
+impl End {
+    fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        self.stream.as_mut().map(Pin::new).ok_or(io::ErrorKind::ConnectionReset.into())
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let end = &mut *self.0.borrow_mut();
+        end.reader = Some(cx.waker().clone());
+        if end.is_silent { Poll::Pending } else { end.stream()?.poll_read(cx, into) }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let end = &mut *self.0.borrow_mut();
+        if bytes.is_empty() || end.is_silent {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        let written = ready!(end.stream()?.poll_write(cx, bytes))?;
+        ready!(end.stream()?.poll_flush(cx))?;
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.borrow_mut().stream()?.poll_shutdown(cx)
+    }
+}

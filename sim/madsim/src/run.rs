@@ -1,0 +1,290 @@
+//! Runs a seed: a cluster is founded, has its faults, recovers, and is checked at the end.
+//!
+//! Once the faults have ended, the cluster must recover in these steps:
+//!
+//! | law | step |
+//! |---|---|
+//! | V1 | All members serve clients, and know the same leader. |
+//! | V2 | A write succeeds. |
+//! | V3 | After the last request, all members apply the whole log. |
+//! | V4 | No member owes an answer. |
+//! | V5 | Each watcher has all its events. |
+
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_core::api::status::Role;
+use holdfast_host::config::ids;
+use holdfast_sim::clients::workload::Client;
+use holdfast_sim::clients::workload::watch::WatchClient;
+use holdfast_sim::config::SeedConfig;
+use holdfast_sim::faults::schedule::Mask;
+use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
+use holdfast_sim::laws::kv::k1b_register_search::search_all;
+use holdfast_sim::laws::{Checkers, Seen, Violation};
+use holdfast_sim::shared::{OPERATIONS_MIN, Verifier, panic_message};
+use holdfast_sim::world::RunOptions;
+use holdfast_sim::world::report::{Counts, Report};
+use madsim::runtime::{Handle, Runtime};
+use madsim::task::spawn_local;
+use madsim::time::sleep;
+
+use crate::faults::schedule::{Fault, Kind, schedule};
+use crate::world::host_state::Host;
+use crate::world::settings::{CLIENTS, InitialCluster, Settings};
+use crate::world::{Phase, TICK, World, truth, world};
+use crate::{clients, faults, host, operator};
+
+/// The time during which faults begin.
+const CHAOS: Duration = Duration::from_secs(40);
+
+/// The least time for which clients continue after the last fault.
+const HEAL: Duration = Duration::from_secs(4);
+
+/// The time after the last request. No lease lives longer, even on the slowest clock.
+const SETTLE: Duration = Duration::from_secs(16);
+
+/// The most members of a run, with those that were removed.
+const MEMBERS_MAX: usize = 64;
+
+/// Laws that depend on the lengths of leases and tokens. They hold only while no clock jumps.
+const OF_TIME: [&str; 6] = ["L1", "L4", "L6", "L9", "L10", "A7"];
+
+fn config_of(seed: u64) -> SeedConfig {
+    let mut config =
+        SeedConfig { chaos: CHAOS, archives: false, ..SeedConfig::draw_over_http2(seed) };
+    // A request costs much more here than in the first world, and the faults matter more.
+    config.work.think *= 3;
+    // A member with a new id has a new number, and its settings are looked up by that.
+    config.edges = config.edges.into_iter().cycle().take(MEMBERS_MAX).collect();
+    config.quotas = config.quotas.into_iter().cycle().take(MEMBERS_MAX).collect();
+    config
+}
+
+/// Describes the faults of a seed.
+pub(crate) fn faults_of(seed: u64) -> Vec<String> {
+    schedule(&config_of(seed)).iter().map(ToString::to_string).collect()
+}
+
+/// Runs a seed in a new thread, which calls `prepare` first.
+pub(crate) fn run(options: RunOptions, prepare: &(dyn Fn() + Sync)) -> Report {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name(format!("seed-{}", options.seed));
+        let thread = thread.stack_size(16 << 20).spawn_scoped(scope, || {
+            // madsim seeds the hash maps of a thread, which must not have made any before.
+            let runtime = Runtime::with_seed_and_config(options.seed, madsim::Config::default());
+            prepare();
+            simulate(&runtime, options)
+        });
+        thread
+            .expect("a thread can be started")
+            .join()
+            .expect("panics of members are caught inside")
+    })
+}
+
+fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
+    let config = config_of(options.seed);
+    let all = schedule(&config);
+    let world = new_world(config, &all, &options).enter();
+    let is_wanted = |fault: &&Fault| !options.mask.0.contains(&fault.ordinal);
+    let (faults, now) = (all.iter().filter(is_wanted).copied().collect(), Cell::new(Moment(0)));
+    let is_whole = options.mask == Mask::default();
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        runtime.block_on(supervise(&world, (faults, is_whole), &now));
+    }));
+    let checkers = Checkers::new(None);
+    let mut verifier = world.verifier.replace(Verifier::new(checkers, &[], RATE_TRUE));
+    if let Err(panic) = ran {
+        let what = format!("a task panics: {}", panic_message(&*panic));
+        verifier.broke(Violation { checker: "P0", at: now.get(), what });
+    }
+    holdfast_sim::page::offer(&verifier, now.get());
+    let mut counts = Counts {
+        operations: verifier.history().completed() as u64,
+        simulated: now.get().since(Moment(0)),
+        revisions: verifier.model().revision().0 as u64,
+        entries: verifier.log().len() as u64,
+        over_http2: 1,
+        ..world.counts.take()
+    };
+    let (checkers, violation) = verifier.finish();
+    counts.compared = checkers.compared();
+    let edges = world.config.edges[..world.hosts.len()].to_vec();
+    Report {
+        seed: options.seed,
+        members: world.config.members,
+        mask: options.mask,
+        faults: all.len() as u32,
+        swarm: format!("{}{}", SeedConfig { edges, ..world.config.clone() }, world.settings),
+        trace: world.trace.get(),
+        counts,
+        violation,
+        broken: checkers.broken,
+    }
+}
+
+fn new_world(config: SeedConfig, faults: &[Fault], options: &RunOptions) -> World {
+    let settings = Settings::draw(&config);
+    let hosts: Vec<Host> = (0..config.work.places).map(|host| Host::new(host, &config)).collect();
+    let initial = InitialCluster { hosts: (0..config.members).collect(), is_new: true };
+    let founders = initial.hosts.iter().map(|host| settings.config(*host, &initial));
+    let founders: Vec<_> = founders.collect();
+    let drifts = faults.iter().filter_map(|fault| match fault.kind {
+        Kind::Drift { rate } => Some(rate),
+        _ => None,
+    });
+    let slowest = config.rates.iter().copied().chain(drifts).fold(RATE_TRUE, u64::min);
+    let checkers = Checkers::new(options.only).continue_after_violation(options.all);
+    let mut verifier = Verifier::new(checkers, &ids::initial_members(&founders[0]), slowest);
+    if faults.iter().any(|fault| fault.kind == Kind::Jump) {
+        verifier.leave_out(&OF_TIME);
+    }
+    for (host, founder) in hosts.iter().zip(founders) {
+        verifier.member_number(ids::of(&founder).0);
+        host.state.borrow_mut().config = Some(founder);
+    }
+    World {
+        clients: RefCell::new((0..config.work.clients).map(|n| Client::new(&config, n)).collect()),
+        config,
+        settings,
+        hosts,
+        network: Default::default(),
+        verifier: RefCell::new(verifier),
+        counts: RefCell::default(),
+        phase: Cell::new(Phase::Chaos),
+        last_write: Cell::default(),
+        sent_entries: RefCell::default(),
+        forced: Cell::new(None),
+        trace: Cell::new(0),
+        is_verbose: options.verbose,
+    }
+}
+
+/// Starts the processes of the members whenever they are due, until the run ends. `now` follows the
+/// true time, which cannot be read after a panic.
+async fn supervise(world: &World, (faults, is_whole): (Vec<Fault>, bool), now: &Cell<Moment>) {
+    faults::calm_links(world);
+    world.hosts.iter().for_each(|host| host::add_node(world, host));
+    let handle = Handle::current();
+    let clients = handle.create_node().ip(CLIENTS).init(move || conduct(faults.clone(), is_whole));
+    let clients = clients.build().id();
+    while world.phase.get() < Phase::Over && world.verifier.borrow().violation().is_none() {
+        if world.is_chaos() && truth() >= Moment(0).after(world.config.chaos) {
+            world.note("the faults end");
+            world.phase.set(Phase::Heal);
+        }
+        world.hosts.iter().for_each(|host| host::start_if_due(world, host));
+        sleep(TICK).await;
+        now.set(truth());
+    }
+    // madsim frees a task only when it is killed, and then scheduled once more.
+    world.hosts.iter().map(Host::node).chain([clients]).for_each(|node| handle.kill(node));
+    sleep(TICK).await;
+}
+
+/// Runs the clients, the operator and the faults. `is_whole` says that no mask leaves out faults.
+async fn conduct(faults: Vec<Fault>, is_whole: bool) {
+    let work = world().config.work.clone();
+    for client in 0..work.clients {
+        spawn_local(async move { clients::run(&world(), client).await });
+    }
+    let watcher = |number| Rc::new(RefCell::new(WatchClient::new(&world().config, number)));
+    let watchers: Vec<_> = (0..work.watchers).map(watcher).collect();
+    for (number, client) in watchers.iter().cloned().enumerate() {
+        spawn_local(async move { clients::watches::run(&world(), number, &client).await });
+    }
+    for host in 0..work.places {
+        spawn_local(async move { operator::tend(&world(), &world().hosts[host]).await });
+    }
+    let alone = Rc::default();
+    let inject = |fault| {
+        let alone = Rc::clone(&alone);
+        spawn_local(async move { faults::inject(&world(), fault, &alone).await })
+    };
+    let (injections, world) = (Vec::from_iter(faults.into_iter().map(inject)), world());
+    world.in_chaos(|| false).await;
+    world.hosts.iter().for_each(|host| host.disk().set_calm());
+    for injection in injections {
+        injection.await.expect("only the end of the run cancels a fault");
+    }
+    heal(&world, is_whole).await;
+    settle(&world, &watchers).await;
+    world.phase.set(Phase::Over);
+}
+
+async fn heal(world: &World, is_whole: bool) {
+    // Other faults may have come between each planned power cut and its write.
+    for _ in 0..20 {
+        world.eventually("V1", async || common_leader(world)).await;
+        let Some(leader) = world.leader() else { continue };
+        if !is_whole || world.counts.borrow().crashes_dirty > 0 {
+            break;
+        }
+        let until = truth().after(HEAL);
+        while !leader.disk().is_writing() && truth() < until {
+            sleep(Duration::ZERO).await;
+        }
+        host::crash(world, leader, true, Duration::ZERO);
+    }
+    let healed = truth();
+    sleep(HEAL).await;
+    let has_worked = async || {
+        let answers = world.verifier.borrow().history().completed() as u64;
+        let works = world.last_write.get() > healed && answers >= OPERATIONS_MIN;
+        works
+            .then_some(())
+            .ok_or_else(|| format!("clients have {answers} answers, and lack a write"))
+    };
+    world.eventually("V2", has_worked).await;
+}
+
+/// V1.
+fn common_leader(world: &World) -> Result<(), String> {
+    let leader = world.leader().and_then(Host::id).ok_or("no member leads")?;
+    for (host, member) in world.members() {
+        let (number, status) = (host.number, host.status());
+        let knows = status.is_some_and(|status| status.leader == Some(leader));
+        // A learner becomes ready only as a voter.
+        let serves = host.is_serving() || status.is_some_and(|status| status.role == Role::Learner);
+        if host.id() != Some(member.id) || !serves || !knows {
+            return Err(format!(
+                "h{number} does not serve as {} under {leader}: {status:?}",
+                member.id
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn settle(world: &World, watchers: &[Rc<RefCell<WatchClient>>]) {
+    world.note("the clients end");
+    world.phase.set(Phase::Settle);
+    world.see(&Seen::Quiet);
+    sleep(SETTLE).await;
+    let each_member = |what: &str, is_done: &dyn Fn(&Host) -> bool| {
+        let late = world.members().into_iter().find(|(host, _)| !is_done(host));
+        late.map_or(Ok(()), |(host, _)| {
+            Err(format!("h{} {what}: {:?}", host.number, host.status()))
+        })
+    };
+    let has_all = |host: &Host| host.status().is_some_and(|now| now.applied == world.committed());
+    world.eventually("V3", async || each_member("has not applied the whole log", &has_all)).await;
+    let owes_nothing = |host: &Host| host.status().is_some_and(|status| status.pending == 0);
+    world.eventually("V4", async || each_member("owes answers", &owes_nothing)).await;
+    let has_all_events = async || {
+        let missing = watchers.iter().find_map(|one| one.borrow().missing_events(&world.model()));
+        missing.map_or(Ok(()), Err)
+    };
+    world.eventually("V5", has_all_events).await;
+    world.see(&Seen::Settled);
+    let found = search_all(world.verifier.borrow().history());
+    if let Ok(searched) = &found {
+        world.count(|counts| {
+            (counts.windows, counts.windows_undecided) = (searched.windows, searched.undecided)
+        });
+    }
+    world.see(&Seen::Searched { found: &found });
+}

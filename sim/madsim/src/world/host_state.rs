@@ -1,0 +1,173 @@
+//! The state of a simulated machine, and of the member's process on it.
+//!
+//! A host keeps its address for the whole run. Several members may run on it one after the other,
+//! each with an id of its own. The checkers name members by numbers, in the order of their ids.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::status::Status;
+use holdfast_core::id::MemberId;
+use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
+use holdfast_core::time::Instant;
+use holdfast_host::config::Config;
+use holdfast_host::start::control::Control;
+use holdfast_member::driver::Driver;
+use holdfast_member::driver::recovery::BootConfig;
+use holdfast_sim::config::{RngPurpose, SeedConfig};
+use holdfast_sim::hardware::clock::{Clock, Moment};
+use holdfast_sim::hardware::disk::SimDisk;
+use holdfast_storage::disk::FileName;
+use madsim::task::NodeId;
+use tokio::sync::oneshot;
+
+/// A simulated machine.
+pub(crate) struct Host {
+    pub number: usize,
+    pub node: OnceCell<NodeId>,
+    pub clock: Rc<RefCell<Clock>>,
+    /// The number of faults that keep its process from starting.
+    pub holds: Cell<u32>,
+    pub state: RefCell<HostState>,
+}
+
+/// The parts of a host that change.
+pub(crate) struct HostState {
+    pub rng: Rng,
+    pub disk: Arc<SimDisk>,
+    /// The reason with which a member has marked the data directory as unusable.
+    pub unusable: Option<Fault>,
+    /// The configuration of its process. `None` while the host is not in use.
+    pub config: Option<Config>,
+    /// The member that has last run on the present disk: its number, and the settings of its start.
+    pub member: Option<(usize, BootConfig)>,
+    pub process: Option<Process>,
+    /// Counts its processes.
+    pub processes: u64,
+    /// Its process does not start before this time.
+    pub down_until: Moment,
+    /// Counts the times that the machine has got its power.
+    pub boot_id: u128,
+    /// The number of starts during which the power fails again.
+    pub power_failures_left: u8,
+    /// Whether the next write ends the process: whether the power fails, and for how long.
+    pub crash_at_write: Option<(bool, Duration)>,
+    /// The segment of the log that was written last.
+    pub written: Option<FileName>,
+    /// Whether a fault has filled the disk.
+    pub is_full: bool,
+    /// Whether a fault makes the disk fail.
+    pub is_failing: bool,
+    /// Whether a fault has damaged its files, and they have not healed since.
+    pub is_damaged: bool,
+    /// Whether the disk is lost, and no member with a new id has started here since.
+    pub is_wiped: bool,
+}
+
+/// A running process.
+#[derive(Default)]
+pub(crate) struct Process {
+    pub control: Arc<Control>,
+    /// The member's status after its last turn.
+    pub status: Option<Status>,
+    /// The failures of the disk before the start.
+    pub failures_before: u64,
+    /// Functions that are called after the driver's next turn.
+    pub visitors: Vec<Visitor>,
+}
+
+type Visitor = Box<dyn FnOnce(&Driver)>;
+
+impl Host {
+    pub fn new(number: usize, config: &SeedConfig) -> Host {
+        let mut rng = RngPurpose::Members.rng(config.seed).fork(number as u64);
+        let clock = Clock::new(Moment(0), Instant(1 + rng.below(1 << 50)), config.rates[number]);
+        let state = HostState {
+            disk: Arc::new(empty_disk(&mut rng, config)),
+            down_until: Moment(rng.below(300_000_000)),
+            rng,
+            unusable: None,
+            config: None,
+            member: None,
+            process: None,
+            processes: 0,
+            boot_id: 1,
+            power_failures_left: 0,
+            crash_at_write: None,
+            written: None,
+            is_full: false,
+            is_failing: false,
+            is_damaged: false,
+            is_wiped: false,
+        };
+        let (clock, state) = (Rc::new(RefCell::new(clock)), RefCell::new(state));
+        Host { number, node: OnceCell::new(), clock, holds: Cell::new(0), state }
+    }
+
+    pub fn node(&self) -> NodeId {
+        *self.node.get().expect("the run has made the nodes")
+    }
+
+    pub fn disk(&self) -> Arc<SimDisk> {
+        self.state.borrow().disk.clone()
+    }
+
+    /// Puts in another disk. It is as slow and as large as the one that it replaces, which is returned.
+    pub fn swap_disk(&self, disk: Arc<SimDisk>) -> Arc<SimDisk> {
+        disk.replace(&self.disk());
+        std::mem::replace(&mut self.state.borrow_mut().disk, disk)
+    }
+
+    /// Puts in an empty disk.
+    pub fn empty(&self, config: &SeedConfig) {
+        let disk = empty_disk(&mut self.state.borrow_mut().rng, config);
+        self.swap_disk(Arc::new(disk));
+        let state = &mut *self.state.borrow_mut();
+        (state.unusable, state.member, state.written) = (None, None, None);
+    }
+
+    pub fn is_in_use(&self) -> bool {
+        self.state.borrow().config.is_some()
+    }
+
+    /// The number of the member that has last run on the present disk.
+    pub fn member(&self) -> Option<usize> {
+        self.state.borrow().member.as_ref().map(|(number, _)| *number)
+    }
+
+    /// The id of that member.
+    pub fn id(&self) -> Option<MemberId> {
+        self.state.borrow().member.as_ref().map(|(_, boot)| boot.member)
+    }
+
+    /// The number of the running process.
+    pub fn process(&self) -> Option<u64> {
+        let state = self.state.borrow();
+        state.process.as_ref().map(|_| state.processes)
+    }
+
+    pub fn status(&self) -> Option<Status> {
+        self.state.borrow().process.as_ref()?.status
+    }
+
+    /// Whether the member is ready for clients, and has not begun to stop.
+    pub fn is_serving(&self) -> bool {
+        self.state.borrow().process.as_ref().is_some_and(|process| process.control.is_serving())
+    }
+
+    /// Looks at the driver after its next turn. `None` if the process ends before, or does not run.
+    pub async fn visit<T: 'static>(&self, look: impl FnOnce(&Driver) -> T + 'static) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        let visitor = Box::new(|driver: &Driver| drop(answer.send(look(driver))));
+        self.state.borrow_mut().process.as_mut()?.visitors.push(visitor);
+        answered.await.ok()
+    }
+}
+
+fn empty_disk(rng: &mut Rng, config: &SeedConfig) -> SimDisk {
+    let disk = SimDisk::new(Rng::new(rng.next()), config.latency.clone(), config.storage.capacity);
+    disk.overwriting(config.storage.overwrites)
+}

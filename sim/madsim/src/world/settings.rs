@@ -1,0 +1,100 @@
+//! The settings of a seed that only this world has, and the command lines of its members.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use holdfast_host::config::{Command, Config};
+use holdfast_sim::config::{RngPurpose, SeedConfig};
+
+use crate::certificates::Certificates;
+
+/// See the module.
+pub(crate) struct Settings {
+    /// Whether peers use TLS, with certificates on both ends.
+    pub peer_tls: bool,
+    /// Whether clients use TLS.
+    pub client_tls: bool,
+    /// `--experimental-auto-replace`
+    pub auto_replace: bool,
+    /// The certificates, if anybody uses TLS.
+    pub certificates: Option<Certificates>,
+}
+
+/// How a member without data finds its cluster.
+pub(crate) struct InitialCluster {
+    /// The hosts in `--initial-cluster`.
+    pub hosts: Vec<usize>,
+    /// `--initial-cluster-state new`
+    pub is_new: bool,
+}
+
+/// The address of all clients.
+pub(crate) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
+
+/// The address of a host.
+pub(crate) fn address(host: usize) -> IpAddr {
+    IpAddr::from([10, 0, 0, 1 + host as u8])
+}
+
+impl Settings {
+    pub fn draw(config: &SeedConfig) -> Settings {
+        let mut rng = RngPurpose::Transport.rng(config.seed).fork(50);
+        let (peer_tls, client_tls) = (rng.chance(30), rng.chance(30));
+        let hosts = (0..config.work.places).map(address);
+        let certificates = (peer_tls || client_tls).then(|| Certificates::for_addresses(hosts));
+        Settings { peer_tls, client_tls, auto_replace: rng.chance(35), certificates }
+    }
+
+    pub fn peer_url(&self, host: usize) -> String {
+        format!("{}://{}:2380", scheme(self.peer_tls), address(host))
+    }
+
+    /// The configuration of a member, read from a command line as the server reads it.
+    pub fn config(&self, host: usize, initial: &InitialCluster) -> Config {
+        let peer_url = self.peer_url(host);
+        let client_url = format!("{}://{}:2379", scheme(self.client_tls), address(host));
+        let listed = initial.hosts.iter().map(|host| format!("h{host}={}", self.peer_url(*host)));
+        let mut flags = vec![
+            format!("--name=h{host}"),
+            format!("--listen-peer-urls={peer_url}"),
+            format!("--initial-advertise-peer-urls={peer_url}"),
+            format!("--listen-client-urls={client_url}"),
+            format!("--advertise-client-urls={client_url}"),
+            format!("--initial-cluster={}", Vec::from_iter(listed).join(",")),
+            format!("--initial-cluster-state={}", if initial.is_new { "new" } else { "existing" }),
+            format!("--experimental-auto-replace={}", self.auto_replace),
+            // The default depends on the real machine.
+            "--experimental-memory-bytes=536870912".to_owned(),
+        ];
+        if let Some(Certificates { folder, .. }) = &self.certificates {
+            let file =
+                |flag: &str, name| format!("--{flag}={}", folder.path().join(name).display());
+            if self.client_tls {
+                flags.extend([file("cert-file", "member.crt"), file("key-file", "member.key")]);
+            }
+            if self.peer_tls {
+                flags.push(file("peer-cert-file", "member.crt"));
+                flags.push(file("peer-key-file", "member.key"));
+                flags.push(file("peer-trusted-ca-file", "ca.crt"));
+            }
+        }
+        match Config::parse(&flags, &[]) {
+            Ok(Command::Run(config)) => *config,
+            other => panic!("{flags:?} do not start a member: {other:?}"),
+        }
+    }
+}
+
+fn scheme(has_tls: bool) -> &'static str {
+    if has_tls { "https" } else { "http" }
+}
+
+impl std::fmt::Display for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let all = [
+            (self.peer_tls, "TLS for peers"),
+            (self.client_tls, "TLS for clients"),
+            (self.auto_replace, "automatic replacement"),
+        ];
+        all.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
+    }
+}

@@ -1,0 +1,55 @@
+//! Runs a few seeds of the madsim world through its program.
+//!
+//! `cargo sim --world madsim run --seeds A..B` runs more.
+
+use std::process::Command;
+
+/// Returns the standard output of a command that must succeed.
+fn madsim(arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-madsim"));
+    let output = command.args(arguments).args(["--out", env!("CARGO_TARGET_TMPDIR")]).output();
+    let output = output.expect("the program is there");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    text
+}
+
+#[test]
+fn seeds_keep_the_laws_and_have_faults_of_all_kinds() {
+    let totals = madsim(&["run", "--seeds", "0..10"]);
+    assert!(totals.starts_with("10 seeds, 0 failed"), "{totals}");
+    let counts = [
+        "with unsynced writes",
+        "recoveries cut off",
+        "snapshots installed",
+        "leases expired",
+        "changes of members",
+        "members without their data",
+        "older copies of disks",
+        "stops",
+    ];
+    for count in counts {
+        let (before, _) = totals.split_once(&format!(" {count}")).expect("the totals have it");
+        assert!(!before.ends_with(" 0") && !before.ends_with("(0"), "no {count}: {totals}");
+    }
+    let (_, compared) = totals.split_once("comparisons ").expect("the totals have them");
+    let words: Vec<&str> = compared.split_whitespace().collect();
+    for law in
+        ["R1", "R2", "R3", "R5", "R6", "R7", "R11", "K1", "K1b", "W3", "L1", "L6", "A7", "D1"]
+    {
+        let times = words.windows(2).find(|pair| pair[0] == law).map(|pair| pair[1]);
+        assert!(times.is_some_and(|times| times != "0"), "{law} has compared nothing: {totals}");
+    }
+}
+
+/// Seed 1 has TLS, whose keys do not come from the seed.
+#[test]
+fn a_seed_leaves_the_same_trace_again_and_has_a_page() {
+    let page = concat!(env!("CARGO_TARGET_TMPDIR"), "/madsim-1.html");
+    drop(std::fs::remove_file(page));
+    let first = madsim(&["replay", "1"]);
+    assert!(first.contains("TLS for peers") && first.contains("\ntrace "), "{first}");
+    assert_eq!(madsim(&["replay", "1", "--page"]), first);
+    let page = std::fs::read_to_string(page).expect("the page was written");
+    assert!(page.contains("cargo sim --world madsim replay 1") && page.contains("Crash"));
+}

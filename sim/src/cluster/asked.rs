@@ -1,0 +1,69 @@
+//! Connects the calls of clients over HTTP/2 with the requests that an edge makes for them.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::id::RequestId;
+use holdfast_member::services::Sessions;
+use holdfast_net::call::{FromClient, StreamId};
+
+use crate::clients::history::OpId;
+use crate::clients::wire::request::op_of;
+use crate::laws::Requests;
+
+/// Finds the client request that belongs to each request of the edge.
+#[doc(hidden)]
+pub struct Asked {
+    /// Pairs that were found since the last [`Asked::report`].
+    made: Vec<(RequestId, OpId)>,
+    /// The newest request that was examined.
+    last: RequestId,
+    /// The client request of each call. A call that waits for a token or a password gets its
+    /// request at the edge later.
+    calls: BTreeMap<StreamId, OpId>,
+}
+
+#[doc(hidden)]
+impl Asked {
+    /// `last` is the newest request of the edge.
+    pub fn new(last: RequestId) -> Asked {
+        Asked { made: Vec::new(), last, calls: BTreeMap::new() }
+    }
+
+    /// Notes the client request of a call, and returns that of a call or a message.
+    pub fn hear(&mut self, event: &FromClient) -> Option<OpId> {
+        match event {
+            FromClient::Call(call) => {
+                let op = op_of(&call.message);
+                self.calls.extend(op.map(|op| (call.stream, op)));
+                op
+            }
+            FromClient::Message { message, .. } => op_of(message),
+            _ => None,
+        }
+    }
+
+    /// Examines the edge's new requests, and passes all found pairs to the checkers.
+    pub fn report(&mut self, sessions: &Sessions, requests: &mut Requests) {
+        self.note(sessions, None);
+        requests.ops.extend(self.made.drain(..));
+    }
+
+    /// Examines the edge's new requests. They belong to `op`, if it is given. This must happen
+    /// before the sessions learn that a call was cancelled, because they then forget the call.
+    pub fn note(&mut self, sessions: &Sessions, op: Option<OpId>) {
+        let last = sessions.view().last_request();
+        for sequence in self.last.sequence + 1..=last.sequence {
+            let id = RequestId { sequence, ..last };
+            let op = op.or_else(|| self.op_of(sessions, id));
+            self.made.extend(op.map(|op| (id, op)));
+        }
+        self.last = last;
+    }
+
+    /// The client request behind a request of the edge. The call may consist of several requests.
+    fn op_of(&self, sessions: &Sessions, id: RequestId) -> Option<OpId> {
+        let call = sessions.view().asker(id)?;
+        let call = sessions.multi_step_call_of(call).unwrap_or(call);
+        self.calls.get(&call).copied()
+    }
+}

@@ -1,0 +1,189 @@
+//! Describes a run of either world as an HTML page.
+//!
+//! Runs are deterministic, so they need not keep a page in case that they fail. The program repeats
+//! the seed with a [`PageWanted`] instead.
+//!
+//! Worked example: K1 reports that request 310, a read of `k/3`, has got an old state. The page shows
+//! this request after the last three acknowledged writes of `k/3`.
+
+use std::cell::RefCell;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::request::{Txn, TxnOp};
+use holdfast_report::{Finding, Operation, Page};
+
+use crate::clients::history::{Outcome, Record};
+use crate::clients::pair::Pair;
+use crate::hardware::clock::Moment;
+use crate::laws::verifier::Verifier;
+use crate::laws::{Violation, statement};
+
+/// The most requests that a finding shows beside the one whose outcome has broken the law.
+const RELATED_MAX: usize = 3;
+
+/// The most bytes of a value, and the most pairs of an answer, that the text of a request has.
+const VALUE_BYTES_MAX: usize = 16;
+const PAIRS_MAX: usize = 3;
+
+thread_local!(static WANTED: RefCell<Option<PageWanted>> = const { RefCell::new(None) });
+
+/// Receives the page of a seed.
+#[derive(Clone, Default)]
+pub struct PageWanted(Arc<Mutex<Option<Page>>>);
+
+impl PageWanted {
+    /// Asks for the page of the seed that this thread is going to run.
+    pub fn of_this_thread(&self) {
+        WANTED.set(Some(self.clone()));
+    }
+
+    /// The page, once the seed has run.
+    pub fn take(&self) -> Option<Page> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// Makes the page of a run that has ended, if it is wanted. A seed may run several clusters. Its
+/// page shows the first one that breaks a law, or else the first one.
+pub fn offer(verifier: &Verifier, end: Moment) {
+    let Some(PageWanted(wanted)) = WANTED.with_borrow(Clone::clone) else { return };
+    let mut wanted = wanted.lock().unwrap_or_else(PoisonError::into_inner);
+    let has_failed = verifier.violation().is_some();
+    if wanted.as_ref().is_none_or(|kept| has_failed && kept.findings.is_empty()) {
+        *wanted = Some(page(verifier, end));
+    }
+}
+
+fn page(verifier: &Verifier, end: Moment) -> Page {
+    let (timeline, records) = (verifier.timeline(), verifier.history().records());
+    let (mut members, mut faults) = (timeline.members.clone(), timeline.faults.clone());
+    let last_roles = members.iter_mut().filter_map(|member| member.roles.last_mut());
+    last_roles.for_each(|span| span.end = time(end));
+    faults.iter_mut().for_each(|fault| fault.end = fault.end.min(time(end)));
+    let operations = (0..records.len()).map(|number| operation(number, &records[number], end));
+    let findings = verifier.violation().map(|violation| finding(verifier, violation));
+    let (operations, findings) = (operations.collect(), findings.into_iter().collect());
+    Page { members, faults, operations, findings, ..Page::default() }
+}
+
+fn time(moment: Moment) -> Duration {
+    moment.since(Moment(0))
+}
+
+/// Without a request that has broken the law, the finding has the last acknowledged writes.
+fn finding(verifier: &Verifier, violation: &Violation) -> Finding {
+    let records = verifier.history().records();
+    let culprit = verifier.culprit().map(|op| op.0);
+    let wanted = culprit.map(|number| keys(&records[number].query)).filter(|all| !all.is_empty());
+    let is_related = |number: &usize| {
+        let Record { query, outcome, .. } = &records[*number];
+        let is_read = matches!(query, Query::Txn(txn) if txn.is_read_only());
+        let meets = |(one, other): (&KeyRange, &KeyRange)| {
+            one.contains(&other.start) || other.contains(&one.start)
+        };
+        let is_near = |own: &KeyRange| {
+            wanted.as_ref().is_none_or(|all| all.iter().any(|other| meets((own, other))))
+        };
+        matches!(query, Query::Write(_) | Query::Txn(_))
+            && !is_read
+            && matches!(outcome, Outcome::Answered(_))
+            && Some(*number) != culprit
+            && keys(query).iter().any(is_near)
+    };
+    let mut shown: Vec<usize> =
+        (0..records.len()).rev().filter(is_related).take(RELATED_MAX).chain(culprit).collect();
+    shown.sort_unstable();
+    Finding {
+        law: format!("{}: {}", violation.checker, statement(violation.checker).unwrap_or_default()),
+        explanation: violation.what.clone(),
+        at: Some(time(violation.at)),
+        operations: shown.into_iter().map(|n| operation(n, &records[n], violation.at)).collect(),
+    }
+}
+
+/// The keys that a request reads or writes.
+fn keys(query: &Query) -> Vec<KeyRange> {
+    fn of_txn(txn: &Txn) -> Vec<KeyRange> {
+        let of_op = |op: &TxnOp| match op {
+            TxnOp::Range(range) => vec![range.keys.clone()],
+            TxnOp::Put(put) => vec![KeyRange::single(put.key.clone())],
+            TxnOp::DeleteRange(removal) => vec![removal.keys.clone()],
+            TxnOp::Txn(inner) => of_txn(inner),
+        };
+        txn.success.iter().chain(&txn.failure).flat_map(of_op).collect()
+    }
+    match query {
+        Query::Range(range) => vec![range.keys.clone()],
+        Query::Write(Write::Put(put)) => vec![KeyRange::single(put.key.clone())],
+        Query::Write(Write::DeleteRange(removal)) => vec![removal.keys.clone()],
+        Query::Txn(txn) => of_txn(txn),
+        _ => Vec::new(),
+    }
+}
+
+fn operation(number: usize, record: &Record, end: Moment) -> Operation {
+    let (outcome, result) = match &record.outcome {
+        Outcome::Answered(answer) => {
+            let text = format!("{}revision {}", found(&answer.body), answer.header.revision.0);
+            (holdfast_report::Outcome::Ok, text)
+        }
+        Outcome::Rejected(why) => (holdfast_report::Outcome::Failed, why.to_string()),
+        Outcome::Pending | Outcome::Unknown => (holdfast_report::Outcome::Unknown, "?".to_owned()),
+    };
+    Operation {
+        begin: time(record.invoked),
+        end: time(record.returned.unwrap_or(end)),
+        outcome,
+        client: format!("client {}", record.client),
+        member: format!("m{}", record.member),
+        text: format!("request {number}: {} → {result}", asked(&record.query)).into_bytes(),
+    }
+}
+
+fn asked(query: &Query) -> String {
+    let span = |keys: &KeyRange| match &keys.end {
+        RangeEnd::Before(end) => format!("{}..{}", keys.start.escape_ascii(), end.escape_ascii()),
+        _ if *keys == KeyRange::single(keys.start.clone()) => keys.start.escape_ascii().to_string(),
+        _ => format!("{}..", keys.start.escape_ascii()),
+    };
+    let spans = Vec::from_iter(keys(query).iter().map(span)).join(", ");
+    match query {
+        Query::Range(range) if range.serializable => format!("serializable get {spans}"),
+        Query::Range(_) => format!("get {spans}"),
+        Query::Write(Write::Put(put)) => format!("put {spans} = {}", value(&put.value)),
+        Query::Write(Write::DeleteRange(_)) => format!("delete {spans}"),
+        Query::Txn(_) => format!("txn on {spans}"),
+        Query::Write(write) => format!("{write:?}"),
+        // The details have passwords.
+        Query::Auth(_) => "a call about users".to_owned(),
+        other => format!("{other:?}"),
+    }
+}
+
+/// The content of an answer. It is empty, or ends with a separator.
+fn found(body: &AnswerBody) -> String {
+    match body {
+        AnswerBody::Range(range) => {
+            let pairs = range.kvs.iter().take(PAIRS_MAX).filter_map(Pair::decode);
+            let pair =
+                |pair: Pair| format!("{} = {}, ", pair.key.escape_ascii(), value(&pair.value));
+            format!("{}count {}, ", pairs.map(pair).collect::<String>(), range.count)
+        }
+        AnswerBody::Txn(txn) => format!("conditions {}, ", txn.succeeded),
+        AnswerBody::LeaseKeepAlive { ttl, .. } | AnswerBody::LeaseTimeToLive { ttl, .. } => {
+            format!("TTL {ttl}, ")
+        }
+        _ => String::new(),
+    }
+}
+
+/// A simulated value begins with a unique text, and random bytes follow.
+fn value(value: &[u8]) -> String {
+    let is_text = |byte: &&u8| byte.is_ascii_graphic();
+    let text = value.iter().take(VALUE_BYTES_MAX).take_while(is_text);
+    let text: String = text.map(|byte| char::from(*byte)).collect();
+    format!("{text}{}", if text.len() < value.len() { "…" } else { "" })
+}
