@@ -6,12 +6,13 @@
 //! Worked example: a peer's name has two addresses, and nobody answers at the first. The dial gives
 //! that address up after its time limit, and connects to the second.
 
+use std::io;
+use std::io::ErrorKind::ConnectionRefused;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{pending, select_all, unfold};
 use holdfast_core::store::Fault;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{address_of, is_secure};
@@ -22,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::config::MemberUrl;
 
-/// Most accepted connections of one listener at a time.
+/// Most accepted connections at a time.
 const ACCEPTED_MAX: usize = 64;
 
 /// The pause after the system has failed to accept a connection.
@@ -88,15 +89,17 @@ impl<R: Runtime> PeerNetwork<'_, R> {
             Some(_) => Ok(vec![name]),
             None => Ok(name.to_socket_addrs()?.map(|place| place.to_string()).collect()),
         });
-        let mut failure = "the name has no address".to_owned();
-        for place in places.await.map_err(|error: std::io::Error| error.to_string())? {
-            failure = match self.within(patience, self.runtime.connect(&place)).await {
+        let mut failure = None;
+        for place in places.await.map_err(|error: io::Error| error.to_string())? {
+            match self.within(patience, self.runtime.connect(&place)).await {
                 Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => error.to_string(),
-                None => "no answer".to_owned(),
-            };
+                // A refusal says more about the peer than an address that this machine cannot use.
+                Some(Err(error)) if failure.is_some() && error.kind() != ConnectionRefused => {}
+                Some(Err(error)) => failure = Some(error.to_string()),
+                None => failure = Some("no answer".to_owned()),
+            }
         }
-        Err(failure)
+        Err(failure.unwrap_or_else(|| "the name has no address".to_owned()))
     }
 
     /// Listens at a peer URL of this member.
@@ -107,34 +110,35 @@ impl<R: Runtime> PeerNetwork<'_, R> {
         Ok(PeerListener { listener, has_tls: url.is_secure() })
     }
 
-    /// Passes each accepted connection to `serve`, for at most `patience`. Never returns.
-    pub async fn serve<T>(
+    /// Accepts connections until `closing` is ready, and passes each to `serve` for at most `patience`.
+    /// Returns when the last one has ended.
+    pub async fn serve(
         &self,
         listeners: Vec<PeerListener<R>>,
-        patience: Duration,
+        (closing, patience): (impl Future<Output = ()>, Duration),
         serve: impl AsyncFn(MaybeTls<R::Stream>),
-    ) -> T {
-        let serve = &serve;
-        let accept = |PeerListener { mut listener, has_tls }| async move {
-            let mut open = FuturesUnordered::new();
-            loop {
-                let accepted = tokio::select! {
-                    biased;
-                    Some(_) = open.next() => continue,
-                    accepted = self.runtime.accept(&mut listener), if open.len() < ACCEPTED_MAX => accepted,
-                };
-                match accepted {
-                    Ok(stream) => open.push(self.within(patience, async move {
-                        if let Some(stream) = self.secured(stream, has_tls).await {
-                            serve(stream).await;
-                        }
-                    })),
-                    Err(_) => self.runtime.sleep(ACCEPT_PAUSE).await,
+    ) {
+        let accepted = listeners.into_iter().map(|listener| {
+            Box::pin(unfold(listener, |mut own| async {
+                loop {
+                    match self.runtime.accept(&mut own.listener).await {
+                        Ok(stream) => return Some(((stream, own.has_tls), own)),
+                        Err(_) => self.runtime.sleep(ACCEPT_PAUSE).await,
+                    }
                 }
-            }
+            }))
+        });
+        let serve = &serve;
+        let serve = |(stream, has_tls)| async move {
+            let served = async {
+                if let Some(stream) = self.secured(stream, has_tls).await {
+                    serve(stream).await;
+                }
+            };
+            self.within(patience, served).await;
         };
-        let _: Vec<()> = join_all(listeners.into_iter().map(accept)).await;
-        std::future::pending().await
+        let accepted = select_all(accepted).chain(pending()).take_until(closing);
+        accepted.for_each_concurrent(ACCEPTED_MAX, serve).await;
     }
 
     async fn secured(&self, mut stream: R::Stream, has_tls: bool) -> Option<MaybeTls<R::Stream>> {

@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
@@ -42,7 +43,7 @@ const OPTIONAL_PATIENCE: Duration = Duration::from_millis(500);
 pub(super) const SOUGHT: Duration = Duration::from_millis(1200);
 
 /// The longest wait for the TLS handshake and the greeting on an accepted connection.
-const GREETING: Duration = Duration::from_millis(500);
+const GREETING: Duration = Duration::from_secs(1);
 
 /// The identity of a member, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,8 +211,11 @@ async fn is_dialled_by_peers<R: Runtime>(
     };
     tokio::select! {
         biased;
-        waited = network.within(SOUGHT, wanted.notified()) => waited.is_some(),
-        never = network.serve(listeners, GREETING, greet) => never,
+        () = wanted.notified() => true,
+        // The last connection may have been the wanted one.
+        () = network.serve(listeners, (network.runtime.sleep(SOUGHT), GREETING), greet) => {
+            wanted.notified().now_or_never().is_some()
+        }
     }
 }
 

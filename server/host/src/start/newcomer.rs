@@ -89,7 +89,9 @@ pub(super) async fn find_identity(
     tokio::select! {
         biased;
         found = search.run(config) => Ok(found),
-        never = network.serve(listeners, PATIENCE, answer) => never,
+        () = network.serve(listeners, (std::future::pending(), PATIENCE), answer) => {
+            unreachable!("the listeners never close")
+        }
     }
 }
 
