@@ -110,7 +110,10 @@ impl<'a> Injection<'a> {
             Kind::Stop => {
                 let state = &mut *host.state.borrow_mut();
                 state.down_until = truth().after(lasts);
-                state.process.iter().for_each(|process| process.control.stop(Stop::Orderly));
+                if let Some(process) = &mut state.process {
+                    process.is_stopping = true;
+                    process.control.stop(Stop::Orderly);
+                }
             }
             Kind::Pause => {
                 Handle::current().pause(host.node());
@@ -192,7 +195,13 @@ impl<'a> Injection<'a> {
     }
 
     async fn cut(&self, shape: Shape, lasts: Duration) {
-        let links = self.links(shape);
+        let is_used =
+            |ip| self.world.hosts.iter().any(|n| n.is_in_use() && address(n.number) == ip);
+        let mut links = self.links(shape);
+        // A ring of three members, for instance, cuts nothing.
+        if !links.iter().any(|(from, to)| is_used(*from) && is_used(*to)) {
+            links = self.links(Shape::Isolate(Direction::Both));
+        }
         self.world.network.set_cut(&links, true);
         self.world.endure(lasts).await;
         self.world.network.set_cut(&links, false);

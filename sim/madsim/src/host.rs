@@ -78,7 +78,10 @@ async fn run_process(number: usize) {
     let ended = run_on(SimMachine(number), &config, &control).await;
     let has_lost_power = host.disk().is_cut();
     match ended {
-        Ok(()) => world.count(|counts| counts.stops += 1),
+        Ok(()) if host.state.borrow().process.as_ref().is_some_and(|own| own.is_stopping) => {
+            world.count(|counts| counts.stops += 1);
+        }
+        Ok(()) => world.broke("P1", format!("h{number} stops, and nobody has told it to")),
         Err(_) if has_lost_power => world.count(|counts| counts.recoveries_cut += 1),
         Err(failure) => judge(&world, host, &failure),
     }
@@ -96,7 +99,7 @@ fn judge(world: &World, host: &Host, failure: &Failure) {
         if host.id().is_none_or(|id| !world.model().removed().contains(&id)) {
             world.broke("R10", format!("h{number} stops as if it had been removed"));
         }
-    } else if host.state.borrow().is_wiped {
+    } else if is_of_lost_disk(host, fault) {
         world.count(|counts| counts.wiped_stopped += 1);
     } else if is_of_failing_disk(host, fault) {
         world.count(|counts| counts.stopped_by_disk += 1);
@@ -107,6 +110,15 @@ fn judge(world: &World, host: &Host, failure: &Failure) {
     }
 }
 
+/// A member that has lost its disk is refused before its start, or by its first peer. It then marks its
+/// directory.
+fn is_of_lost_disk(host: &Host, fault: &Fault) -> bool {
+    let state = host.state.borrow();
+    let is_refused =
+        fault.cause.contains("has already been bootstrapped") || node::is_rebirth(fault);
+    state.is_wiped && (is_refused || state.unusable.is_some())
+}
+
 fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
     let before = state.process.as_ref().map_or(0, |process| process.failures_before);
@@ -114,7 +126,7 @@ fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     // On a full disk, only a member that has started before can start, and only with whole files.
     let needs_room = state.is_damaged || !Engine::exists(&*state.disk).unwrap_or(true);
     let is_starting = state.process.as_ref().is_some_and(|process| process.status.is_none());
-    has_failed || state.is_full && needs_room && is_starting
+    has_failed || state.is_full && needs_room && is_starting && fault.cause.contains("are in use")
 }
 
 /// A member cannot join while its peers are out of reach, or have not heard of it.

@@ -49,8 +49,9 @@ const SETTLE: Duration = Duration::from_secs(16);
 /// The most members of a run, with those that were removed.
 const MEMBERS_MAX: usize = 64;
 
-/// Laws that depend on the lengths of leases and tokens. They hold only while no clock jumps.
-const OF_TIME: [&str; 6] = ["L1", "L4", "L6", "L9", "L10", "A7"];
+/// The rate that the checkers assume for a clock that jumps. A lease or a token may then end almost at
+/// once, and all other laws about them still hold.
+const RATE_OF_JUMPS: u64 = RATE_TRUE * 4_000;
 
 fn config_of(seed: u64) -> SeedConfig {
     let mut config =
@@ -126,7 +127,7 @@ fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
     }
 }
 
-fn new_world(config: SeedConfig, faults: &[Fault], options: &RunOptions) -> World {
+fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> World {
     let settings = Settings::draw(&config);
     let hosts: Vec<Host> = (0..config.work.places).map(|host| Host::new(host, &config)).collect();
     let initial = InitialCluster { hosts: (0..config.members).collect(), is_new: true };
@@ -140,7 +141,9 @@ fn new_world(config: SeedConfig, faults: &[Fault], options: &RunOptions) -> Worl
     let checkers = Checkers::new(options.only).continue_after_violation(options.all);
     let mut verifier = Verifier::new(checkers, &ids::initial_members(&founders[0]), slowest);
     if faults.iter().any(|fault| fault.kind == Kind::Jump) {
-        verifier.leave_out(&OF_TIME);
+        // Without drifts, `SeedConfig::rate_max` is the highest of these rates.
+        config.faults.clock = 0;
+        config.rates.push(RATE_OF_JUMPS);
     }
     for (host, founder) in hosts.iter().zip(founders) {
         verifier.member_number(ids::of(&founder).0);
@@ -158,6 +161,7 @@ fn new_world(config: SeedConfig, faults: &[Fault], options: &RunOptions) -> Worl
         last_write: Cell::default(),
         sent_entries: RefCell::default(),
         forced: Cell::new(None),
+        successors: RefCell::default(),
         trace: Cell::new(0),
         is_verbose: options.verbose,
     }
@@ -280,11 +284,13 @@ async fn settle(world: &World, watchers: &[Rc<RefCell<WatchClient>>]) {
     };
     world.eventually("V5", has_all_events).await;
     world.see(&Seen::Settled);
-    let found = search_all(world.verifier.borrow().history());
+    let found = search_all(world.verifier.borrow().history()).and_then(|searched| {
+        let undecided = searched.undecided;
+        let what = || format!("the search could not decide for {undecided} registers");
+        (undecided == 0).then_some(searched).ok_or_else(what)
+    });
     if let Ok(searched) = &found {
-        world.count(|counts| {
-            (counts.windows, counts.windows_undecided) = (searched.windows, searched.undecided)
-        });
+        world.count(|counts| counts.windows = searched.windows);
     }
     world.see(&Seen::Searched { found: &found });
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::Entry;
-use holdfast_core::id::Position;
+use holdfast_core::id::{MemberId, Position};
 use holdfast_sim::clients::workload::Client;
 use holdfast_sim::config::SeedConfig;
 use holdfast_sim::hardware::clock::Moment;
@@ -77,6 +77,8 @@ pub(crate) struct World {
     pub sent_entries: RefCell<BTreeMap<Position, Entry>>,
     /// The host that must continue alone, until the log says that it does.
     pub forced: Cell<Option<usize>>,
+    /// The members that the cluster itself has added in the place of others.
+    pub successors: RefCell<Vec<MemberId>>,
     /// A hash of all events.
     pub trace: Cell<u64>,
     pub is_verbose: bool,

@@ -15,7 +15,7 @@ fn madsim(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn seeds_keep_the_laws_and_have_faults_of_all_kinds() {
+fn seeds_keep_the_laws_and_their_faults_have_effects() {
     let totals = madsim(&["run", "--seeds", "0..10"]);
     assert!(totals.starts_with("10 seeds, 0 failed"), "{totals}");
     let counts = [
@@ -32,6 +32,7 @@ fn seeds_keep_the_laws_and_have_faults_of_all_kinds() {
         let (before, _) = totals.split_once(&format!(" {count}")).expect("the totals have it");
         assert!(!before.ends_with(" 0") && !before.ends_with("(0"), "no {count}: {totals}");
     }
+    assert!(!totals.contains("mattered: ;"), "no bad disk: {totals}");
     let (_, compared) = totals.split_once("comparisons ").expect("the totals have them");
     let words: Vec<&str> = compared.split_whitespace().collect();
     for law in
@@ -40,6 +41,23 @@ fn seeds_keep_the_laws_and_have_faults_of_all_kinds() {
         let times = words.windows(2).find(|pair| pair[0] == law).map(|pair| pair[1]);
         assert!(times.is_some_and(|times| times != "0"), "{law} has compared nothing: {totals}");
     }
+}
+
+/// Replays the first seed that cuts a member off for eight seconds, without its other faults.
+#[cfg(madsim)]
+#[test]
+fn a_partition_silences_connections() {
+    let is_long = |fault: &String| fault.contains("Isolate(Both)") && fault.contains(" for 8.");
+    let of_seed = |seed| {
+        let number = (holdfast_madsim::MADSIM.faults)(seed).iter().position(is_long)?;
+        let members = holdfast_sim::config::SeedConfig::draw_over_http2(seed).members;
+        (members > 1 && (3..8).contains(&number)).then_some((seed, number))
+    };
+    let (seed, number) = (0..).find_map(of_seed).expect("the seeds have no end");
+    let mask = format!("0-{},{}-99", number - 1, number + 1);
+    let trace = madsim(&["replay", &seed.to_string(), "--mask", &mask, "--verbose"]);
+    assert!(trace.contains(" Partition(") && trace.contains(" 1 faults, 0 crashes"), "{trace}");
+    assert!(trace.contains("no sign of life for 5 s"), "{trace}");
 }
 
 /// Seed 1 has TLS, whose keys do not come from the seed.

@@ -134,7 +134,8 @@ impl Verifier {
     }
 
     /// Ends the checking of some laws.
-    pub fn leave_out(&mut self, laws: &[&str]) {
+    #[cfg(test)]
+    pub(crate) fn leave_out(&mut self, laws: &[&str]) {
         self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
     }
 

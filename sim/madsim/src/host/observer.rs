@@ -177,24 +177,32 @@ impl Witness {
         }
     }
 
-    /// Checks a change of the membership that no client has asked for: R13 and R23. Returns whether
-    /// it belongs to the replacement of a member.
+    /// Checks a change of the membership that no client has asked for. Returns whether it belongs to the
+    /// replacement of a member that has lost its disk. R8 judges the other changes.
     fn judge_own_change(&self, change: &MemberChange) -> bool {
-        let (world, members) = (&self.world, self.world.members());
-        match change {
-            // An interrupted start may have written the same command before.
-            MemberChange::ForceNew { id } if world.forced.take().is_none() && members.len() > 1 => {
-                world.broke("R13", format!("{id} gives all others up, and nobody has told it to"));
-            }
-            MemberChange::Remove { id } => {
-                let has_data =
-                    |host: &Host| host.id() == Some(*id) && !host.state.borrow().is_wiped;
-                if world.hosts.iter().any(has_data) {
-                    world.broke("R23", format!("the cluster removes {id}, which has its data"));
+        let world = &self.world;
+        let is_lost = |host: &Host| host.state.borrow().is_wiped;
+        let is_replacement = match change {
+            MemberChange::ForceNew { id } => {
+                // An interrupted start may have written the same command before.
+                if world.forced.take().is_none() && world.members().len() > 1 {
+                    let what = format!("{id} gives all others up, and nobody has told it to");
+                    world.broke("R13", what);
                 }
+                false
             }
-            _ => {}
-        }
-        world.settings.auto_replace
+            MemberChange::Add { id, peer_urls, is_learner, .. } => {
+                let is_at = |host: &&Host| *peer_urls == [world.peer_url(host.number)];
+                let is_successor = *is_learner && world.hosts.iter().filter(is_at).any(is_lost);
+                world.successors.borrow_mut().extend(is_successor.then_some(*id));
+                is_successor
+            }
+            MemberChange::Promote { id } => world.successors.borrow().contains(id),
+            MemberChange::Remove { id } => {
+                world.hosts.iter().filter(|host| host.id() == Some(*id)).all(is_lost)
+            }
+            _ => false,
+        };
+        is_replacement && world.settings.auto_replace
     }
 }

@@ -71,6 +71,8 @@ pub(crate) struct HostState {
 #[derive(Default)]
 pub(crate) struct Process {
     pub control: Arc<Control>,
+    /// Whether a fault has told it to stop.
+    pub is_stopping: bool,
     /// The member's status after its last turn.
     pub status: Option<Status>,
     /// The failures of the disk before the start.
