@@ -192,16 +192,19 @@ impl Witness {
                 false
             }
             MemberChange::Add { id, peer_urls, is_learner, .. } => {
-                let is_at = |host: &&Host| *peer_urls == [world.peer_url(host.number)];
+                // A successor has a mark behind its URL until the old member is removed.
+                let urls = Vec::from_iter(peer_urls.iter().filter_map(|url| url.split('#').next()));
+                let is_at = |host: &&Host| urls == [world.peer_url(host.number)];
                 let is_successor = *is_learner && world.hosts.iter().filter(is_at).any(is_lost);
                 world.successors.borrow_mut().extend(is_successor.then_some(*id));
                 is_successor
             }
-            MemberChange::Promote { id } => world.successors.borrow().contains(id),
+            MemberChange::Promote { id } | MemberChange::Update { id, .. } => {
+                world.successors.borrow().contains(id)
+            }
             MemberChange::Remove { id } => {
                 world.hosts.iter().filter(|host| host.id() == Some(*id)).all(is_lost)
             }
-            _ => false,
         };
         is_replacement && world.settings.auto_replace
     }
