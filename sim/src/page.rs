@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
-use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::query::{AnswerBody, OpAnswer, Query, Write};
 use holdfast_core::api::request::{Txn, TxnOp};
 use holdfast_report::{Finding, Operation, Page};
 
@@ -80,18 +80,18 @@ fn finding(verifier: &Verifier, violation: &Violation) -> Finding {
     let wanted = culprit.map(|number| keys(&records[number].query)).filter(|all| !all.is_empty());
     let is_related = |number: &usize| {
         let Record { query, outcome, .. } = &records[*number];
-        let is_read = matches!(query, Query::Txn(txn) if txn.is_read_only());
+        let Outcome::Answered(answer) = outcome else { return false };
+        let has_written = match &answer.body {
+            AnswerBody::Txn(txn) => txn.ops.iter().any(|op| !matches!(op, OpAnswer::Range(..))),
+            body => matches!(body, AnswerBody::Put(_) | AnswerBody::DeleteRange(_)),
+        };
         let meets = |(one, other): (&KeyRange, &KeyRange)| {
             one.contains(&other.start) || other.contains(&one.start)
         };
         let is_near = |own: &KeyRange| {
             wanted.as_ref().is_none_or(|all| all.iter().any(|other| meets((own, other))))
         };
-        matches!(query, Query::Write(_) | Query::Txn(_))
-            && !is_read
-            && matches!(outcome, Outcome::Answered(_))
-            && Some(*number) != culprit
-            && keys(query).iter().any(is_near)
+        has_written && Some(*number) != culprit && keys(query).iter().any(is_near)
     };
     let mut shown: Vec<usize> =
         (0..records.len()).rev().filter(is_related).take(RELATED_MAX).chain(culprit).collect();
@@ -145,9 +145,9 @@ fn operation(number: usize, record: &Record, end: Moment) -> Operation {
 
 fn asked(query: &Query) -> String {
     let span = |keys: &KeyRange| match &keys.end {
-        RangeEnd::Before(end) => format!("{}..{}", keys.start.escape_ascii(), end.escape_ascii()),
-        _ if *keys == KeyRange::single(keys.start.clone()) => keys.start.escape_ascii().to_string(),
-        _ => format!("{}..", keys.start.escape_ascii()),
+        RangeEnd::Before(end) => format!("{}..{}", text(&keys.start), text(end)),
+        _ if *keys == KeyRange::single(keys.start.clone()) => text(&keys.start),
+        _ => format!("{}..", text(&keys.start)),
     };
     let spans = Vec::from_iter(keys(query).iter().map(span)).join(", ");
     match query {
@@ -168,8 +168,7 @@ fn found(body: &AnswerBody) -> String {
     match body {
         AnswerBody::Range(range) => {
             let pairs = range.kvs.iter().take(PAIRS_MAX).filter_map(Pair::decode);
-            let pair =
-                |pair: Pair| format!("{} = {}, ", pair.key.escape_ascii(), value(&pair.value));
+            let pair = |pair: Pair| format!("{} = {}, ", text(&pair.key), value(&pair.value));
             format!("{}count {}, ", pairs.map(pair).collect::<String>(), range.count)
         }
         AnswerBody::Txn(txn) => format!("conditions {}, ", txn.succeeded),
@@ -178,6 +177,11 @@ fn found(body: &AnswerBody) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// The page itself escapes control characters.
+fn text(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).into_owned()
 }
 
 /// A simulated value begins with a unique text, and random bytes follow.

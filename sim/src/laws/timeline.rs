@@ -30,6 +30,11 @@ impl Timeline {
                 };
                 (member, role, Some(term.0))
             }
+            // A follower enters a new term without a new role.
+            Seen::Fact { member, fact: Fact::LeaderChanged { term, .. } } => {
+                let last = self.members.get(*member).and_then(|member| member.roles.last());
+                (member, last.map_or(Role::Follower, |span| span.role), Some(term.0))
+            }
             _ => return,
         };
         for number in self.members.len()..=*member {

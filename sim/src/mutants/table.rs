@@ -338,17 +338,17 @@ pub const MUTANTS: [Mutant; 141] = [
 #[rustfmt::skip]
 pub(super) const OF_MADSIM: [Mutant; 6] = [
     // A member that has joined restarts, and the ids of its flags are not those of its files.
-    row(Bug::IdentityFromFlags, "R6", 1, "a member with data takes its identity from its flags"),
+    row(Bug::IdentityFromFlags, "R6", 2, "a member with data takes its identity from its flags"),
     // The first state of the new member lists other members than that of the founders.
-    row(Bug::JoinerTakesMembersForFounders, "R5", 1, "a member that joins takes the present members for the founders"),
+    row(Bug::JoinerTakesMembersForFounders, "R5", 6, "a member that joins takes the present members for the founders"),
     // The leader never hears that the member has lost its disk.
     row(Bug::ClaimNotSent, "R24", 2, "a process without data does not claim the place of its member"),
     // A member restarts, and its peers send it nothing any more.
     row(Bug::PeerDialledOnce, "V1", 1, "a peer is not dialled again after its connection is lost"),
     // Two commands of the log have the same id.
-    row(Bug::EdgesShareRequestIds, "R9", 1, "all edges of a member number their requests alike"),
+    row(Bug::EdgesShareRequestIds, "R9", 9, "all edges of a member number their requests alike"),
     // A watcher on a further edge gets no events.
-    row(Bug::FurtherSessionsSilent, "V5", 1, "the sessions of a further edge do not send what the edge has for them"),
+    row(Bug::FurtherSessionsSilent, "V5", 3_000_000_000_001, "the sessions of a further edge do not send what the edge has for them"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {
