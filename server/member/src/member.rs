@@ -418,9 +418,7 @@ fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fau
     let refused =
         |cause: String| Err(Fault::new("opening the data directory", data_dir.clone(), cause));
     match members.iter().find(|member| member.id == boot.member) {
-        Some(own) if own.name == *name || !members.iter().any(|other| other.name == *name) => {
-            Ok(())
-        }
+        Some(own) if may_be_called(own, name, members) => Ok(()),
         Some(own) => refused(format!(
             "--data-dir {data_dir} holds the data of another member, {}, and this one is {name}: \
              start it with --name {} or give {name} the --data-dir that is its own",
@@ -428,5 +426,38 @@ fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fau
         )),
         // The member was added after this state was made. It learns of itself from the log.
         None => Ok(()),
+    }
+}
+
+/// Whether a name is free for a member. A successor has no name yet, and its state may still list the
+/// member that it replaces. That one has the same peer URLs, apart from a fragment.
+fn may_be_called(own: &core::Member, name: &str, members: &[core::Member]) -> bool {
+    let is_own = |url: &String| own.peer_urls.iter().any(|it| it.split('#').next() == Some(url));
+    let is_replaced =
+        |other: &core::Member| own.name.is_empty() && other.peer_urls.iter().any(is_own);
+    own.name == name || members.iter().filter(|other| other.name == name).all(is_replaced)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_takes_the_name_of_the_member_that_it_replaces_and_no_other() {
+        let member = |name: &str, url: &str| core::Member {
+            name: name.into(),
+            peer_urls: vec![url.into()],
+            ..core::Member::default()
+        };
+        let all = [
+            member("a", "http://a:1"),
+            member("b", "http://b:1"),
+            member("", "http://b:1#pending"),
+        ];
+        assert_eq!(
+            ["a", "b", "c"].map(|name| may_be_called(&all[2], name, &all)),
+            [false, true, true]
+        );
+        assert_eq!(["a", "b"].map(|name| may_be_called(&all[0], name, &all)), [true, false]);
     }
 }
