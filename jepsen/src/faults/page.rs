@@ -64,7 +64,7 @@ pub(super) fn findings_as_text(record: &Record) -> Vec<String> {
     lines
 }
 
-/// All faults and operations in the order of time. A page leaves some out.
+/// All faults and operations in the order of time. The HTML page shows only a sample of them.
 pub(super) fn history_as_text(record: &Record) -> String {
     let faults = record.injected.iter().map(|fault| {
         let (begin, end) = (fault.begin.as_secs_f64(), fault.end.as_secs_f64());

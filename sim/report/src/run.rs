@@ -150,6 +150,6 @@ pub struct Finding {
     pub explanation: String,
     /// When the law was broken, if the checker can tell.
     pub at: Option<Duration>,
-    /// The few operations that show it. The page numbers them from 1, in this order.
+    /// The few operations that break the law. The page numbers them from 1, in this order.
     pub operations: Vec<Operation>,
 }

@@ -87,7 +87,7 @@ pub struct Memory {
     runs: BTreeMap<MemberId, Incarnation>,
     /// While its log is short: the fingerprint of each peer's last answer about its log.
     answers: BTreeMap<MemberId, u64>,
-    /// The keys whose clients wait, and the terms in which it has proposed them.
+    /// The keys of unanswered puts, and the terms in which this member has proposed those puts.
     pub waiting: BTreeMap<u8, BTreeSet<Term>>,
     /// It has answered a put that it had proposed in several terms.
     pub has_answered_repeat: bool,
