@@ -38,10 +38,8 @@ struct Injection<'a> {
     rng: Rng,
 }
 
-/// Waits for the time of a fault, and carries it out. `alone` is the lock of the faults that run one
-/// at a time.
+/// Carries out a fault whose time has come. `alone` is the lock of the faults that run one at a time.
 pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
-    sleep(fault.at.since(truth())).await;
     let is_alone = match fault.kind {
         Kind::BadDisk(what) => bad_disks::destroys_data(what),
         Kind::OlderCopy | Kind::LostDisk | Kind::ForceNew | Kind::Grow { .. } | Kind::Shrink => {

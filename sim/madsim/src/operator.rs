@@ -14,6 +14,7 @@ use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::support::rng::Rng;
+use holdfast_sim::config::RngPurpose;
 use madsim::time::sleep;
 
 use crate::clients::{Call, Channel, User};
@@ -55,12 +56,13 @@ fn listed_at(world: &World, host: &Host) -> Option<Member> {
 fn install(world: &World, host: &Host, member: &Member) {
     let hosts: Vec<usize> = world.members().iter().map(|(host, _)| host.number).collect();
     let founders: Vec<usize> = (0..world.config.members).collect();
-    let mut state = host.state.borrow_mut();
+    // The host's own generator depends on the faults before, which shrinking leaves out.
+    let mut rng = RngPurpose::Members.rng(world.config.seed).fork(1_000 + host.number as u64);
     // After `ctl member replace`, a founder may keep its flags.
     let is_founder = founders.contains(&host.number) && founders.iter().all(|n| hosts.contains(n));
-    let is_new = is_founder && founders.len() > 1 && member.is_learner && state.rng.chance(60);
+    let is_new = is_founder && founders.len() > 1 && member.is_learner && rng.chance(60);
     let initial = InitialCluster { hosts: if is_new { founders } else { hosts }, is_new };
-    state.config = Some(world.settings.config(host.number, &initial));
+    host.state.borrow_mut().config = Some(world.settings.config(host.number, &initial));
     world.note(format_args!(
         "h{} is installed for {}, as founder: {is_new}",
         host.number, member.id

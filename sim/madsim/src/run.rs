@@ -90,11 +90,9 @@ fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
     let config = config_of(options.seed);
     let all = schedule(&config);
     let world = new_world(config, &all, &options).enter();
-    let is_wanted = |fault: &&Fault| !options.mask.0.contains(&fault.ordinal);
-    let (faults, now) = (all.iter().filter(is_wanted).copied().collect(), Cell::new(Moment(0)));
-    let is_whole = options.mask == Mask::default();
+    let now = Cell::new(Moment(0));
     let ran = catch_unwind(AssertUnwindSafe(|| {
-        runtime.block_on(supervise(&world, (faults, is_whole), &now));
+        runtime.block_on(supervise(&world, all.clone(), options.mask.clone(), &now));
     }));
     let checkers = Checkers::new(None);
     let mut verifier = world.verifier.replace(Verifier::new(checkers, &[], RATE_TRUE));
@@ -169,12 +167,12 @@ fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> 
 
 /// Starts the processes of the members whenever they are due, until the run ends. `now` follows the
 /// true time, which cannot be read after a panic.
-async fn supervise(world: &World, (faults, is_whole): (Vec<Fault>, bool), now: &Cell<Moment>) {
+async fn supervise(world: &World, faults: Vec<Fault>, mask: Mask, now: &Cell<Moment>) {
     faults::calm_links(world);
     world.hosts.iter().for_each(|host| host::add_node(world, host));
     let handle = Handle::current();
-    let clients = handle.create_node().ip(CLIENTS).init(move || conduct(faults.clone(), is_whole));
-    let clients = clients.build().id();
+    let conductor = move || conduct(faults.clone(), mask.clone());
+    let clients = handle.create_node().ip(CLIENTS).init(conductor).build().id();
     while world.phase.get() < Phase::Over && world.verifier.borrow().violation().is_none() {
         if world.is_chaos() && truth() >= Moment(0).after(world.config.chaos) {
             world.note("the faults end");
@@ -189,8 +187,8 @@ async fn supervise(world: &World, (faults, is_whole): (Vec<Fault>, bool), now: &
     sleep(TICK).await;
 }
 
-/// Runs the clients, the operator and the faults. `is_whole` says that no mask leaves out faults.
-async fn conduct(faults: Vec<Fault>, is_whole: bool) {
+/// Runs the clients, the operator and the faults that the mask does not leave out.
+async fn conduct(faults: Vec<Fault>, mask: Mask) {
     let work = world().config.work.clone();
     for client in 0..work.clients {
         spawn_local(async move { clients::run(&world(), client).await });
@@ -204,9 +202,16 @@ async fn conduct(faults: Vec<Fault>, is_whole: bool) {
         spawn_local(async move { operator::tend(&world(), &world().hosts[host]).await });
     }
     let alone = Rc::default();
-    let inject = |fault| {
-        let alone = Rc::clone(&alone);
-        spawn_local(async move { faults::inject(&world(), fault, &alone).await })
+    // madsim draws the order of all tasks from one generator. A masked fault keeps its task, so that the
+    // run is unchanged until the time of that fault. Shrinking relies on that.
+    let inject = |fault: Fault| {
+        let (alone, is_masked) = (Rc::clone(&alone), mask.0.contains(&fault.ordinal));
+        spawn_local(async move {
+            sleep(fault.at.since(truth())).await;
+            if !is_masked {
+                faults::inject(&world(), fault, &alone).await;
+            }
+        })
     };
     let (injections, world) = (Vec::from_iter(faults.into_iter().map(inject)), world());
     world.in_chaos(|| false).await;
@@ -214,7 +219,7 @@ async fn conduct(faults: Vec<Fault>, is_whole: bool) {
     for injection in injections {
         injection.await.expect("only the end of the run cancels a fault");
     }
-    heal(&world, is_whole).await;
+    heal(&world, mask == Mask::default()).await;
     settle(&world, &watchers).await;
     world.phase.set(Phase::Over);
 }
