@@ -206,6 +206,9 @@ impl Raft {
         if received.kind == RaftKind::ReadIndex && !self.takes_read(&received) {
             return;
         }
+        if self.is_unrequested_vote(&received) {
+            return;
+        }
         if received.kind == RaftKind::Heartbeat {
             self.check_heartbeat(&mut received);
         }
@@ -215,6 +218,12 @@ impl Raft {
         let received = message::to_raft(received);
         self.call(|raw| drop(raw.step(received)));
         self.keep_vote();
+    }
+
+    /// Whether a peer grants a vote that this member cannot have requested yet. A candidate's
+    /// requests leave only when its whole log is durable, and the crate panics if it wins earlier.
+    fn is_unrequested_vote(&self, received: &RaftMessage) -> bool {
+        received.kind == RaftKind::RequestVoteResponse && !received.reject && !self.is_log_durable()
     }
 
     /// Whether another member's request for a read index has not arrived before.
@@ -352,8 +361,7 @@ impl Raft {
     /// crate does not check that this member has a vote. It also panics if the only voter wins
     /// before its whole log is durable.
     pub fn campaign(&mut self) {
-        let log = &self.raw.raft.raft_log;
-        let early = self.raw.raft.prs().is_singleton() && log.persisted < log.last_index();
+        let early = self.raw.raft.prs().is_singleton() && !self.is_log_durable();
         let may_lead = self.raw.raft.promotable() && !self.is_unfit();
         if !self.is_installing() && !early && may_lead {
             self.call(|raw| drop(raw.campaign()));

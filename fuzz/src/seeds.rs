@@ -194,9 +194,8 @@ fn nodes() -> Vec<(&'static str, Vec<u8>)> {
         [0, kind, 0, term, 0, 32, 32, commit, 32, 0, 32, 0, priority, 0, 0, 0]
     };
     let heartbeat = |commit: u8| bare(6, 9, commit, 0);
-    let append_of = |term: u8| {
-        [0, 1, 0, 9, 0, 32, 32, 9, 32, 0, 32, 0, 0, 0, 0, 1, term, 0, 3, 2, 0, 5, 1, 1, 1]
-    };
+    let append_of =
+        |term: u8| [0, 1, 0, 9, 0, 32, 32, 9, 32, 0, 32, 0, 0, 0, 0, 1, term, 0, 3, 2, 0, 5, 1, 1];
     let append = append_of(1);
     let put = [3, 4, 1, 1, 1];
     // The answer to a PreVote has the next term, and the answer to a RequestVote has the present
@@ -209,6 +208,8 @@ fn nodes() -> Vec<(&'static str, Vec<u8>)> {
         ("entry_of_no_term", [&heartbeat(32)[..], &append_of(0), &[5, 9], &append].concat()),
         ("with_a_priority", [&heartbeat(32)[..], &bare(6, 9, 32, 64), &append].concat()),
         ("asked_to_hand_over", [&heartbeat(32)[..], &bare(13, 8, 32, 0), &append].concat()),
+        // The node is told to campaign and gets a vote, while its disk still writes the entry.
+        ("unrequested_vote", [&append[..], &bare(8, 8, 32, 0), &bare(4, 8, 32, 0)].concat()),
         ("connections", [&[7, 1, 9, 9, 1, 0][..], &put, &[8, 0], &wait, &[9, 1], &put].concat()),
     ]
 }
