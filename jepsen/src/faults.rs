@@ -46,7 +46,8 @@ pub use summary::Summary;
 /// # Errors
 /// The test could not run. What it has found is in [`Summary::failures`].
 pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary, String> {
-    let scratch = Folder::within(&options.out, "tools")?;
+    let scratch = Folder::within(&options.out, "tools");
+    let scratch = scratch.map_err(|cause| format!("--out must be a writable folder: {cause}"))?;
     let out = fs::canonicalize(&options.out).map_err(at(&options.out))?;
     let programs = Programs::prepare(options, scratch.path())?;
     let mut faults = options.faults();

@@ -53,7 +53,7 @@ pub use connection::{MemberAccess, Stream};
 pub use error::Error;
 pub use folder::Folder;
 pub use layout::{Layout, Scheme, free_port};
-pub use process::{Process, kill_all};
+pub use process::{Process, kill_all, kill_all_at_exit};
 pub use programs::{build_etcd, check_built, default_holdfast, version};
 pub use side::Side;
 pub use tls::Tls;

@@ -13,11 +13,12 @@
 //!
 //! `faults` has the same exit codes. [`twin::main`] has the exit codes of `twin`.
 
+use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
 use holdfast_jepsen::command_line::Command;
-use holdfast_jepsen::harness::kill_all;
+use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
 use holdfast_jepsen::kill::{Options, run};
 use holdfast_jepsen::{faults, twin};
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,7 +29,11 @@ fn main() -> ExitCode {
         kill_all();
         default_hook(info);
     }));
-    match Command::parse() {
+    let command = Command::parse();
+    if let Err(cause) = kill_all_at_exit() {
+        eprintln!("sh does not start, so members may outlive a kill of this program: {cause}");
+    }
+    match command {
         Command::Kill(flags) => {
             let (options, temporary) = flags.into_options();
             run_kill_test(&options, temporary)
@@ -39,16 +44,17 @@ fn main() -> ExitCode {
 }
 
 fn run_fault_test(options: faults::Options) -> ExitCode {
+    // The exit code has the verdict even if nobody reads the output.
+    let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
+    let out = options.out.clone();
     let (sender, ended) = tokio::sync::oneshot::channel();
     let outcome = until_signal(async {
-        std::thread::spawn(move || {
-            sender.send(faults::run(&options, &mut |line| println!("{line}")))
-        });
+        std::thread::spawn(move || sender.send(faults::run(&options, &mut |line| print(line))));
         ended.await.unwrap_or_else(|_| Err("the test has panicked".to_owned()))
     });
     match outcome {
         Some(Ok(summary)) => {
-            println!("\n{summary}");
+            print(&format!("\n{summary}"));
             if summary.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Some(Err(error)) => {
@@ -57,6 +63,7 @@ fn run_fault_test(options: faults::Options) -> ExitCode {
         }
         None => {
             kill_all();
+            eprintln!("interrupted; the data of the last round stay in {}", out.display());
             ExitCode::from(130)
         }
     }

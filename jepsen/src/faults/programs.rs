@@ -5,13 +5,17 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::kinds::Fault;
 use super::options::{Network, Options};
 use super::testbed::{clock, disk, namespaces};
-use crate::harness::{Side, version};
+use crate::harness::{Process, Side, version};
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The time in which a server must print its help.
+const HELP_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A server: Holdfast or etcd.
 pub(super) struct Program {
@@ -32,15 +36,22 @@ pub(super) struct Programs {
 }
 
 impl Program {
-    fn at(path: &Path) -> Result<Program, String> {
-        let path = fs::canonicalize(path).map_err(at(path))?;
-        let help =
-            Command::new(&path).arg("--help").stdin(Stdio::null()).output().map_err(at(&path))?;
-        let help = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).into_owned();
+    fn at(path: &Path, scratch: &Path) -> Result<Program, String> {
+        let unusable = |cause| format!("the server {} cannot be run: {cause}", path.display());
+        let path = fs::canonicalize(path).map_err(unusable)?;
+        let log = tempfile::NamedTempFile::new_in(scratch).map_err(at(scratch))?;
+        let asked = Process::spawn(Command::new(&path).arg("--help"), log.path());
+        let status = asked.map_err(unusable)?.wait(HELP_PATIENCE);
+        let help = fs::read(log.path()).map_err(at(log.path()))?;
+        let help = String::from_utf8_lossy(&help).into_owned();
+        let Some(status) = status else {
+            return Err(format!("{} --help has not ended after {HELP_PATIENCE:?}", path.display()));
+        };
         if !help.contains("initial-cluster") {
-            let path = path.display();
+            let (path, first) = (path.display(), help.lines().next().unwrap_or_default());
             return Err(format!(
-                "{path} is neither Holdfast nor etcd: it has no --initial-cluster"
+                "{path} does not work as Holdfast or etcd: its --help lacks --initial-cluster, \
+                 begins with {first:?}, and ends with {status}"
             ));
         }
         let is_holdfast = (version(&path) + &help).to_lowercase().contains("holdfast");
@@ -66,12 +77,12 @@ impl Programs {
     /// `scratch` is a folder that lasts as long as the run.
     pub fn prepare(options: &Options, scratch: &Path) -> Result<Programs, String> {
         let present = options.binary.clone().map_or_else(|| build(Path::new(WORKSPACE)), Ok)?;
-        let present = Program::at(&present)?;
+        let present = Program::at(&present, scratch)?;
         let earlier = match &options.earlier_commit {
             Some(commit) => Some(build(&export(commit)?)?),
             None => options.earlier_binary.clone(),
         };
-        let earlier = earlier.as_deref().map(Program::at).transpose()?;
+        let earlier = earlier.as_deref().map(|path| Program::at(path, scratch)).transpose()?;
         if earlier.as_ref().is_some_and(|earlier| earlier.side != present.side) {
             return Err(
                 "the earlier program and the present one must both be Holdfast or both etcd".into(),
@@ -147,8 +158,9 @@ fn export(commit: &str) -> Result<PathBuf, String> {
 pub(super) fn output(command: &mut Command) -> Result<String, String> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
-    let output =
-        command.stdin(Stdio::null()).output().map_err(|cause| format!("{line}: {cause}"))?;
+    let output = command.stdin(Stdio::null()).output();
+    let program = command.get_program().display();
+    let output = output.map_err(|cause| format!("{program} does not start: {cause}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => {

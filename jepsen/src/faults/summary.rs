@@ -125,7 +125,7 @@ impl fmt::Display for Summary {
         }
         writeln!(f, "\n| checker | operations judged | anomalies |\n|---|---|---|")?;
         for (checker, CheckerTotals { is_due, judged, anomalies }) in &self.checkers {
-            match *is_due || *anomalies > 0 {
+            match *is_due || *judged > 0 || *anomalies > 0 {
                 true => writeln!(f, "| {checker} | {judged} | {anomalies} |")?,
                 false => writeln!(f, "| {checker} | skipped: no round had its workload | |")?,
             }

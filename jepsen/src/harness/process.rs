@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ impl Process {
         let log = File::options().create(true).append(true).open(log)?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
         let pid = Pid::from_child(&child);
-        running().insert(pid.as_raw_nonzero().get());
+        running().change(|pids| pids.insert(pid.as_raw_nonzero().get()));
         Ok(Process { child, pid, is_reaped: false })
     }
 
@@ -116,7 +116,7 @@ impl Process {
 
     fn note_reaped(&mut self) {
         if !std::mem::replace(&mut self.is_reaped, true) {
-            running().remove(&self.pid.as_raw_nonzero().get());
+            running().change(|pids| pids.remove(&self.pid.as_raw_nonzero().get()));
         }
     }
 }
@@ -133,14 +133,49 @@ impl Drop for Process {
 /// Kills all programs that the harness has started. A panic hook calls this, because an abort drops
 /// nothing.
 pub fn kill_all() {
-    for pid in std::mem::take(&mut *running()) {
+    for pid in running().change(std::mem::take) {
         if let Some(pid) = Pid::from_raw(pid) {
             let _ = kill_process(pid, Signal::KILL);
         }
     }
 }
 
-fn running() -> std::sync::MutexGuard<'static, BTreeSet<i32>> {
-    static RUNNING: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
+/// Starts a shell that kills the harness's programs when this process ends, also by SIGKILL.
+///
+/// The kernel's signal for the death of a parent cannot do that. It comes when the parent's *thread*
+/// ends, and short-lived threads start the members that have a namespace or a seccomp filter.
+///
+/// # Errors
+/// `sh` does not start.
+pub fn kill_all_at_exit() -> io::Result<()> {
+    // Each line has all ids. The input ends when this process does.
+    let script = "trap '' HUP INT TERM; while read -r line; do all=$line; done; kill -KILL $all";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    running().killer = shell.spawn()?.stdin;
+    Ok(())
+}
+
+/// The programs whose exit status is not collected yet.
+struct Running {
+    pids: BTreeSet<i32>,
+    /// The input of the shell of [`kill_all_at_exit`].
+    killer: Option<ChildStdin>,
+}
+
+impl Running {
+    fn change<T>(&mut self, change: impl FnOnce(&mut BTreeSet<i32>) -> T) -> T {
+        let result = change(&mut self.pids);
+        if let Some(killer) = &mut self.killer {
+            let line = Vec::from_iter(self.pids.iter().map(i32::to_string)).join(" ") + "\n";
+            // The write fails only if somebody has killed the shell.
+            let _ = killer.write_all(line.as_bytes());
+        }
+        result
+    }
+}
+
+fn running() -> std::sync::MutexGuard<'static, Running> {
+    static RUNNING: Mutex<Running> = Mutex::new(Running { pids: BTreeSet::new(), killer: None });
     RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
