@@ -6,6 +6,7 @@
 //!     order.
 //!  2. The trace is a hash of all events. The same seed, mask and build always give the same trace.
 
+use std::io::{self, Write};
 use std::time::Duration;
 
 use holdfast_core::api::response::Member;
@@ -156,7 +157,7 @@ impl Context {
     /// Prints a line, if the run prints its events.
     pub(crate) fn say(&self, line: impl FnOnce() -> String) {
         if self.is_verbose {
-            println!("{} {}", self.now, line());
+            print_trace(self.now, &line());
         }
     }
 
@@ -173,5 +174,14 @@ impl Context {
     /// Reports a violation that the simulator itself has detected.
     pub(crate) fn broke(&mut self, checker: &'static str, what: impl Into<String>) {
         self.verifier.broke(Violation { checker, at: self.now, what: what.into() });
+    }
+}
+
+/// Prints a line of a trace. Ends the program if the reader has gone, as after `| head`.
+pub fn print_trace(now: Moment, line: &str) {
+    /// The code that a shell reports for a program that SIGPIPE has ended.
+    const BROKEN_PIPE: i32 = 141;
+    if writeln!(io::stdout(), "{now} {line}").is_err() {
+        std::process::exit(BROKEN_PIPE);
     }
 }

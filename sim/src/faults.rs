@@ -116,7 +116,8 @@ impl FaultHandler<'_> {
         let fault = self.faults.schedule[place];
         self.cx.say(|| format!("fault {fault}"));
         self.cx.counts.faults += 1;
-        self.cx.verifier.add_fault(format!("{:?}", fault.kind), self.cx.now(), fault.lasts);
+        let text = format!("{}: #{} {:?}", fault.kind.name(), fault.ordinal, fault.kind);
+        self.cx.verifier.add_fault(text, self.cx.now(), fault.lasts);
         let active = match fault.kind {
             FaultKind::Crash { .. } | FaultKind::PowerCut => return self.begin_crash(fault),
             FaultKind::BadDisk { .. } => return self.begin_bad_disk(place),

@@ -35,6 +35,7 @@ pub mod shared {
     pub use crate::cluster::member_log::LogOf;
     pub use crate::cluster::start::auth_options;
     pub use crate::context::counts::OPERATIONS_MIN;
+    pub use crate::context::print_trace;
     pub use crate::faults::bad_disk::places;
     pub use crate::laws::verifier::{Verifier, commands_of};
     pub use crate::traffic::http2::token_of;

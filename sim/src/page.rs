@@ -66,7 +66,14 @@ fn page(verifier: &Verifier, end: Moment) -> Page {
     let operations = (0..records.len()).map(|number| operation(number, &records[number], end));
     let findings = verifier.violation().map(|violation| finding(verifier, violation));
     let (operations, findings) = (operations.collect(), findings.into_iter().collect());
-    Page { members, faults, operations, findings, ..Page::default() }
+    let mut clients = "Many requests fail by design, such as for a missing permission.".to_owned();
+    if let Some(quiet) = timeline.quiet.map(|quiet| time(quiet).as_secs_f64()) {
+        clients += &format!(
+            " Clients stop at {quiet:.1} s. The run goes on until all leases have expired."
+        );
+    }
+    let facts = vec![("clients".to_owned(), clients)];
+    Page { facts, members, faults, operations, findings, ..Page::default() }
 }
 
 fn time(moment: Moment) -> Duration {

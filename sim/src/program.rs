@@ -19,7 +19,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::faults::schedule::Mask;
 use crate::faults::shrink::shrink_mask;
@@ -64,7 +64,7 @@ enum Action {
         #[arg(long, value_name = "A..B", default_value = "0..1000", value_parser = seed_range)]
         seeds: Range<u64>,
         /// The number of seeds that run at the same time.
-        #[arg(long, value_name = "N", default_value_t = 2)]
+        #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u64).range(1..=1024))]
         threads: u64,
         /// Writes the totals to this file as a table row. In sim/LEDGER.md the row replaces the
         /// total. In other files it is appended.
@@ -141,7 +141,9 @@ impl Seed {
 
 fn seed_range(text: &str) -> Result<Range<u64>, &'static str> {
     let range = |(from, to): (&str, &str)| Some(from.parse().ok()?..to.parse().ok()?);
-    text.split_once("..").and_then(range).ok_or("expected two numbers, as in 0..1000")
+    let range: Option<Range<u64>> = text.split_once("..").and_then(range);
+    let range = range.filter(|range| !range.is_empty());
+    range.ok_or("expected a smaller and a larger number, as in 0..1000")
 }
 
 fn law_id(text: &str) -> Result<&'static str, &'static str> {
@@ -190,11 +192,17 @@ fn run_program(package: &str) -> Result<ExitCode, String> {
 fn perform(world: &Simulator, action: Action, out: &Path) -> Result<ExitCode, String> {
     match action {
         Action::Run { seeds, threads, ledger, commit } => {
+            let of_ledger = |path: &Path, error| format!("--ledger {}: {error}", path.display());
+            if let Some(path) = &ledger {
+                open_ledger(path).map_err(|error| of_ledger(path, error))?;
+            }
             let totals = run_all(world, seeds.clone(), threads, out);
-            if let Some(path) = ledger {
+            if let Some(path) = &ledger {
                 let row = totals.ledger_row(&commit, &format!("{seeds:?}"));
-                write_ledger(&path, &row)
-                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                write_ledger(path, &row).map_err(|error| of_ledger(path, error))?;
+            }
+            if totals.bytes_lost_median() == 0 {
+                eprintln!("The run fails, because most of its seeds have lost no unsynced write.");
             }
             Ok(verdict(totals.failures.is_empty() && totals.bytes_lost_median() > 0))
         }
@@ -378,10 +386,14 @@ fn shrink(world: &Simulator, seed: &Seed, out: &Path) -> Result<ExitCode, String
     Ok(ExitCode::SUCCESS)
 }
 
+fn open_ledger(path: &Path) -> io::Result<File> {
+    File::options().append(true).create(true).open(path)
+}
+
 /// Writes a row of totals to a file. The ledger has only one total, so there the row replaces the
 /// rows of the last table. Any other file gets the row at its end.
 fn write_ledger(path: &Path, row: &str) -> io::Result<()> {
-    let mut file = File::options().append(true).create(true).open(path)?;
+    let mut file = open_ledger(path)?;
     let text = if path.is_file() { fs::read_to_string(path)? } else { String::new() };
     if let Some(last_rule) = text.rfind(TABLE_RULE).filter(|_| text.contains(TOTAL_HEADING)) {
         file.set_len((last_rule + TABLE_RULE.len()) as u64)?;

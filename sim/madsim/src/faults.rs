@@ -56,7 +56,8 @@ pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
     world.note(format_args!("fault {fault}: h{}", host.number));
     world.count(|counts| counts.faults += 1);
     let member = host.member().map_or(String::new(), |member| format!(", m{member}"));
-    let text = format!("{:?} at h{}{member}", fault.kind, host.number);
+    let Fault { ordinal, kind, .. } = fault;
+    let text = format!("{}: host {}{member}, #{ordinal} {kind:?}", kind.name(), host.number);
     world.verifier.borrow_mut().add_fault(text, truth(), fault.lasts);
     Injection { world, fault, host, rng }.run().await;
 }

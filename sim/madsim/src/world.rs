@@ -18,7 +18,7 @@ use holdfast_sim::config::SeedConfig;
 use holdfast_sim::hardware::clock::Moment;
 use holdfast_sim::laws::{Seen, Violation};
 use holdfast_sim::model::Model;
-use holdfast_sim::shared::Verifier;
+use holdfast_sim::shared::{Verifier, print_trace};
 use holdfast_sim::world::report::Counts;
 use madsim::time::{TimeHandle, sleep};
 
@@ -101,7 +101,7 @@ impl World {
     /// Prints a line, if the run prints its events.
     pub fn say(&self, line: impl FnOnce() -> String) {
         if self.is_verbose {
-            println!("{} {}", truth(), line());
+            print_trace(truth(), &line());
         }
     }
 

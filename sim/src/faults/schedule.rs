@@ -223,6 +223,33 @@ pub enum FaultKind {
     },
 }
 
+impl FaultKind {
+    /// The name of this kind on the page of a run.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            FaultKind::Crash { .. } => "crash",
+            FaultKind::PowerCut | FaultKind::FinalPowerCut => "power cut",
+            FaultKind::Pause { .. } => "pause",
+            FaultKind::Isolate { .. } | FaultKind::Split { .. } => "partition",
+            FaultKind::Flap { .. } => "flapping link",
+            FaultKind::SlowDisk { .. } => "slow disk",
+            FaultKind::FullDisk { .. } => "full disk",
+            FaultKind::Drift { .. } => "clock drift",
+            FaultKind::Members(_) => "membership change",
+            FaultKind::Wipe { .. } => "lost disk",
+            FaultKind::ForceNew { .. } => "forced new cluster",
+            FaultKind::Reset { .. } | FaultKind::Sever { .. } => "connection reset",
+            FaultKind::Stranger { .. } => "foreign member",
+            FaultKind::Leave { .. } => "orderly stop",
+            FaultKind::StaleLeader { .. } => "stale leader",
+            FaultKind::OlderCopy { .. } => "older copy of a disk",
+            FaultKind::Storm => "crashes in an election",
+            FaultKind::LeftBehind { .. } => "lagging follower",
+            FaultKind::BadDisk { .. } => "bad disk",
+        }
+    }
+}
+
 /// The fate of a follower that needs a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
@@ -254,6 +281,9 @@ impl fmt::Display for Fault {
     }
 }
 
+/// No seed has this many faults.
+const FAULTS_MAX: u32 = 10_000;
+
 /// The numbers of the faults that a run leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mask(pub BTreeSet<u32>);
@@ -267,7 +297,11 @@ impl Mask {
             let number = |text: &str| {
                 text.parse::<u32>().map_err(|_| format!("{text:?} in {part:?} is not a number"))
             };
-            masked.extend(number(low)?..=number(high)?);
+            let (low, high) = (number(low)?, number(high)?);
+            if low > high {
+                return Err(format!("{part:?} must begin with the lower number"));
+            }
+            masked.extend(low..=high.min(FAULTS_MAX));
         }
         Ok(Mask(masked))
     }
@@ -606,6 +640,7 @@ mod tests {
         for text in ["", "3", "0-2", "0-2,5,7-8"] {
             assert_eq!(Mask::parse(text).expect("it is well formed").to_string(), text);
         }
-        assert!(Mask::parse("3,x").is_err());
+        assert!(Mask::parse("3,x").is_err() && Mask::parse("5-2").is_err());
+        assert_eq!(Mask::parse("7-4294967295"), Mask::parse("7-10000"));
     }
 }

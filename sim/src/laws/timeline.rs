@@ -14,6 +14,8 @@ use crate::hardware::clock::Moment;
 pub(crate) struct Timeline {
     pub members: Vec<Member>,
     pub faults: Vec<Fault>,
+    /// When the clients have stopped to send requests.
+    pub quiet: Option<Moment>,
 }
 
 impl Timeline {
@@ -35,6 +37,7 @@ impl Timeline {
                 let last = self.members.get(*member).and_then(|member| member.roles.last());
                 (member, last.map_or(Role::Follower, |span| span.role), Some(term.0))
             }
+            Seen::Quiet => return self.quiet = Some(now),
             _ => return,
         };
         for number in self.members.len()..=*member {
@@ -43,9 +46,9 @@ impl Timeline {
         self.members[*member].observe(now.since(Moment(0)), role, term);
     }
 
-    /// The first word of `text` is the kind of the fault.
+    /// `text` has the kind of the fault, a colon, and the details.
     pub(super) fn add_fault(&mut self, text: String, now: Moment, lasts: Duration) {
-        let kind = text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned();
+        let kind = text.split(':').next().unwrap_or_default().to_owned();
         let begin = now.since(Moment(0));
         self.faults.push(Fault { begin, end: begin + lasts, kind, text });
     }

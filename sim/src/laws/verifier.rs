@@ -86,7 +86,7 @@ impl Verifier {
         &self.timeline
     }
 
-    /// Notes a fault for the page of the run. The first word of `text` is its kind.
+    /// Notes a fault for the page of the run. `text` has its kind, a colon, and the details.
     pub fn add_fault(&mut self, text: String, now: Moment, lasts: Duration) {
         self.timeline.add_fault(text, now, lasts);
     }

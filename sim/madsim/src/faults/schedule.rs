@@ -68,6 +68,32 @@ pub(crate) enum Kind {
     Shrink,
 }
 
+impl Kind {
+    /// The name of this kind on the page of a run.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Crash { .. } => "crash",
+            Kind::PowerCut => "power cut",
+            Kind::Stop => "orderly stop",
+            Kind::Pause => "pause",
+            Kind::Partition(_) => "partition",
+            Kind::Flap => "flapping link",
+            Kind::Loss { .. } => "packet loss",
+            Kind::Reset { .. } => "connection reset",
+            Kind::Drift { .. } => "clock drift",
+            Kind::Jump => "clock jump",
+            Kind::SlowDisk { .. } => "slow disk",
+            Kind::FullDisk => "full disk",
+            Kind::BadDisk(_) => "bad disk",
+            Kind::OlderCopy => "older copy of a disk",
+            Kind::LostDisk => "lost disk",
+            Kind::ForceNew => "forced new cluster",
+            Kind::Grow { .. } => "member added",
+            Kind::Shrink => "member removed",
+        }
+    }
+}
+
 /// The links that a partition cuts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
