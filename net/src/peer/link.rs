@@ -109,15 +109,18 @@ impl Refusal {
                  --initial-cluster-token on both"
             ),
             Refusal::Member(member) => {
-                format!("{who} is member {member} and not the one dialled; check the peer URLs")
+                format!(
+                    "{who} is member {member} and not the one dialled; that is normal for a moment \
+                     after a member was replaced, otherwise check the peer URLs"
+                )
             }
             Refusal::Protocol(oldest, newest) => format!(
                 "{who} speaks peer protocols {oldest} to {newest}; upgrade the older member first"
             ),
             Refusal::Unknown => format!("{who} does not have the other in its member list"),
             Refusal::SameMemberId => {
-                "both ends have the same member id; a member dialled itself, or a data \
-                              directory was copied"
+                "both ends have the same member id; a member dialled itself, which is normal while \
+                 it replaces another one, or a data directory was copied"
                     .to_string()
             }
             Refusal::Stopping => format!("{who} is shutting down"),

@@ -30,6 +30,8 @@ pub(super) fn log(own: Own, fact: &Fact) {
             "saved snapshot to disk"
         ),
         Fact::Reclaimed { bytes } => info!(bytes, "gave back what nobody can read any more"),
+        // An installed snapshot reports its last compaction, also if there was none.
+        Fact::CompactionFinished { revision } if revision.0 < 0 => {}
         Fact::CompactionFinished { revision } => {
             info!("compact-revision" = revision.0, "finished scheduled compaction");
         }
