@@ -31,13 +31,14 @@ fn a_row_replaces_the_total_of_the_ledger_and_is_appended_to_other_files() {
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/ledger.md");
     let after_run = |before: &str| {
         std::fs::write(path, before).expect("the folder is there");
-        sim(&["run", "--seeds", "5..5", "--ledger", path, "--commit", "abc"]);
+        sim(&["run", "--seeds", "5..6", "--ledger", path, "--commit", "abc"]);
         std::fs::read_to_string(path).expect("it was written")
     };
-    let row = "| abc | 5..5 | 0 | 0 | 0 | 0 | 0 | 0 | 0 | 0 | 0 | 0 |\n";
+    let other = "| commit |\n|---|\n| old |\n";
+    let appended = after_run(other);
+    let row = appended.strip_prefix(other).expect("the old rows stay");
+    assert!(row.starts_with("| abc | 5..6 | 1 | 0 | ") && row.lines().count() == 1, "{row}");
     let ledger = include_str!("../../LEDGER.md");
     let (kept, _total) = ledger.trim_end().rsplit_once('\n').expect("it has several lines");
     assert_eq!(after_run(ledger), format!("{kept}\n{row}"));
-    let other = "| commit |\n|---|\n| old |\n";
-    assert_eq!(after_run(other), format!("{other}{row}"));
 }
