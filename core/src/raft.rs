@@ -220,8 +220,9 @@ impl Raft {
         self.keep_vote();
     }
 
-    /// Whether a peer grants a vote that this member cannot have requested yet. A candidate's
-    /// requests leave only when its whole log is durable, and the crate panics if it wins earlier.
+    /// Whether a peer grants a vote that this member cannot have requested yet. A candidate asks
+    /// for votes only when its whole log is durable. The crate `raft` panics if a candidate wins
+    /// before that.
     fn is_unrequested_vote(&self, received: &RaftMessage) -> bool {
         received.kind == RaftKind::RequestVoteResponse && !received.reject && !self.is_log_durable()
     }

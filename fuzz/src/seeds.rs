@@ -208,7 +208,7 @@ fn nodes() -> Vec<(&'static str, Vec<u8>)> {
         ("entry_of_no_term", [&heartbeat(32)[..], &append_of(0), &[5, 9], &append].concat()),
         ("with_a_priority", [&heartbeat(32)[..], &bare(6, 9, 32, 64), &append].concat()),
         ("asked_to_hand_over", [&heartbeat(32)[..], &bare(13, 8, 32, 0), &append].concat()),
-        // The node is told to campaign and gets a vote, while its disk still writes the entry.
+        // An Append, a TimeoutNow and a granted vote arrive before the appended entry is durable.
         ("unrequested_vote", [&append[..], &bare(8, 8, 32, 0), &bare(4, 8, 32, 0)].concat()),
         ("connections", [&[7, 1, 9, 9, 1, 0][..], &put, &[8, 0], &wait, &[9, 1], &put].concat()),
     ]

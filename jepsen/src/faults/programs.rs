@@ -14,7 +14,7 @@ use crate::harness::{Process, Side, version};
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The time in which a server must print its help.
+/// How long `--help` of the tested server may take.
 const HELP_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A server: Holdfast or etcd.

@@ -156,7 +156,7 @@ pub fn kill_all_at_exit() -> io::Result<()> {
     Ok(())
 }
 
-/// The programs whose exit status is not collected yet.
+/// The child processes that have not been reaped yet.
 struct Running {
     pids: BTreeSet<i32>,
     /// The input of the shell of [`kill_all_at_exit`].

@@ -224,7 +224,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// The name of this kind on the page of a run.
+    /// The label of such faults in the HTML report.
     pub(crate) fn name(self) -> &'static str {
         match self {
             FaultKind::Crash { .. } => "crash",

@@ -14,7 +14,7 @@ use crate::hardware::clock::Moment;
 pub(crate) struct Timeline {
     pub members: Vec<Member>,
     pub faults: Vec<Fault>,
-    /// When the clients have stopped to send requests.
+    /// The time from which the clients send no more requests.
     pub quiet: Option<Moment>,
 }
 
@@ -46,7 +46,7 @@ impl Timeline {
         self.members[*member].observe(now.since(Moment(0)), role, term);
     }
 
-    /// `text` has the kind of the fault, a colon, and the details.
+    /// The part of `text` before the first colon is the label of the fault.
     pub(super) fn add_fault(&mut self, text: String, now: Moment, lasts: Duration) {
         let kind = text.split(':').next().unwrap_or_default().to_owned();
         let begin = now.since(Moment(0));

@@ -86,7 +86,7 @@ impl Verifier {
         &self.timeline
     }
 
-    /// Notes a fault for the page of the run. `text` has its kind, a colon, and the details.
+    /// Records a fault for the HTML report. `text` has the form `label: details`.
     pub fn add_fault(&mut self, text: String, now: Moment, lasts: Duration) {
         self.timeline.add_fault(text, now, lasts);
     }

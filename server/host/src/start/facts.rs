@@ -30,7 +30,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
             "saved snapshot to disk"
         ),
         Fact::Reclaimed { bytes } => info!(bytes, "gave back what nobody can read any more"),
-        // An installed snapshot reports its last compaction, also if there was none.
+        // After a snapshot is installed, this fact has the revision -1 if nothing was ever compacted.
         Fact::CompactionFinished { revision } if revision.0 < 0 => {}
         Fact::CompactionFinished { revision } => {
             info!("compact-revision" = revision.0, "finished scheduled compaction");

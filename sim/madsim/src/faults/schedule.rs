@@ -69,7 +69,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The name of this kind on the page of a run.
+    /// The label of such faults in the HTML report.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Crash { .. } => "crash",
