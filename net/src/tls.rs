@@ -22,7 +22,7 @@ use std::io::{self, IoSlice, Read, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use rustls::Connection;
+use rustls::{AlertDescription, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The bytes that are encrypted at once. With the headers of the records they just fit into one TCP
@@ -34,6 +34,20 @@ const RECORD_MAX: usize = 16 << 10;
 
 /// The most reads of the socket in one poll that yield no data for the caller.
 const READS_MAX: usize = 8;
+
+/// Go's message for an alert of the other side. Scripts wait for it, and people search for it.
+#[doc(hidden)]
+pub fn remote_error(alert: AlertDescription) -> String {
+    let name = match alert {
+        AlertDescription::BadCertificate => "bad certificate",
+        AlertDescription::UnknownCA => "unknown certificate authority",
+        AlertDescription::CertificateExpired => "expired certificate",
+        AlertDescription::CertificateUnknown => "unknown certificate",
+        AlertDescription::CertificateRequired => "certificate required",
+        other => return format!("remote error: tls: {other:?}"),
+    };
+    format!("remote error: tls: {name}")
+}
 
 /// See the module.
 pub struct TlsStream<IO> {
@@ -124,6 +138,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> TlsStream<IO> {
         }
         match processed {
             Ok(_) => Ok(()),
+            Err(rustls::Error::AlertReceived(alert)) => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, remote_error(alert)))
+            }
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }
     }

@@ -197,9 +197,8 @@ fn configs(
     Ok((client, server))
 }
 
-#[expect(deprecated, reason = "as the server, which says why")]
 fn provider() -> CryptoProvider {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);

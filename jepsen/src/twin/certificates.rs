@@ -73,7 +73,6 @@ impl Certificates {
     }
 }
 
-#[expect(deprecated, reason = "as the server, which says why")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

@@ -11,9 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
 
-#[expect(deprecated, reason = "as the server, which says why")]
-fn ring() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+fn provider() -> CryptoProvider {
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// The sessions of a client and of a server whose certificate the client trusts.
@@ -23,17 +22,17 @@ fn sessions() -> [Box<Connection>; 2] {
     let certificate: CertificateDer<'static> =
         params.self_signed(&key).expect("signs").der().clone();
     let secret = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let provider = Arc::new(ring());
+    let provider = Arc::new(provider());
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone()).expect("can sign");
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .expect("ring has them")
+        .expect("the provider has them")
         .with_root_certificates(roots)
         .with_no_client_auth();
     let server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("ring has them")
+        .expect("the provider has them")
         .with_no_client_auth()
         .with_single_cert(vec![certificate], secret)
         .expect("they belong together");

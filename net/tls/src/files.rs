@@ -12,9 +12,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::pem::Blocks;
 use crate::{KeyFiles, TlsOptions, secrets};
 
 /// Larger than any list of revoked certificates.
@@ -112,59 +112,60 @@ impl Identity {
     pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
         let chain = certificates(&files.certificate, cert_flag)?;
         let place = format!("{key_flag} {}", secrets::file(&files.key));
-        let key = PrivateKeyDer::from_pem_slice(&bytes_at(&files.key, &place)?);
-        let key = key.map_err(|error| {
-            let error = flaw(&error);
+        let blocks = Blocks::of(&bytes_at(&files.key, &place)?);
+        let first = blocks.labelled("PRIVATE KEY").next();
+        let key = first.and_then(|der| PrivateKeyDer::try_from(der.to_vec()).ok());
+        let key = key.ok_or_else(|| {
+            let cause = match first {
+                Some(_) => "the key is encrypted or damaged",
+                None => lack(&blocks, "no items found"),
+            };
             format!(
-                "{place}: no private key is in it: {error}; it must be PEM with PRIVATE KEY, RSA PRIVATE KEY or EC \
-                 PRIVATE KEY, without a password"
+                "{place}: no private key is in it: {cause}; it must be PEM with PRIVATE KEY, RSA \
+                 PRIVATE KEY or EC PRIVATE KEY, without a password"
             )
         })?;
         Ok(Identity { chain, key })
     }
 }
 
-/// The certificates of a PEM file, at least one.
+/// The certificates of a PEM file, at least one. Damaged blocks are skipped, as in Go.
 ///
 /// # Errors
 /// Law 2.
 pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let bytes = bytes_of(path, flag)?;
-    let read = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
-    let cause = match read {
-        Ok(certificates) if !certificates.is_empty() => return Ok(certificates),
-        Ok(_) => "it has no such part".to_owned(),
-        Err(error) => flaw(&error).to_owned(),
-    };
-    let place = place(path, flag);
+    let blocks = Blocks::of(&bytes_of(path, flag)?);
+    let found: Vec<_> = blocks.labelled("CERTIFICATE").map(|der| der.to_vec().into()).collect();
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let (place, cause) = (place(path, flag), lack(&blocks, "it has no such part"));
     Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
 }
 
-/// The lists of revoked certificates in a file: all lists of a PEM file, or the only one of a DER
-/// file.
-fn lists(path: &Path, flag: &str) -> Result<Vec<Vec<u8>>, String> {
-    let bytes = bytes_of(path, flag)?;
-    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
-    match lists.map(|list| list.map(|list| list.to_vec())).collect::<Result<Vec<_>, _>>() {
-        Ok(lists) if !lists.is_empty() => Ok(lists),
-        Ok(_) => Ok(vec![bytes]),
-        Err(error) => {
-            Err(format!("{}: a list in it cannot be read: {}", place(path, flag), flaw(&error)))
-        }
-    }
+/// The number of blocks that [`certificates`] skips in a file.
+pub(crate) fn damaged_blocks(path: &Path) -> usize {
+    Blocks::of(&bytes_of(path, "").unwrap_or_default()).damaged
 }
 
-/// What is wrong with a PEM file. The parser's own text quotes the file, which can hold a key.
-fn flaw(error: &pem::Error) -> &'static str {
-    match error {
-        pem::Error::NoItemsFound => "no items found",
-        pem::Error::IllegalSectionStart { .. } | pem::Error::MissingSectionEnd { .. } => {
-            "a BEGIN or END line is damaged or missing, or the line ends were lost"
-        }
-        pem::Error::Base64Decode(_) => "a part is not base64",
-        _ => "it is damaged",
+/// The lists of revoked certificates in a file: all lists of a PEM file, or the only one of a DER
+/// file. A damaged list is an error, because its certificates would be accepted again.
+fn lists(path: &Path, flag: &str) -> Result<Vec<Vec<u8>>, String> {
+    let bytes = bytes_of(path, flag)?;
+    let blocks = Blocks::of(&bytes);
+    if blocks.damaged > 0 {
+        return Err(format!("{}: a list in it cannot be read: {DAMAGED}", place(path, flag)));
     }
+    let lists: Vec<_> = blocks.labelled("X509 CRL").map(<[u8]>::to_vec).collect();
+    Ok(if lists.is_empty() { vec![bytes] } else { lists })
 }
+
+/// Why a PEM file lacks the wanted block.
+fn lack(blocks: &Blocks, otherwise: &'static str) -> &'static str {
+    if blocks.damaged > 0 { DAMAGED } else { otherwise }
+}
+
+const DAMAGED: &str = "a BEGIN or END line is damaged or missing, or a part is not base64";
 
 fn place(path: &Path, flag: &str) -> String {
     format!("{flag} {}", path.display())
@@ -188,10 +189,7 @@ fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, String> {
 /// None is found.
 pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, String> {
     // Damaged certificates are skipped.
-    let read = |path: PathBuf| -> Vec<_> {
-        let bytes = bytes_of(&path, "").unwrap_or_default();
-        CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok).collect()
-    };
+    let read = |path: PathBuf| certificates(&path, "").unwrap_or_default();
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let files = named.into_iter().chain(SYSTEM_FILES.map(PathBuf::from));
     let mut found = files.map(read).find(|found| !found.is_empty()).unwrap_or_default();

@@ -15,13 +15,14 @@
 use std::sync::Arc;
 
 use holdfast_net::runtime::Runtime;
-use holdfast_net::tls::TlsStream;
+use holdfast_net::tls::{TlsStream, remote_error};
 use rustls::pki_types::ServerName;
 use rustls::server::Acceptor;
-use rustls::{AlertDescription, ClientConnection, Connection, Error, NamedGroup, ServerConnection};
+use rustls::{CertificateError, ClientConnection, Connection, Error, NamedGroup, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use crate::Credentials;
+use crate::verify::NOT_ALLOWED;
 
 /// Bytes read for one step; less than rustls can hold in decrypted form.
 const READ_BYTES: usize = 4096;
@@ -132,7 +133,8 @@ fn step(
         }
     };
     let fed = feed(&mut connection, came);
-    let result = fed.map_err(|error| Failure::Refused(in_go_s_words(&error, is_first)));
+    let result =
+        fed.map_err(|error| Failure::Refused(in_go_s_words(&error, &connection, is_first)));
     let mut answer = Vec::new();
     while connection.wants_write() {
         connection.write_tls(&mut answer).expect("memory can be written to");
@@ -200,20 +202,19 @@ fn feed(connection: &mut Connection, mut came: &[u8]) -> Result<(), Error> {
 pub(crate) const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 
 /// Go's message for common errors, since people search for it; otherwise that of rustls.
-pub fn in_go_s_words(error: &Error, is_first: bool) -> String {
+pub fn in_go_s_words(error: &Error, connection: &Connection, is_first: bool) -> String {
     match error {
         Error::InvalidMessage(_) if is_first => NOT_TLS.to_owned(),
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),
-        Error::AlertReceived(alert) => {
-            let name = match alert {
-                AlertDescription::BadCertificate => "bad certificate".to_owned(),
-                AlertDescription::UnknownCA => "unknown certificate authority".to_owned(),
-                AlertDescription::CertificateExpired => "expired certificate".to_owned(),
-                AlertDescription::CertificateUnknown => "unknown certificate".to_owned(),
-                AlertDescription::CertificateRequired => "certificate required".to_owned(),
-                other => format!("{other:?}"),
-            };
-            format!("remote error: tls: {name}")
+        Error::AlertReceived(alert) => remote_error(*alert),
+        Error::InvalidCertificate(why) if *why == NOT_ALLOWED => match connection {
+            Connection::Server(_) => "client certificate authentication failed".to_owned(),
+            Connection::Client(_) => "the other member's certificate has no name that \
+                                      --peer-cert-allowed-cn or --peer-cert-allowed-hostname allows"
+                .to_owned(),
+        },
+        Error::InvalidCertificate(CertificateError::Other(why)) => {
+            format!("tls: failed to verify certificate: {}", why.0)
         }
         Error::Other(why) => why.0.to_string(),
         error => format!("tls: {error}"),

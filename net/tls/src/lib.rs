@@ -23,13 +23,16 @@ pub mod accept;
 pub mod dial;
 pub mod files;
 mod handshake;
-mod leaf;
+#[doc(hidden)]
+pub mod keys;
 pub mod names;
-mod p521;
+#[doc(hidden)]
+pub mod pem;
 pub mod remote;
 pub mod selfsigned;
 pub mod suites;
 pub mod verify;
+mod x509;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -45,6 +48,8 @@ use tracing::{info, warn};
 use files::{Material, Stamp};
 use names::{Allowed, Names};
 use suites::Protocol;
+#[doc(hidden)]
+pub use x509::fuzz_certificates;
 
 /// How often a thread checks the files, whether or not anybody connects.
 pub const WATCH_EVERY: Duration = Duration::from_secs(10);
@@ -131,7 +136,7 @@ impl TlsOptions {
 struct Servers {
     /// For any client.
     any: Arc<ServerConfig>,
-    /// For clients that can exchange keys with X25519 or P-256.
+    /// For clients that can exchange keys with X25519 or P-256, alone or with ML-KEM.
     quick: Arc<ServerConfig>,
 }
 
@@ -145,7 +150,7 @@ struct Ready {
     /// The names in this member's own certificate.
     names: Option<Names>,
     /// When a trusted certificate next expires or begins to be valid, in seconds since 1970. The
-    /// configurations are then made again.
+    /// log then reports those that are not valid.
     trust_changes: i64,
 }
 
@@ -312,11 +317,8 @@ impl Credentials {
             self.read_again(&mut state);
         }
         if state.ready.trust_changes <= unix_now() {
-            // The same files were usable before, so this does not fail.
-            if let Ok(ready) = Ready::from(&state.material, &self.options, self.trusts_all) {
-                state.ready = ready;
-                tell_of_trust(&self.options, &state.material);
-            }
+            state.ready.trust_changes = verify::trust_changes(&state.material);
+            tell_of_trust(&self.options, &state.material);
         }
         self.tell_of_end(&mut state);
         state.ready.clone()
@@ -376,11 +378,18 @@ impl Credentials {
     }
 }
 
-/// Warns about trusted certificates that are not valid at this time. A client that is refused for
-/// this reason cannot see it.
+/// Warns about damaged certificates, and about trusted ones that are not valid at this time. A
+/// client that is refused for these reasons cannot see them.
 fn tell_of_trust(options: &TlsOptions, material: &Material) {
-    let (now, trusted) = (unix_now(), material.trusted.iter().flatten());
-    let count = trusted.filter(|certificate| !leaf::is_valid(certificate, now)).count();
+    let chains = options.own.iter().chain(&options.outgoing).map(|files| &files.certificate);
+    for path in chains.chain(&options.trusted_ca) {
+        let (file, count) = (path.display(), files::damaged_blocks(path));
+        if count > 0 {
+            warn!(%file, count, "a file has damaged PEM blocks; they are skipped");
+        }
+    }
+    let trusted = material.trusted.iter().flatten().filter_map(|der| Names::of(der).ok());
+    let count = trusted.filter(|names| !(names.begins..=names.ends).contains(&unix_now())).count();
     if count > 0 {
         let (endpoint, flag) = (options.side.name(), options.side.flag("trusted-ca-file"));
         warn!(

@@ -7,6 +7,7 @@
 
 use std::net::IpAddr;
 
+use x509_parser::asn1_rs::{Any, Class, Tag};
 use x509_parser::extensions::{ExtendedKeyUsage, GeneralName};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -37,12 +38,15 @@ impl Names {
     /// # Errors
     /// `der` is no certificate, or one of its alternative names is invalid.
     pub fn of(der: &[u8]) -> Result<Names, String> {
-        let unread = |cause: String| format!("the certificate cannot be read: {cause}");
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|error| unread(error.to_string()))?;
-        let common_names = certificate.subject().iter_common_name();
+        Names::of_parsed(&certificate)
+    }
+
+    pub(crate) fn of_parsed(certificate: &X509Certificate<'_>) -> Result<Names, String> {
         // If there are several, the last one counts, as in Go.
-        let common_name = common_names.filter_map(|name| name.as_str().ok()).last();
+        let common_name = certificate.subject().iter_common_name().last();
+        let common_name = common_name.and_then(|name| text_of(name.attr_value()));
         let alternatives =
             certificate.subject_alternative_name().map_err(|error| unread(error.to_string()))?;
         let (mut hosts, mut addresses) = (Vec::new(), Vec::new());
@@ -63,11 +67,11 @@ impl Names {
         let usages = certificate.extended_key_usage();
         let is_for = |purpose: fn(&ExtendedKeyUsage<'_>) -> bool| match &usages {
             Ok(None) => true,
-            Ok(Some(usages)) => usages.value.any || purpose(usages.value),
+            Ok(Some(usages)) => usages.value.any || purpose(usages.value) || is_empty(usages.value),
             Err(_) => false,
         };
         Ok(Names {
-            common_name: common_name.unwrap_or_default().to_owned(),
+            common_name: common_name.unwrap_or_default(),
             hosts,
             addresses,
             serial: without_zeros(certificate.raw_serial()).to_vec(),
@@ -82,10 +86,51 @@ impl Names {
     pub fn is_for(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         match bare.parse::<IpAddr>() {
-            Ok(address) => self.addresses.contains(&address),
+            Ok(address) => {
+                self.addresses.iter().any(|own| own.to_canonical() == address.to_canonical())
+            }
             Err(_) => self.hosts.iter().any(|pattern| covers(pattern, host)),
         }
     }
+}
+
+fn unread(cause: String) -> String {
+    format!("the certificate cannot be read: {cause}")
+}
+
+/// Whether a list of extended key usages is empty. Go takes that for no limit.
+fn is_empty(usages: &ExtendedKeyUsage<'_>) -> bool {
+    let ExtendedKeyUsage { any, server_auth, client_auth, code_signing, .. } = *usages;
+    let ExtendedKeyUsage { email_protection, time_stamping, ocsp_signing, .. } = *usages;
+    let known = [any, server_auth, client_auth, code_signing];
+    let more = [email_protection, time_stamping, ocsp_signing];
+    !known.contains(&true) && !more.contains(&true) && usages.other.is_empty()
+}
+
+/// The text in a part of a subject. `None` for the types and the characters that Go refuses.
+pub(crate) fn text_of(value: &Any<'_>) -> Option<String> {
+    let ascii = |is_allowed: fn(&u8) -> bool| {
+        str::from_utf8(value.data).ok().filter(|_| value.data.iter().all(is_allowed))
+    };
+    let text = match (value.class(), value.tag()) {
+        (Class::Universal, Tag::Utf8String) => str::from_utf8(value.data).ok(),
+        (Class::Universal, Tag::Ia5String) => ascii(u8::is_ascii),
+        (Class::Universal, Tag::NumericString) => ascii(|b| b.is_ascii_digit() || *b == b' '),
+        (Class::Universal, Tag::PrintableString) => {
+            ascii(|b| b.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(b))
+        }
+        // Programs write Latin-1 into this type.
+        (Class::Universal, Tag::T61String) => {
+            return Some(value.data.iter().copied().map(char::from).collect());
+        }
+        (Class::Universal, Tag::BmpString) => {
+            let (units, []) = value.data.as_chunks::<2>() else { return None };
+            let units = units.strip_suffix(&[[0, 0]]).unwrap_or(units).iter();
+            return units.map(|unit| char::from_u32(u16::from_be_bytes(*unit).into())).collect();
+        }
+        _ => None,
+    };
+    text.map(str::to_owned)
 }
 
 const INVALID_NAME: &str = "one of its alternative names is invalid";
@@ -96,7 +141,7 @@ pub fn without_zeros(serial: &[u8]) -> &[u8] {
     &serial[zeros..]
 }
 
-fn address(bytes: &[u8]) -> Option<IpAddr> {
+pub(crate) fn address(bytes: &[u8]) -> Option<IpAddr> {
     if let Ok(four) = <[u8; 4]>::try_from(bytes) {
         return Some(IpAddr::from(four));
     }

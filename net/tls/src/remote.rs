@@ -12,8 +12,15 @@
 //! address resolves to `m1.etcd.svc.cluster.local`.
 
 use std::net::{IpAddr, ToSocketAddrs};
+use std::time::Duration;
+
+use domain::resolv::StubResolver;
+use domain::resolv::stub::conf::ResolvConf;
 
 use crate::names::Names;
+
+/// The longest wait for the further names of an address.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Resolves host names to addresses and addresses to host names.
 pub trait Resolver {
@@ -29,7 +36,15 @@ pub struct System;
 
 impl Resolver for System {
     fn names_of(&self, address: IpAddr) -> Vec<String> {
-        dns_lookup::lookup_addr(&address).into_iter().collect()
+        // The C library returns only the first name. It shows whether the system knows any.
+        let Ok(first) = dns_lookup::lookup_addr(&address) else { return Vec::new() };
+        let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
+        let mut names = names_in_hosts(&String::from_utf8_lossy(&hosts), address);
+        if names.is_empty() {
+            names = names_in_dns(ResolvConf::default(), address).unwrap_or_default();
+        }
+        names.push(first);
+        names
     }
 
     fn addresses_of(&self, name: &str) -> Vec<IpAddr> {
@@ -38,13 +53,39 @@ impl Resolver for System {
     }
 }
 
+/// All names of an address in a hosts file.
+fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
+    let lines = hosts.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        (words.next()?.parse::<IpAddr>().ok()?.to_canonical() == address).then_some(words)
+    });
+    lines.flatten().map(str::to_owned).collect()
+}
+
+/// The names in all PTR records of an address. A pod has one for each service that selects it.
+fn names_in_dns(servers: ResolvConf, address: IpAddr) -> Option<Vec<String>> {
+    let ask = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        runtime.block_on(async {
+            let resolver = StubResolver::from_conf(servers);
+            let found = tokio::time::timeout(PATIENCE, resolver.lookup_addr(address)).await;
+            Some(found.ok()?.ok()?.iter().map(|name| name.to_string()).collect())
+        })
+    };
+    // The caller may be a task of another runtime, within which this one cannot run.
+    std::thread::scope(|scope| {
+        std::thread::Builder::new().spawn_scoped(scope, ask).ok()?.join().ok()?
+    })
+}
+
 /// Checks a certificate's names.
 ///
 /// # Errors
 /// etcd's message, if the certificate is not valid for the address.
 pub fn check(names: &Names, address: IpAddr, resolver: &impl Resolver) -> Result<(), String> {
     let Names { hosts, addresses, .. } = names;
-    if addresses.contains(&address) || (addresses.is_empty() && hosts.is_empty()) {
+    let is_listed = addresses.iter().any(|own| own.to_canonical() == address);
+    if is_listed || (addresses.is_empty() && hosts.is_empty()) {
         return Ok(());
     }
     if hosts.is_empty() {
@@ -111,6 +152,42 @@ mod tests {
             let checked = check(&names, from, &Two);
             assert_eq!(checked.is_ok(), fits, "{names:?} {from}: {checked:?}");
         }
+    }
+
+    #[test]
+    fn all_names_in_a_hosts_file_count() {
+        let hosts =
+            "# 10.0.0.1 no\n10.0.0.1\tm1 m1.kv # pod\r\n10.0.0.11 m11\nnonsense\n10.0.0.1 web";
+        assert_eq!(names_in_hosts(hosts, [10, 0, 0, 1].into()), ["m1", "m1.kv", "web"]);
+    }
+
+    #[test]
+    fn all_names_in_dns_count() {
+        use domain::base::iana::Rcode;
+        use domain::base::{Message, MessageBuilder, Name};
+        use domain::rdata::Ptr;
+        use domain::resolv::stub::conf::{ServerConf, Transport};
+
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port is free");
+        let mut servers = ResolvConf::new();
+        let place = socket.local_addr().expect("it is bound");
+        servers.servers = vec![ServerConf::new(place, Transport::UdpTcp)];
+        servers.finalize();
+        std::thread::spawn(move || {
+            let mut bytes = [0; 1500];
+            let (count, asker) = socket.recv_from(&mut bytes).expect("a question arrives");
+            let question = Message::from_octets(&bytes[..count]).expect("it is a message");
+            let answer = MessageBuilder::new_vec().start_answer(&question, Rcode::NOERROR);
+            let mut answer = answer.expect("it has room");
+            let owner = question.first_question().expect("it asks").into_qname();
+            for name in ["m1.clients", "m1.peers"] {
+                let name = Name::vec_from_str(name).expect("it is a name");
+                answer.push((owner, 60, Ptr::new(name))).expect("it has room");
+            }
+            socket.send_to(&answer.finish(), asker).expect("the answer is sent");
+        });
+        let names = names_in_dns(servers, [10, 0, 0, 1].into()).expect("the server answers");
+        assert_eq!(names, ["m1.clients", "m1.peers"]);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! The files are in etcd's places, `fixtures/client` and `fixtures/peer` below the data directory.
 //! Later starts use them again.
 //!
-//! The keys use the curve P-256, not P-521 as in etcd, because rcgen cannot make keys for P-521
-//! with ring.
+//! The keys use the curve P-256. etcd uses P-521, with which Chromium and gRPC's library for Python
+//! cannot connect.
 //!
 //! Law: the certificate's file exists only together with its key's file, because the key is written
 //! first. A start that finds either file missing or empty makes both again.
@@ -65,7 +65,7 @@ fn make(hosts: &[String], years: u64) -> Result<(String, String), String> {
     // Members are also clients of each other.
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let number = ring::rand::generate(&ring::rand::SystemRandom::new());
+    let number = aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new());
     let number = number.map_err(|_| "the kernel gives no random numbers")?;
     let number = u64::from_le_bytes(number.expose()).max(1);
     params.serial_number = Some(SerialNumber::from(number));

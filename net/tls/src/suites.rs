@@ -13,7 +13,7 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::{CipherSuite, SupportedProtocolVersion, version};
 
-use crate::p521;
+use crate::keys::Loader;
 
 /// The versions and cipher suites that a member accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,17 +89,8 @@ impl Protocol {
     }
 }
 
-#[expect(
-    deprecated,
-    reason = "ring has nothing against quantum computers; the provider that has is a second large library of C"
-)]
 fn algorithms() -> CryptoProvider {
-    let ring = rustls::crypto::ring::default_provider();
-    CryptoProvider {
-        signature_verification_algorithms: p521::with(ring.signature_verification_algorithms),
-        key_provider: &p521::Keys,
-        ..ring
-    }
+    CryptoProvider { key_provider: &Loader, ..rustls::crypto::aws_lc_rs::default_provider() }
 }
 
 fn version_of(name: &str) -> Result<Option<Version>, String> {

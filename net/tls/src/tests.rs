@@ -1,23 +1,24 @@
 //! Tests of [`Credentials`]: files that change at run time, and handshakes in memory.
 
+mod cases;
+mod etcd;
+mod forge;
+mod verdicts;
+
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use holdfast_jepsen::harness::Authority;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    SigningKey, date_time_ymd,
+    date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{Connection, NamedGroup};
+use rustls::{ClientConnection, Connection, NamedGroup, ServerConnection};
 use tempfile::TempDir;
-use x509_parser::asn1_rs::{Any, Class};
-use x509_parser::prelude::FromDer;
 
 use crate::*;
 
@@ -152,8 +153,8 @@ fn what_files_hold_is_checked_at_the_start() {
 #[test]
 fn keys_may_use_the_curve_p521() {
     let folder = Folder::new("p521");
-    let [of_etcd, signed] = [include_str!("p521/etcd.pem"), include_str!("p521/a.pem")];
-    let authority = include_str!("p521/ca.pem");
+    let [of_etcd, signed] = [include_str!("tests/p521/etcd.pem"), include_str!("tests/p521/a.pem")];
+    let authority = include_str!("tests/p521/ca.pem");
     for (shown, trusted, host) in [(of_etcd, of_etcd, "127.0.0.1"), (signed, authority, "a")] {
         for (name, text) in [("a.crt", shown), ("a.key", shown), ("ca.crt", trusted)] {
             folder.write(name, text);
@@ -177,9 +178,9 @@ fn a_forged_signature_of_the_curve_p521_is_refused() {
     let folder = Folder::new("forged-p521");
     // The certificate was signed by another authority with the name of the trusted one.
     for (name, text) in [
-        ("a.crt", include_str!("p521/a.pem")),
-        ("a.key", include_str!("p521/a.pem")),
-        ("ca.crt", include_str!("p521/other.pem")),
+        ("a.crt", include_str!("tests/p521/a.pem")),
+        ("a.key", include_str!("tests/p521/a.pem")),
+        ("ca.crt", include_str!("tests/p521/other.pem")),
     ] {
         folder.write(name, text);
     }
@@ -267,8 +268,7 @@ fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
     }
 }
 
-/// The authority expires while the process runs, without a change of its file. rustls does not
-/// check this.
+/// The authority expires while the process runs, without a change of its file.
 #[test]
 fn an_authority_that_has_ended_lets_nobody_in() {
     let (folder, authority) = (Folder::new("ended"), Authority::new("ca"));
@@ -294,89 +294,19 @@ fn an_authority_that_has_ended_lets_nobody_in() {
     shake(&server, &server, "a").expect("the other authority is still good");
 }
 
-/// The client connects as a member does, to a server that demands certificates.
-#[test]
-fn clients_can_show_certificates_of_forms_that_rustls_refuses() {
-    let (folder, authority) = (Folder::new("forms"), Authority::new("ca"));
-    authority.issue(folder.path(), "a", &["a"]);
-    let [signer, own, other] = [(); 3].map(|()| KeyPair::generate().expect("a key"));
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let trusted = params.self_signed(&signer).expect("signs itself").pem();
-    folder.write("ca.crt", [authority.certificate, trusted].concat());
-    // A certificate that may sign others, and the same as version 1, without extensions.
-    let issuer = Issuer::from_params(&params, &signer);
-    let signed = params.signed_by(&own, &issuer).expect("is signed");
-    let [old, forged] = [&signer, &own].map(|signer| of_version_1(signed.der(), signer));
-    let peers = TlsOptions { side: Side::Peers, ..folder.options() };
-    let server = folder.open(peers.clone()).expect("the files are good");
-    let path = |name: &str| folder.path().join(name);
-    let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
-    for version in ["TLS1.2", "TLS1.3"] {
-        let protocol = Protocol::parse(version, version, "", &mut Vec::new()).expect("it is known");
-        for (certificate, key, is_good) in [
-            (&signed.der()[..], &own, true),
-            (&old, &own, true),
-            (&old, &other, false),
-            (&forged, &own, false),
-        ] {
-            folder.write("own.crt", in_pem("CERTIFICATE", certificate));
-            folder.write("own.key", key.serialize_pem());
-            let (outgoing, protocol) = (outgoing.clone(), protocol.clone());
-            let client = TlsOptions { outgoing, protocol, ..peers.clone() };
-            let client = folder.open(client).expect("the files are good");
-            let shaken = shake(&client, &server, "a");
-            assert_eq!(shaken.is_ok(), is_good, "{version}: {shaken:?}");
-        }
-    }
-}
-
-/// The same certificate without a version and extensions, as `openssl x509 -req` makes it without
-/// `-extfile`.
-fn of_version_1(certificate: &[u8], signer: &KeyPair) -> Vec<u8> {
-    let (_, whole, _) = split(certificate);
-    let (_, signed, rest) = split(whole.data);
-    let (algorithm, _, _) = split(rest);
-    let (mut fields, mut rest) = (Vec::new(), signed.data);
-    while !rest.is_empty() {
-        let (bytes, field, after) = split(rest);
-        if field.header.class() == Class::Universal {
-            fields.extend_from_slice(bytes);
-        }
-        rest = after;
-    }
-    let signed = value(0x30, &fields);
-    let signature = signer.sign(&signed).expect("it signs");
-    let signature = value(3, &[&[0][..], &signature].concat());
-    value(0x30, &[&signed[..], algorithm, &signature].concat())
-}
-
-/// Splits DER after its first value: the bytes of the value, its parsed form, and the bytes after
-/// it.
-fn split(der: &[u8]) -> (&[u8], Any<'_>, &[u8]) {
-    let (rest, value) = Any::from_der(der).expect("it is DER");
-    (&der[..der.len() - rest.len()], value, rest)
-}
-
-fn value(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = match u16::try_from(content.len()).expect("it is short").to_be_bytes() {
-        [0, length @ ..=127] => vec![length],
-        [0, length] => vec![0x81, length],
-        [high, low] => vec![0x82, high, low],
-    };
-    [&[tag][..], &length, content].concat()
-}
-
 fn in_pem(kind: &str, der: &[u8]) -> String {
-    let text = BASE64_STANDARD.encode(der);
-    format!("-----BEGIN {kind}-----\n{text}\n-----END {kind}-----\n")
+    ::pem::encode(&::pem::Pem::new(kind, der)).replace('\r', "")
 }
 
 /// Makes a handshake in memory. The error is that of the side that ends it.
 fn shake(client: &Credentials, server: &Credentials, host: &str) -> Result<(), String> {
     let name = ServerName::try_from(host.to_owned()).expect("a host");
-    let mut client = Connection::Client(client.dialled(name).expect("a client's credentials"));
-    let mut server = Connection::Server(server.accepted(&[]).expect("a server's credentials"));
+    let client = client.dialled(name).expect("a client's credentials");
+    finish(client, server.accepted(&[]).expect("a server's credentials"))
+}
+
+fn finish(client: ClientConnection, server: ServerConnection) -> Result<(), String> {
+    let (mut client, mut server) = (Connection::Client(client), Connection::Server(server));
     while client.is_handshaking() || server.is_handshaking() {
         pass(&mut client, &mut server)?;
         pass(&mut server, &mut client)?;
@@ -392,7 +322,7 @@ fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
     let mut rest = &bytes[..];
     while !rest.is_empty() {
         to.read_tls(&mut rest).expect("memory can be read");
-        to.process_new_packets().map_err(|error| handshake::in_go_s_words(&error, false))?;
+        to.process_new_packets().map_err(|error| handshake::in_go_s_words(&error, to, false))?;
     }
     Ok(())
 }
@@ -418,9 +348,9 @@ fn a_member_connects_only_to_members_with_an_allowed_name() {
     }
 }
 
-/// X25519 needs one round trip less with clients in Go, and less time than P-384.
+/// X25519 needs one round trip less with most clients, and less time than P-384.
 #[test]
-fn keys_are_exchanged_with_x25519_if_the_client_can() {
+fn keys_are_exchanged_with_ml_kem_or_x25519_if_the_client_can() {
     let (folder, authority) = (Folder::new("groups"), Authority::new("ca"));
     authority.issue(folder.path(), "a", &["a"]);
     let options = TlsOptions { trusted_ca: None, cert_auth: false, ..folder.options() };
@@ -429,16 +359,17 @@ fn keys_are_exchanged_with_x25519_if_the_client_can() {
     let trusted = CertificateDer::from_pem_slice(authority.certificate.as_bytes());
     roots.add(trusted.expect("it is one")).expect("it can sign");
     let provider = Protocol::default().provider();
-    for only in [None, Some(NamedGroup::secp384r1)] {
+    let groups = [NamedGroup::X25519MLKEM768, NamedGroup::X25519, NamedGroup::secp384r1];
+    for offered in [&groups[..], &groups[1..], &groups[2..]] {
         let mut provider = (*provider).clone();
-        provider.kx_groups.retain(|group| only.is_none_or(|only| group.name() == only));
+        provider.kx_groups.retain(|group| offered.contains(&group.name()));
         let config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .expect("there are suites for them")
             .with_root_certificates(roots.clone())
             .with_no_client_auth();
         let name = ServerName::try_from("a").expect("a host");
-        let client = rustls::ClientConnection::new(Arc::new(config), name);
+        let client = ClientConnection::new(Arc::new(config), name);
         let (mut client, mut hello) = (client.expect("the name is good"), Vec::new());
         client.write_tls(&mut hello).expect("memory can be written to");
         let server = credentials.accepted(&hello).expect("there is a certificate");
@@ -450,7 +381,7 @@ fn keys_are_exchanged_with_x25519_if_the_client_can() {
             pass(&mut client, &mut server).expect("they agree");
         }
         let group = server.negotiated_key_exchange_group().map(|group| group.name());
-        assert_eq!(group, Some(only.unwrap_or(NamedGroup::X25519)));
+        assert_eq!(group, Some(offered[0]));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Builds the configuration of rustls from the contents of the files, and adds etcd's own checks.
 //!
+//! The rules for chains of certificates are in `x509.rs`.
+//!
 //! Laws: (1) the allowed names and the list of revoked certificates are checked only for
 //! certificates that are otherwise valid; (2) a client or member that connects is refused if the
 //! serial number of its certificate, or of one in its chain, is in the list of revoked
@@ -12,26 +14,27 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, NamedGroup,
-    OtherError, RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error,
+    InconsistentKeys, NamedGroup, OtherError, PeerMisbehaved, ServerConfig, SignatureScheme,
 };
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::files::{Identity, Material};
+use crate::keys::{PublicKey, Scheme, TLS_SCHEMES};
 use crate::names::{Allowed, Names, without_zeros};
-use crate::suites::Protocol;
-use crate::{Ready, Servers, Side, TlsOptions, files, leaf, unix_now};
+use crate::suites::{Protocol, Version};
+use crate::x509::{Certificate, Distrust, Purpose, Verifier};
+use crate::{Ready, Servers, Side, TlsOptions, files, unix_now};
 
 impl Ready {
     /// Makes the configurations for handshakes.
@@ -54,8 +57,7 @@ impl Ready {
         };
         let server = material.own.as_ref().map(|own| {
             let demands = options.demands_certificate();
-            let guard = demands
-                .then(|| ClientCertificateCheck::new(material, options, trusted()?, &provider));
+            let guard = demands.then(|| ClientCertificateCheck::new(material, options, trusted()?));
             let guard = guard.transpose()?.map(Arc::new);
             let with = |provider| server(own, options, guard.clone(), provider);
             let quick = Arc::new(without_p384(&provider));
@@ -77,16 +79,16 @@ impl Ready {
             let certificate = certificate.map(|path| path.to_string()).unwrap_or_default();
             format!("{} {certificate}: {why}", options.side.flag("cert-file"))
         })?;
-        let trust_changes = trust_changes(material.trusted.as_deref().unwrap_or_default());
+        let trust_changes = trust_changes(material);
         Ok(Ready { server: server.transpose()?, client, names, trust_changes })
     }
 }
 
-/// When the next of these certificates expires or begins to be valid, in seconds since 1970.
-fn trust_changes(certificates: &[CertificateDer<'_>]) -> i64 {
+/// When the next trusted certificate expires or begins to be valid, in seconds since 1970.
+pub(crate) fn trust_changes(material: &Material) -> i64 {
     let now = unix_now();
-    let dates = certificates.iter().filter_map(|certificate| leaf::validity(certificate));
-    let changes = dates.flat_map(|(begins, ends)| [begins, ends.saturating_add(1)]);
+    let trusted = material.trusted.iter().flatten().filter_map(|der| Names::of(der).ok());
+    let changes = trusted.flat_map(|names| [names.begins, names.ends.saturating_add(1)]);
     changes.filter(|change| *change > now).min().unwrap_or(i64::MAX)
 }
 
@@ -102,8 +104,7 @@ pub enum Trust {
 /// Trusted certificates of a file or of the system.
 #[derive(Debug)]
 pub struct Trusted {
-    roots: Arc<RootCertStore>,
-    named: Vec<CertificateDer<'static>>,
+    certificates: Vec<Certificate>,
     allowed: Allowed,
 }
 
@@ -111,15 +112,13 @@ impl Trusted {
     /// Trusts these certificates. `place` names their source in error messages.
     ///
     /// # Errors
-    /// rustls cannot use one of the certificates to check others.
+    /// One of the certificates cannot be read.
     pub fn from(named: &[CertificateDer<'static>], place: &str) -> Result<Trusted, String> {
-        let mut all = RootCertStore::empty();
-        for certificate in named {
-            all.add(certificate.clone()).map_err(|error| {
-                format!("{place}: a certificate in it cannot be used to check others: {error}")
-            })?;
-        }
-        Ok(Trusted::usable(named.to_vec()))
+        let certificates = named.iter().map(|der| Certificate::of(der)).collect::<Result<_, _>>();
+        let certificates = certificates.map_err(|error| {
+            format!("{place}: a certificate in it cannot be used to check others: {error}")
+        })?;
+        Ok(Trusted { certificates, allowed: Allowed::All })
     }
 
     /// The certificates that the system trusts. Damaged ones are skipped.
@@ -130,17 +129,10 @@ impl Trusted {
         files::of_the_system().map(Trusted::usable)
     }
 
-    /// Trusts those of these certificates that can be read. Only authorities that are valid at this
-    /// time may sign others. rustls would let each certificate sign, and does not check the dates.
-    fn usable(mut named: Vec<CertificateDer<'static>>) -> Trusted {
-        let mut all = RootCertStore::empty();
-        named.retain(|certificate| all.add(certificate.clone()).is_ok());
-        let mut roots = RootCertStore::empty();
-        let now = unix_now();
-        let authorities =
-            named.iter().filter(|one| leaf::may_sign(one) && leaf::is_valid(one, now));
-        roots.add_parsable_certificates(authorities.cloned());
-        Trusted { roots: Arc::new(roots), named, allowed: Allowed::All }
+    /// Trusts those of these certificates that can be read.
+    fn usable(named: Vec<CertificateDer<'static>>) -> Trusted {
+        let certificates = named.iter().filter_map(|der| Certificate::of(der).ok()).collect();
+        Trusted { certificates, allowed: Allowed::All }
     }
 
     /// Accepts only certificates with these names.
@@ -148,34 +140,48 @@ impl Trusted {
         Trusted { allowed: allowed.clone(), ..self }
     }
 
-    /// Whether the names of a certificate are allowed. Its signature is checked before.
-    fn allows(&self, certificate: &CertificateDer<'_>) -> Result<bool, Refusal> {
-        let Trusted { allowed, .. } = self;
-        Ok(*allowed == Allowed::All || allowed.has(&Names::of(certificate).map_err(Refusal)?))
+    /// Checks a holder's certificate. Returns it, followed by the others that were sent.
+    fn verify(
+        &self,
+        holder: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        purpose: Purpose,
+        time: UnixTime,
+    ) -> Result<Vec<Certificate>, Error> {
+        let all = std::iter::once(holder).chain(sent).map(|der| Certificate::of(der));
+        let all = all.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+        let now = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+        let verifier = Verifier { trusted: &self.certificates, sent: &all[1..], purpose, now };
+        let Names { begins, ends, .. } = all[0].names;
+        let [not_before, not_after] = [begins, ends].map(|seconds| {
+            UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0)))
+        });
+        match verifier.verify(&all[0]) {
+            Ok(()) => Ok(all),
+            Err(Distrust::UnknownIssuer) => Err(CertificateError::UnknownIssuer.into()),
+            Err(Distrust::OutOfDate) if now < begins => {
+                Err(CertificateError::NotValidYetContext { time, not_before }.into())
+            }
+            Err(Distrust::OutOfDate) => {
+                Err(CertificateError::ExpiredContext { time, not_after }.into())
+            }
+            Err(Distrust::Other(why)) => Err(invalid(why)),
+        }
     }
 
-    /// The names in a valid certificate that rustls refuses and Go accepts; `None` for any other.
-    /// Such a certificate is itself trusted, and may be an authority, as those of
-    /// `openssl req -x509` are. Or it has a form that [`leaf`] accepts.
-    fn names(
-        &self,
-        certificate: &CertificateDer<'_>,
-        now: UnixTime,
-        algorithms: &WebPkiSupportedAlgorithms,
-    ) -> Option<Names> {
-        let is_named = self.named.contains(certificate);
-        if !is_named && !leaf::is_signed(certificate, &self.roots, algorithms) {
-            return None;
-        }
-        let names = Names::of(certificate).ok()?;
-        let now = i64::try_from(now.as_secs()).ok()?;
-        (names.begins..=names.ends).contains(&now).then_some(names)
+    /// Refuses a valid certificate whose names are not allowed.
+    fn check_allowed(&self, names: &Names) -> Result<(), Error> {
+        if self.allowed.has(names) { Ok(()) } else { Err(NOT_ALLOWED.into()) }
     }
 }
 
+/// The error for a valid certificate whose names are not allowed. rustls answers it with the alert
+/// `bad certificate`, as Go does. No other check returns this error.
+pub(crate) const NOT_ALLOWED: CertificateError = CertificateError::NotValidForName;
+
 /// The same algorithms without key exchanges over P-384, for clients that do not need them. rustls
-/// prefers P-384 to X25519 and P-256, but ring computes it slowly. It also costs clients in Go one
-/// more round trip, because their first message has no key for it.
+/// prefers P-384 to X25519 and P-256, but P-384 is slower. It also costs most clients one more
+/// round trip, because their first message has no key for it.
 fn without_p384(provider: &CryptoProvider) -> CryptoProvider {
     let mut quick = provider.clone();
     quick.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
@@ -195,9 +201,8 @@ fn server(
         Some(guard) => builder.with_client_cert_verifier(guard),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder
-        .with_single_cert(own.chain.clone(), own.key.clone_key())
-        .map_err(|error| unusable(options, &error))?;
+    let own = certified(own, provider).map_err(|error| unusable(options, &error))?;
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     if options.side == Side::Clients {
@@ -220,11 +225,11 @@ pub fn client(
     let provider = protocol.provider();
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(&protocol.versions())?;
-    let judge = Arc::new(ServerCertificateCheck::new(trust, provider)?);
+    let judge = Arc::new(ServerCertificateCheck(trust));
     let builder = builder.dangerous().with_custom_certificate_verifier(judge);
     let mut config = match shown {
         Some(own) => {
-            let certified = certified(own, &protocol.provider())?;
+            let certified = certified(own, &provider)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
         }
         None => builder.with_no_client_auth(),
@@ -233,19 +238,18 @@ pub fn client(
     Ok(config)
 }
 
-/// A client's certificate with its key. rustls checks that the two belong together, but cannot read
-/// certificates of version 1. For these, only the server notices a wrong key.
+/// A certificate with its key.
 ///
 /// # Errors
-/// The two do not belong together, or rustls cannot use them.
+/// The two do not belong together, or one of them cannot be read.
 pub fn certified(own: &Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
-    match own.chain.first() {
-        Some(first) if leaf::is_of_version_1(first) => {
-            let key = provider.key_provider.load_private_key(own.key.clone_key())?;
-            Ok(CertifiedKey::new(own.chain.clone(), key))
-        }
-        _ => CertifiedKey::from_der(own.chain.clone(), own.key.clone_key(), provider),
+    let key = provider.key_provider.load_private_key(own.key.clone_key())?;
+    let first = own.chain.first().ok_or(Error::NoCertificatesPresented)?;
+    Names::of(first).map_err(Error::General)?;
+    if key.public_key().is_some_and(|info| PublicKey::of(&info) != PublicKey::of(first)) {
+        return Err(InconsistentKeys::KeyMismatch.into());
     }
+    Ok(CertifiedKey::new(own.chain.clone(), key))
 }
 
 fn unusable(options: &TlsOptions, error: &Error) -> String {
@@ -267,57 +271,31 @@ fn unusable(options: &TlsOptions, error: &Error) -> String {
 /// Checks the certificates of clients and members that connect.
 #[derive(Debug)]
 struct ClientCertificateCheck {
-    /// `None` if no trusted certificate may sign others.
-    signed: Option<Arc<dyn ClientCertVerifier>>,
     trusted: Trusted,
+    /// The subjects of the trusted certificates. A client with several certificates chooses by them.
+    hints: Vec<DistinguishedName>,
     revoked: BTreeSet<Vec<u8>>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
+
+/// The most bytes of hints that fit into a message of the handshake. No hints allow any certificate.
+const HINT_BYTES_MAX: usize = 60_000;
 
 impl ClientCertificateCheck {
     fn new(
         material: &Material,
         options: &TlsOptions,
         trusted: Trusted,
-        provider: &Arc<CryptoProvider>,
     ) -> Result<ClientCertificateCheck, String> {
-        let roots = trusted.roots.clone();
-        let signed = (!roots.is_empty())
-            .then(|| WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build());
-        let signed = signed.transpose().map_err(|error| {
-            format!("{}: cannot be used: {error}", options.side.flag("trusted-ca-file"))
-        })?;
         let mut revoked = BTreeSet::new();
         for list in material.revoked.iter().flatten() {
             let serials = serials(list);
             let flag = format!("--{}-crl-file", options.side.name());
             revoked.extend(serials.map_err(|why| format!("{flag}: {why}"))?);
         }
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(ClientCertificateCheck { signed, trusted, revoked, algorithms })
-    }
-
-    /// Refuses revoked certificates (law 2) and names that are not allowed. Also refuses a
-    /// certificate whose names cannot be read, because they are needed later.
-    fn check(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-    ) -> Result<(), Refusal> {
-        let names = Names::of(certificate).map_err(Refusal)?;
-        if !self.revoked.is_empty() {
-            for certificate in std::iter::once(certificate).chain(chain) {
-                let serial = Names::of(certificate).map_err(Refusal)?.serial;
-                if self.revoked.contains(&serial) {
-                    let digits: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
-                    return Err(Refusal(format!("transport: certificate serial {digits} revoked")));
-                }
-            }
-        }
-        match self.trusted.allowed.has(&names) {
-            true => Ok(()),
-            false => Err(Refusal("client certificate authentication failed".to_owned())),
-        }
+        let subjects = trusted.certificates.iter().map(|one| &one.subject);
+        let fits = subjects.clone().map(|name| name.len() + 2).sum::<usize>() <= HINT_BYTES_MAX;
+        let hints = subjects.filter(|_| fits).map(|name| name.clone().into()).collect();
+        Ok(ClientCertificateCheck { trusted, hints, revoked })
     }
 }
 
@@ -337,8 +315,7 @@ fn serials(der: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
     Ok(revoked.map(|one| without_zeros(one.raw_serial()).to_vec()).collect())
 }
 
-/// Why a certificate with a valid signature is refused.
-#[derive(Debug)]
+/// Why a certificate is refused, where rustls has no error for the reason.
 struct Refusal(String);
 
 impl fmt::Display for Refusal {
@@ -347,17 +324,69 @@ impl fmt::Display for Refusal {
     }
 }
 
+/// rustls prints this form within its own messages.
+impl fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl std::error::Error for Refusal {}
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
-        Error::Other(OtherError(Arc::new(refusal)))
+fn invalid(why: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Refusal(why)))).into()
+}
+
+/// Checks the signature with which the other side proves that it has the certificate's key.
+fn check_handshake(
+    version: Version,
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signature: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = PublicKey::of(certificate).ok_or(CertificateError::BadEncoding)?;
+    let scheme = TLS_SCHEMES.into_iter().find(|(name, _)| *name == signature.scheme);
+    // TLS 1.3 has no PKCS#1 1.5 in handshakes, and binds each curve to one hash.
+    let scheme = scheme.map(|(_, scheme)| scheme).filter(|scheme| {
+        version == Version::Tls12 || (key.fits(*scheme) && !matches!(scheme, Scheme::RsaPkcs1(_)))
+    });
+    let scheme = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    match key.has_signed(scheme, message, signature.signature()) {
+        true => Ok(HandshakeSignatureValid::assertion()),
+        false => Err(CertificateError::BadSignature.into()),
     }
+}
+
+/// The methods that the checks of clients and of servers share.
+macro_rules! handshake_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            check_handshake(Version::Tls12, message, certificate, signature)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            check_handshake(Version::Tls13, message, certificate, signature)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            TLS_SCHEMES.map(|(name, _)| name).to_vec()
+        }
+    };
 }
 
 impl ClientCertVerifier for ClientCertificateCheck {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.signed.as_ref().map_or(&[], |signed| signed.root_hint_subjects())
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -366,80 +395,24 @@ impl ClientCertVerifier for ClientCertificateCheck {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let signed = self.signed.as_ref();
-        let verified = signed.map_or(Err(CertificateError::UnknownIssuer.into()), |signed| {
-            signed.verify_client_cert(certificate, chain, now)
-        });
-        let verified = match verified {
-            Err(_)
-                if self
-                    .trusted
-                    .names(certificate, now, &self.algorithms)
-                    .is_some_and(|own| own.is_for_clients) =>
-            {
-                ClientCertVerified::assertion()
-            }
-            verified => verified?,
-        };
-        self.check(certificate, chain)?;
-        Ok(verified)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match leaf::is_of_version_1(certificate) {
-            true => leaf::verify_tls12(message, certificate, signature, &self.algorithms),
-            false => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+        let sent = self.trusted.verify(certificate, chain, Purpose::Client, now)?;
+        // Law 2.
+        let mut serials = sent.iter().map(|one| &one.names.serial);
+        if let Some(serial) = serials.find(|serial| self.revoked.contains(*serial)) {
+            let digits: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+            let why = Refusal(format!("transport: certificate serial {digits} revoked"));
+            return Err(Error::Other(OtherError(Arc::new(why))));
         }
+        self.trusted.check_allowed(&sent[0].names)?;
+        Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match leaf::is_of_version_1(certificate) {
-            true => leaf::verify_tls13(message, certificate, signature, &self.algorithms),
-            false => verify_tls13_signature(message, certificate, signature, &self.algorithms),
-        }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    handshake_signatures!();
 }
-
-/// The error for a member that this member has connected to.
-const NOT_ALLOWED: &str = "the other member's certificate has no name that --peer-cert-allowed-cn or \
-                           --peer-cert-allowed-hostname allows";
 
 /// Checks the certificates of servers that this process connects to.
 #[derive(Debug)]
-struct ServerCertificateCheck {
-    trust: Trust,
-    /// `None` if no trusted certificate may sign others, or if all are accepted.
-    signed: Option<Arc<WebPkiServerVerifier>>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertificateCheck {
-    fn new(trust: Trust, provider: Arc<CryptoProvider>) -> Result<ServerCertificateCheck, Error> {
-        let signed = match &trust {
-            Trust::These(trusted) if !trusted.roots.is_empty() => {
-                let roots = trusted.roots.clone();
-                let signed = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
-                Some(signed.build().map_err(|error| Error::General(error.to_string()))?)
-            }
-            Trust::These(_) | Trust::All => None,
-        };
-        Ok(ServerCertificateCheck { trust, signed, provider })
-    }
-}
+struct ServerCertificateCheck(Trust);
 
 impl ServerCertVerifier for ServerCertificateCheck {
     fn verify_server_cert(
@@ -447,53 +420,23 @@ impl ServerCertVerifier for ServerCertificateCheck {
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trust::These(trusted) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
-        let signed = self.signed.as_ref();
-        let verified = signed.map_or(Err(CertificateError::UnknownIssuer.into()), |signed| {
-            signed.verify_server_cert(certificate, chain, name, ocsp, now)
-        });
-        let verified = match verified {
-            Err(_)
-                if trusted
-                    .names(certificate, now, &self.provider.signature_verification_algorithms)
-                    .is_some_and(|own| own.is_for_servers && own.is_for(&name.to_str())) =>
-            {
-                ServerCertVerified::assertion()
-            }
-            verified => verified?,
-        };
-        match trusted.allows(certificate)? {
-            true => Ok(verified),
-            false => Err(Refusal(NOT_ALLOWED.to_owned()).into()),
+        let Trust::These(trusted) = &self.0 else { return Ok(ServerCertVerified::assertion()) };
+        // The name comes last, so that a caller may take a wrong name for an otherwise valid chain.
+        let names = &trusted.verify(certificate, chain, Purpose::Server, now)?[0].names;
+        if !names.is_for(&name.to_str()) {
+            let hosts = names.hosts.iter().map(|host| format!("DnsName({host:?})"));
+            let addresses = names.addresses.iter().map(|one| format!("IpAddress({one})"));
+            let (expected, presented) = (name.to_owned(), hosts.chain(addresses).collect());
+            return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
         }
+        trusted.check_allowed(names)?;
+        Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+    handshake_signatures!();
 }
 
 #[cfg(test)]
@@ -508,6 +451,7 @@ mod tests {
         let good = CertificateParams::default().self_signed(&key).expect("signs itself");
         let good = good.der().clone();
         let damaged = CertificateDer::from(good[..good.len() / 2].to_vec());
-        assert_eq!(Trusted::usable(vec![damaged, good.clone()]).named, [good]);
+        let trusted = Trusted::usable(vec![damaged, good.clone()]).certificates;
+        assert_eq!(trusted.iter().map(|one| &one.der[..]).collect::<Vec<_>>(), [&good[..]]);
     }
 }

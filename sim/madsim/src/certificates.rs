@@ -47,8 +47,7 @@ impl Certificates {
         }
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone()).expect("the certificate is valid");
-        #[expect(deprecated, reason = "the members use ring as well")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")

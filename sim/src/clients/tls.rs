@@ -120,7 +120,6 @@ fn configs() -> &'static (Arc<ClientConfig>, Arc<ServerConfig>) {
     })
 }
 
-#[expect(deprecated, reason = "the members use ring as well")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }

@@ -14,7 +14,6 @@
 //! bytes of the file `k`. They expire after a minute. With `pub-key` alone, a member can verify
 //! tokens, but not sign them.
 
-mod der;
 mod key;
 
 use std::fs;
@@ -202,7 +201,8 @@ impl Read {
 fn claims(body: &Value) -> Option<Read> {
     let time = |name: &str| match body.get(name) {
         None | Some(Value::Null) => Some(None),
-        Some(value) => value.as_f64().map(Some),
+        // etcd takes the time 0 for none.
+        Some(value) => value.as_f64().map(|time| Some(time).filter(|time| *time != 0.0)),
     };
     let expires = time("exp")?;
     let said = Claims {

@@ -17,11 +17,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use holdfast_core::api::auth::Secret;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::runtime::thread::OwnedThread;
-use ring::rand::{SecureRandom, SystemRandom};
 
 use super::jwt::{Claims, Signer};
 

@@ -135,10 +135,9 @@ impl Trial {
     fn damaged_keys(&self) -> Vec<Vec<u8>> {
         let key = &self.key;
         let texts = [
-            key.replace('\n', " "),
             key.replace('\n', "\\n"),
-            key.replace('\n', ""),
-            key.replacen("-----\n", "-----", 1),
+            key.replace('\n', " ").replacen(" M", " !M", 1),
+            key.replace('\n', "").replace("-----END", "END"),
             key.replacen('\n', " ", 2).replacen("KEY-----", "KEY", 1).replacen('\n', "-----\n", 1),
             key[..key.len() - 40].to_owned(),
             key.replacen("\nM", "\n!M", 1),

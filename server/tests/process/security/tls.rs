@@ -122,6 +122,17 @@ async fn three_members_go_on_over_tls_when_one_is_killed() {
     assert!(!said.contains("insecurely"), "{said}");
 }
 
+/// Scripts wait for Go's text. A member gets the alert whichever side connects.
+#[tokio::test]
+async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
+    let mut cluster = Secured::prepare("tls-allowed", 2);
+    let flags = cluster.mutual();
+    cluster.start(0, &[&flags[..], &["--peer-cert-allowed-cn=other".to_owned()]].concat());
+    cluster.start(1, &flags);
+    cluster.members.says(0, "client certificate authentication failed").await;
+    cluster.members.says(1, "remote error: tls: bad certificate").await;
+}
+
 #[tokio::test]
 async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
     let mut cluster = Secured::prepare("tls-proxy", 1);

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use holdfast_client::client::{DEADLINE, Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
@@ -20,7 +21,6 @@ use holdfast_client::secure::Secure;
 use holdfast_core::support::rng::Rng;
 use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
-use ring::rand::{SecureRandom, SystemRandom};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};

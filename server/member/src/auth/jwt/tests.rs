@@ -62,6 +62,14 @@ fn etcds_tokens_are_believed() {
     assert_eq!(seen, 9);
 }
 
+/// OpenSSL has signed the token with the longest salt that fits, as some libraries do.
+#[test]
+fn a_salt_may_have_any_length() {
+    let token = include_str!("testdata/long-salt.txt").trim_end();
+    assert_eq!(signer("PS256").verify(token, NOW).map(|claims| claims.revision), Some(3));
+    assert_eq!(signer("PS256").verify(&token.replace(".eyJ1", ".eyJ2"), NOW), None);
+}
+
 #[test]
 fn every_method_signs_what_it_verifies_and_nothing_else() {
     for (method, _) in Method::NAMES {
@@ -111,10 +119,8 @@ fn keys_come_in_several_wrappings() {
 
 #[test]
 fn an_rsa_public_key_may_lack_its_wrapping() {
-    let info = der::first_block(file!("rsa.pub.pem")).expect("a block");
-    let bits = der::public_bits(info.contents()).expect("a key");
-    let public = pem::encode(&pem::Pem::new("RSA PUBLIC KEY", bits));
-    Signer::new(&options("RS256"), public.as_bytes(), file!("rsa.pem")).expect("they match");
+    let public = file!("rsa.pkcs1.pub.pem");
+    Signer::new(&options("RS256"), public, file!("rsa.pem")).expect("they match");
 }
 
 #[test]
@@ -170,6 +176,7 @@ fn claims_of_others_are_read_carefully() {
     for (body, revision) in [
         (r#"{"username":"bob","revision":3}"#, Some(3)),
         (r#"{"username":"bob","revision":3,"exp":null}"#, Some(3)),
+        (r#"{"username":"bob","revision":3,"exp":0}"#, Some(3)),
         (r#"{"username":"","revision":1e30}"#, Some(u64::MAX - 1)),
         (r#"{"username":"bob","revision":-1}"#, Some(0)),
         (r#"{"username":"bob","revision":"3"}"#, None),
@@ -200,9 +207,4 @@ fn hostile_pem_is_no_key() {
         drop(Signer::new(&options("RS256"), b"", &cut));
         cut[at] = kept;
     }
-    let length_lies = [0x30, 0x84, 0xff, 0xff, 0xff, 0xff, 0x02];
-    assert_eq!(der::public_bits(&length_lies), None);
-    assert_eq!(der::certificate_bits(&[0x30, 0x80]), None);
-    assert_eq!(der::ec_private(&[]), None);
-    assert_eq!(der::pkcs8_inner(&[0x30, 0x02, 0x02, 0x05]), None);
 }

@@ -1,0 +1,64 @@
+//! Finds the blocks in a PEM file, as people and their tools save it.
+//!
+//! The crate `pem` decodes a block. Its errors are dropped, because they can quote a part of a key.
+//!
+//! Laws: (1) text around the blocks, a byte order mark, UTF-16 and white space do not matter; (2) a
+//! damaged block does not affect the others, as in Go.
+//!
+//! Worked example: a bundle of three authorities whose second block was cut short gives two blocks,
+//! and `damaged` is 1.
+
+use std::borrow::Cow;
+
+pub use pem::Pem;
+
+const BEGIN: &[u8] = b"-----BEGIN ";
+
+/// The content of a PEM file.
+#[derive(Default)]
+pub struct Blocks {
+    /// The blocks that can be read, in their order.
+    pub whole: Vec<Pem>,
+    /// The number of the other blocks.
+    pub damaged: usize,
+}
+
+impl Blocks {
+    /// Reads the bytes of a file.
+    pub fn of(file: &[u8]) -> Blocks {
+        let text = narrowed(file);
+        let mut begins = (0..text.len()).filter(|at| text[*at..].starts_with(BEGIN)).peekable();
+        let mut blocks = Blocks::default();
+        while let Some(begin) = begins.next() {
+            match block(&text[begin..begins.peek().copied().unwrap_or(text.len())]) {
+                Some(block) => blocks.whole.push(block),
+                None => blocks.damaged += 1,
+            }
+        }
+        blocks
+    }
+
+    /// The contents of the blocks whose label ends with these words.
+    pub fn labelled<'a>(&'a self, end: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        self.whole.iter().filter(move |block| block.tag().ends_with(end)).map(Pem::contents)
+    }
+}
+
+/// The file without the zero bytes of UTF-16. PEM has only ASCII, so nothing of a block is lost.
+fn narrowed(file: &[u8]) -> Cow<'_, [u8]> {
+    match file {
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 1..=0x7F, 0, ..] | [1..=0x7F, 0, _, 0, ..] => {
+            file.iter().copied().filter(|byte| *byte != 0).collect()
+        }
+        _ => Cow::Borrowed(file),
+    }
+}
+
+fn block(text: &[u8]) -> Option<Pem> {
+    // The crate takes all lines before an empty line for headers. So empty lines are dropped if the
+    // block has no headers.
+    pem::parse(text).ok().or_else(|| {
+        let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        pem::parse(lines.collect::<Vec<_>>().join(&b'\n')).ok()
+    })
+}
