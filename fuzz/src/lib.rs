@@ -43,7 +43,7 @@ const PAGE: usize = 4096;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     ("wal_replay", wal_replay),
     ("checkpoint", checkpoint),
     ("transfer", transfer),
@@ -59,6 +59,7 @@ pub const TARGETS: [Target; 15] = [
     ("archive", archive),
     ("s3", s3),
     ("etcd_log", etcd_log),
+    ("certificates", certificates),
 ];
 
 /// Handles bytes from a peer: frames, messages and the handshake.
@@ -79,6 +80,11 @@ pub fn json(data: &[u8]) {
 /// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
 pub fn s3(data: &[u8]) {
     holdfast_host::archive::fuzz_s3(data);
+}
+
+/// Reads the input as keys and as a chain of certificates, in PEM and in DER.
+pub fn certificates(data: &[u8]) {
+    holdfast_tls::fuzz_certificates(data);
 }
 
 /// Runs a program of frames, replies and times on one HTTP/2 connection.

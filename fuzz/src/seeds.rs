@@ -101,8 +101,21 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "txn_vs_model" => programs(),
         "s3" => answers(),
         "etcd_log" => etcd_logs(),
+        "certificates" => certificates(),
         _ => Vec::new(),
     }
+}
+
+/// A file in PEM, and a key of each kind in DER. OpenSSL has made the corpus' further chains, which
+/// have name constraints and policies.
+fn certificates() -> Vec<(&'static str, Vec<u8>)> {
+    let der = |file: &[u8]| holdfast_tls::pem::Blocks::of(file).whole[0].contents().to_vec();
+    vec![
+        ("pem", include_bytes!("../../net/tls/src/tests/p521/ca.pem").to_vec()),
+        ("rsa", der(include_bytes!("../../net/tls/src/tests/keys/rsa-1024.pem"))),
+        ("p256", der(include_bytes!("../../net/tls/src/tests/keys/p256.pem"))),
+        ("ed25519", der(include_bytes!("../../net/tls/src/tests/keys/ed25519.pem"))),
+    ]
 }
 
 /// Requests as clients of the JSON gateway write them.

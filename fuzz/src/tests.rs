@@ -104,6 +104,11 @@ fn decoders_of_messages_take_anything() {
 }
 
 #[test]
+fn certificates_take_anything() {
+    mutate("certificates", MUTATIONS);
+}
+
+#[test]
 fn connections_take_anything() {
     mutate("http2", MUTATIONS);
 }

@@ -33,7 +33,7 @@ const EDGES: [(&str, &str); 21] = [
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),
-    ("fuzz", "archive bolt core etcdfile host member model net sim storage"),
+    ("fuzz", "archive bolt core etcdfile host member model net sim storage tls"),
     ("fuzz/run", ""),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net server storage"),
