@@ -33,7 +33,7 @@ mod judge;
 mod remembered;
 
 pub use judge::Accusation;
-pub use remembered::CompactionHashes;
+pub use remembered::{CompactionHashes, UnfinishedHash};
 
 /// What is checked, and how long to wait for peers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,20 +2,44 @@
 //!
 //! Laws: (1) at most [`CompactionHashes::MAX`] hashes are kept, those of the highest revisions; (2)
 //! a hash is found by its revision, and if the caller says so also by the compacted revision before
-//! it. The hashes are in memory only, as in etcd.
+//! it; (3) the state of an unfinished hash is kept only by those who compute that hash. The hashes
+//! are in memory only, as in etcd.
 //!
 //! Worked example: compactions to r5 and r9 leave two hashes: of r5, compacted at r-1 before, and
 //! of r9, compacted at r5 before. HashKV at r5 returns the first, though r5 can no longer be read.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::id::Revision;
-use crate::mvcc::hash::KvHash;
+use crate::mvcc::hash::{HashKv, KvHash};
+use crate::mvcc::{Budget, ReadError};
+use crate::store::View;
 
 /// The hashes. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct CompactionHashes(Arc<Mutex<VecDeque<KvHash>>>);
+pub struct CompactionHashes(Arc<Mutex<Lists>>);
+
+#[derive(Debug, Default)]
+struct Lists {
+    finished: VecDeque<KvHash>,
+    unfinished: Vec<Weak<Compaction>>,
+}
+
+/// The hash of a compaction in progress, with the state that it is computed from.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct UnfinishedHash {
+    of: Arc<Compaction>,
+    hash: HashKv,
+}
+
+struct Compaction {
+    state: Box<dyn View + Send + Sync>,
+    revision: Revision,
+    before: Revision,
+}
 
 impl CompactionHashes {
     /// Most hashes that are kept (etcd's number).
@@ -23,7 +47,7 @@ impl CompactionHashes {
 
     /// Remembers a hash.
     pub fn remember(&self, hash: KvHash) {
-        let mut hashes = self.lock();
+        let hashes = &mut self.lock().finished;
         let place = hashes.partition_point(|known| known.revision < hash.revision);
         hashes.insert(place, hash);
         if hashes.len() > CompactionHashes::MAX {
@@ -37,17 +61,64 @@ impl CompactionHashes {
         let fits = |hash: &&KvHash| {
             hash.revision == revision && compacted.is_none_or(|before| before == hash.compacted)
         };
-        self.lock().iter().find(fits).copied()
+        self.lock().finished.iter().find(fits).copied()
     }
 
     /// All hashes, ascending.
     pub fn all(&self) -> Vec<KvHash> {
-        self.lock().iter().copied().collect()
+        self.lock().finished.iter().copied().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<KvHash>> {
+    /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. Remember
+    /// the result before dropping the returned value.
+    #[doc(hidden)]
+    pub fn begin(
+        &self,
+        state: Box<dyn View + Send + Sync>,
+        revision: Revision,
+        before: Revision,
+    ) -> UnfinishedHash {
+        let compaction = Arc::new(Compaction { state, revision, before });
+        let unfinished = &mut self.lock().unfinished;
+        unfinished.retain(|known| known.strong_count() > 0);
+        unfinished.push(Arc::downgrade(&compaction));
+        UnfinishedHash::new(compaction)
+    }
+
+    /// Begins the hash of the compaction to `revision` once more, if somebody still computes it.
+    /// Call this before [`CompactionHashes::find`], because the hash may be finished in between.
+    #[doc(hidden)]
+    pub fn begin_again(&self, revision: Revision) -> Option<UnfinishedHash> {
+        let unfinished = self.lock().unfinished.clone();
+        let mut kept = unfinished.iter().filter_map(Weak::upgrade);
+        kept.find(|known| known.revision == revision).map(UnfinishedHash::new)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Lists> {
         // No panic can leave the list half changed.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl UnfinishedHash {
+    fn new(of: Arc<Compaction>) -> UnfinishedHash {
+        UnfinishedHash { hash: HashKv::of_compaction(of.revision, of.before), of }
+    }
+
+    /// Continues until the budget is spent. Returns true when the hash is complete.
+    pub fn step(&mut self, budget: &mut Budget) -> Result<bool, ReadError> {
+        self.hash.step(&*self.of.state, budget)
+    }
+
+    /// The hash, after a step has returned true.
+    pub fn finish(&self) -> KvHash {
+        self.hash.finish()
+    }
+}
+
+impl fmt::Debug for Compaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Compaction({} to {})", self.before, self.revision)
     }
 }
 

@@ -192,6 +192,9 @@ impl Edge {
     pub fn turned(&mut self, status: Status, facts: &[Fact]) {
         self.state.turned(status, facts);
         for fact in facts {
+            if let Fact::Compacted { revision, before } = fact {
+                self.calls.compacted(*revision, *before, self.state.source());
+            }
             self.inspection.take_fact(fact, &self.state, &mut self.calls.requests);
         }
         self.continuation().resume_ready();

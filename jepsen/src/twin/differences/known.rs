@@ -58,19 +58,6 @@ pub const LISTED: &[Listed] = &[
         },
     },
     Listed {
-        name: "hash-of-a-compaction",
-        row: "HashKV at a compacted revision, or at the revision of the last compaction",
-        fits: |step, theirs, ours| {
-            let asked = field(step.message(), "revision:").unwrap_or_default();
-            let compacted = "OutOfRange \"etcdserver: mvcc: required revision has been compacted\"";
-            let ours_is_ours = ours == [compacted]
-                || field(&ours.join(""), "compact_revision:").unwrap_or_default() == asked;
-            step.method() == Some("Maintenance.HashKV")
-                && field(&theirs.join(""), "hash_revision:").unwrap_or_default() == asked
-                && ours_is_ours
-        },
-    },
-    Listed {
         name: "hash-of-compaction-0",
         row: "HashKV at revision 0 after a compaction at revision 0",
         fits: |step, theirs, _| {

@@ -46,6 +46,7 @@ mod waits;
 use std::collections::BTreeSet;
 
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::Revision;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::time::Instant;
@@ -107,6 +108,11 @@ impl Calls {
     /// Lets the readers load previous pairs for watchers.
     pub fn preload(&mut self, preload: Preload, source: &Source) {
         self.reads.preload(preload, source);
+    }
+
+    /// Begins the hash of a compaction from `before` to `revision`, which `source` has published.
+    pub fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
+        self.reads.compacted(revision, before, source);
     }
 
     /// The part of this turn's budget that the reads have left for watches and other long streams.

@@ -1,23 +1,18 @@
 //! The edge's part in comparing the members' hashes: it carries out the orders of the
-//! [`Inspector`], answers the questions of peers, and computes the hash of each compaction if that
-//! is configured.
+//! [`Inspector`], and answers the questions of peers.
 //!
 //! Laws:
 //!  1. Hashes are computed one after the other, each from the snapshot that was newest when the
 //!     hash was requested. The budget for this is an eighth of the edge's budget for reads in a
 //!     turn, in addition to it.
-//!  2. The number of waiting hashes is bounded: one of the member's own, one for each peer, and as
-//!     many of compactions as are remembered. A further compaction replaces the oldest one. The
+//!  2. The number of waiting hashes is bounded: one of the member's own, and one for each peer. The
 //!     warnings for the operator are bounded, too.
 //!  3. If a peer repeats its question while the hash is being computed, the hash is not begun
 //!     again.
-//!  4. The hash of a compaction is computed from the state that published the compaction, before
-//!     any record was removed, and with the previous compacted revision. So all members compute the
-//!     same hash, however far they have carried out the compaction.
 //!
 //! The inspector decides when to compare and which member is wrong ([`holdfast_core::inspector`]).
-//! Only the member's first edge does this work, because it gets the node's facts. The other edges
-//! share the remembered hashes.
+//! Only the member's first edge does this work, because it gets the node's facts. The hashes of
+//! compactions come from [`super::maintenance::hashes`].
 //!
 //! Worked example: n1 asks n2 for its hash at r9. n2 is at r8 and says so. n1 asks again when n2 is
 //! at r12. n2 keeps the snapshot of r12, hashes the data as of r9 during some turns, and answers.
@@ -93,7 +88,6 @@ struct Job {
 enum Purpose {
     Own,
     Peer(MemberId, HashAsk),
-    Compaction,
 }
 
 /// Maximum number of warnings for the operator that wait to be taken.
@@ -210,7 +204,7 @@ impl Inspection {
     fn hash_newest(&mut self, now: Instant, state: &MemberState) {
         let snapshot = state.snapshot().clone();
         match HashKv::new(&snapshot, 0) {
-            Ok(hash) => self.queue(Job { purpose: Purpose::Own, snapshot, hash }),
+            Ok(hash) => self.jobs.push_back(Job { purpose: Purpose::Own, snapshot, hash }),
             Err(_) => self.own_hashed(now, None, state),
         }
     }
@@ -269,11 +263,6 @@ impl Inspection {
                     );
                 }
             }
-            Fact::Compacted { revision, before } if self.rules.compactions_every.is_some() => {
-                let snapshot = state.snapshot().clone();
-                let hash = HashKv::of_compaction(*revision, *before);
-                self.queue(Job { purpose: Purpose::Compaction, snapshot, hash });
-            }
             _ => {}
         }
     }
@@ -299,7 +288,7 @@ impl Inspection {
         match HashKv::new(&snapshot, ask.revision.0.max(1)) {
             Ok(hash) => {
                 self.answering.insert(by, ask.number);
-                self.queue(Job { purpose: Purpose::Peer(by, ask), snapshot, hash });
+                self.jobs.push_back(Job { purpose: Purpose::Peer(by, ask), snapshot, hash });
                 None
             }
             Err(Rejection::Compacted) => Some(HashOutcome::Compacted),
@@ -349,16 +338,12 @@ impl Inspection {
             if job.purpose == Purpose::Own {
                 self.pause = Default::default();
             }
-            match (job.purpose, hash) {
-                (Purpose::Own, _) => self.own_hashed(now, hash, state),
-                (Purpose::Peer(by, ask), _) => {
+            match job.purpose {
+                Purpose::Own => self.own_hashed(now, hash, state),
+                Purpose::Peer(by, ask) => {
                     self.answering.remove(&by);
                     let outcome = hash.map_or(HashOutcome::Unreadable, HashOutcome::Hash);
                     requests.defer(hash_answer(by, ask, outcome, state));
-                }
-                (Purpose::Compaction, Some(hash)) => self.remembered.remember(hash),
-                (Purpose::Compaction, None) => {
-                    self.warn("a compaction's hash cannot be made".into())
                 }
             }
         }
@@ -368,21 +353,6 @@ impl Inspection {
         if self.warnings.len() < WARNINGS_MAX {
             self.warnings.push(warning);
         }
-    }
-
-    /// Queues a hash (law 2).
-    fn queue(&mut self, job: Job) {
-        let waiting = |jobs: &VecDeque<Job>| {
-            jobs.iter().filter(|job| job.purpose == Purpose::Compaction).count()
-        };
-        if job.purpose == Purpose::Compaction
-            && waiting(&self.jobs) >= CompactionHashes::MAX
-            && let Some(oldest) =
-                self.jobs.iter().position(|job| job.purpose == Purpose::Compaction)
-        {
-            self.jobs.remove(oldest);
-        }
-        self.jobs.push_back(job);
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod compaction;
 pub(super) mod downgrade;
+pub(super) mod hashes;
 
 use holdfast_core::api::query::StatusAnswer;
 use holdfast_core::api::rejection::Rejection;

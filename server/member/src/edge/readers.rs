@@ -13,7 +13,7 @@
 //!     a long one. The first pieces of all new reads come before the next piece of an old one.
 //!  3. The caller of `submit` bounds the number of reads under way.
 //!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority, and
-//!     more slowly while the edge is busy ([`super::pace`]).
+//!     more slowly while the edge is busy ([`super::pace`]). So are the slices of a compaction's hash.
 //!
 //! The price: a read is handed over twice, and each handover takes up to a scheduler's tick if all
 //! cores are busy. That is why the edge does the first piece itself.
@@ -37,6 +37,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::call::StreamId;
 
+use super::maintenance::hashes::HashSlice;
 use super::pace::{Pace, Rest};
 use super::reads::Source;
 use super::work::Work;
@@ -55,7 +56,7 @@ pub struct Reading {
     pub(super) state: State,
     /// Set by the edge when the call is cancelled.
     pub(super) is_unwanted: Arc<AtomicBool>,
-    /// Whether it is a piece of a RangeStream (law 4).
+    /// Whether it is a piece of a RangeStream, or a slice of a compaction's hash (law 4).
     pub(super) is_bulk: bool,
 }
 
@@ -70,6 +71,8 @@ pub(super) enum State {
     Complete(AnswerBody),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
+    /// A slice of a compaction's hash has ended.
+    Hashed(Box<HashSlice>),
     Failed(ReadError),
     /// The call was cancelled.
     Dropped,
@@ -114,6 +117,7 @@ impl Reading {
             },
             Ok(true) => match work {
                 Work::Preload(preload) => State::Preloaded(preload.from()),
+                Work::HashSlice(slice) => State::Hashed(slice),
                 work => State::Complete(work.into_answer()),
             },
             Err(ReadError::Fault(fault)) if fault.is_damage() => State::Damaged(fault.place, work),

@@ -38,10 +38,11 @@ use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
 use holdfast_core::id::{LeaseId, Revision};
+use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, KeyReader};
 use holdfast_core::mvcc::answer_memory::AnswerMemory;
-use holdfast_core::mvcc::hash::{HashAll, HashKv, KvHash};
+use holdfast_core::mvcc::hash::{HashAll, HashKv};
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::RangeScan;
@@ -56,6 +57,7 @@ use super::access::Access;
 use super::calls::Answers;
 use super::login::Login;
 use super::maintenance::downgrade;
+use super::maintenance::hashes::CompactionHasher;
 use super::readers::{Readers, Reading, State};
 use super::slice::Slice;
 use super::work::{Lease, LeasesLeft, Work};
@@ -83,9 +85,7 @@ pub(super) enum Read {
     /// All leases, in the order of their remaining time if the leader has given it.
     Leases(Option<Arc<[LeaseId]>>),
     LeaseKeys(Lease),
-    /// The hash at this revision, if it is remembered as that of a compaction. Otherwise it is
-    /// computed.
-    HashKv(i64, Option<KvHash>),
+    HashKv(i64),
     Hash,
 }
 
@@ -139,12 +139,15 @@ pub(super) struct Reads {
     now: Instant,
     /// The preloads that have ended, by their first revisions.
     preloaded: Vec<Revision>,
+    compaction_hashes: CompactionHashes,
+    hasher: CompactionHasher,
 }
 
 impl Reads {
     /// An edge's reads, none yet. `readers` continue long reads.
     pub(super) fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Reads {
         let limits = &config.limits;
+        let are_compared = config.hash_checks.compactions_every.is_some();
         Reads {
             slice: Slice::new(Budget::new(limits.edge_slice_keys, limits.edge_slice_bytes)),
             points: Vec::new(),
@@ -160,6 +163,8 @@ impl Reads {
             memory_timeout: limits.request_timeout,
             now: Instant(0),
             preloaded: Vec::new(),
+            compaction_hashes: config.compaction_hashes.clone(),
+            hasher: CompactionHasher::new(config.compaction_hashes.clone(), are_compared),
         }
     }
 
@@ -168,10 +173,11 @@ impl Reads {
         self.now = self.now.max(now);
     }
 
-    /// When to retry the reads that wait for memory, or to collect those of the readers.
+    /// When to retry the reads that wait for memory, to collect those of the readers, or to go on
+    /// with the hash of a compaction.
     pub(super) fn deadline(&self) -> Instant {
         let retry_at = if self.has_waiting() { self.retry_at } else { Instant::NEVER };
-        retry_at.min(self.readers.deadline())
+        retry_at.min(self.readers.deadline()).min(self.hasher.deadline())
     }
 
     /// Whether reads wait for the next turn.
@@ -243,6 +249,11 @@ impl Reads {
         self.readers.submit(self.now, Box::new(reading));
     }
 
+    /// Begins the hash of a compaction from `before` to `revision`, which `source` has published.
+    pub(super) fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
+        self.hasher.begin(self.now, source.snapshot.clone(), revision, before);
+    }
+
     /// The state was replaced, so cached lists of the old one are invalid.
     pub(super) fn restored(&mut self) {
         self.lists = self.lists.anew();
@@ -272,6 +283,11 @@ impl Reads {
         self.begin_waiting(source, access, answers);
         self.answer_points(source, answers);
         self.slice.end_reads();
+        if let Some(slice) = self.hasher.next_slice(self.now, &source.snapshot) {
+            let work = Work::HashSlice(slice);
+            let reading = Reading::new(NO_CALL, source.clone(), work, Rejection::Timeout);
+            self.readers.submit(self.now, Box::new(Reading { is_bulk: true, ..reading }));
+        }
     }
 
     fn collect_returned(&mut self, answers: &mut Answers) {
@@ -396,14 +412,7 @@ impl Reads {
             }
             Read::Range(range) => return self.scan((call, &range), false, source, answers),
             Read::Piece(range) => return self.scan((call, &range), true, source, answers),
-            Read::HashKv(_, Some(hash)) => {
-                self.slice.reads().spend(1, 0);
-                return answers.answer(call, source.header, AnswerBody::HashKv(hash));
-            }
-            Read::HashKv(revision, None) => match HashKv::new(&source.snapshot, revision) {
-                Ok(hash) => Work::HashKv(hash),
-                Err(rejection) => return self.refuse(call, rejection, answers),
-            },
+            Read::HashKv(revision) => return self.hash_kv(call, revision, source, answers),
             Read::Hash => match HashAll::new(&source.snapshot) {
                 Ok(hash) => Work::Hash(hash),
                 Err(rejection) => return self.refuse(call, rejection, answers),
@@ -488,6 +497,25 @@ impl Reads {
         self.advance(Reading { is_bulk, ..reading }, answers);
     }
 
+    /// Begins a HashKV. At the revision of a compaction, the answer is the hash from before it.
+    fn hash_kv(&mut self, call: StreamId, revision: i64, source: &Source, answers: &mut Answers) {
+        // The revision 0 stands for the newest, also after a compaction to 0.
+        let compaction = Some(Revision(revision)).filter(|_| revision != 0);
+        let unfinished = compaction.and_then(|at| self.compaction_hashes.begin_again(at));
+        if let Some(hash) = compaction.and_then(|at| self.compaction_hashes.find(at, None)) {
+            self.slice.reads().spend(1, 0);
+            return answers.answer(call, source.header, AnswerBody::HashKv(hash));
+        }
+        let work = match unfinished {
+            Some(hash) => Ok(Work::CompactionHash(hash)),
+            None => HashKv::new(&source.snapshot, revision).map(Work::HashKv),
+        };
+        match work {
+            Ok(work) => self.start(call, work, source, answers),
+            Err(rejection) => self.refuse(call, rejection, answers),
+        }
+    }
+
     fn start(&mut self, call: StreamId, work: Work, source: &Source, answers: &mut Answers) {
         self.advance(Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory), answers);
     }
@@ -522,6 +550,7 @@ impl Reads {
             State::Complete(body) => answers.answer(reading.call, reading.source.header, body),
             State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
+            State::Hashed(slice) => self.hasher.returned(self.now, *slice),
             State::Dropped => {}
         }
     }
@@ -563,7 +592,7 @@ fn permitted(
         Read::Range(range) | Read::Piece(range) => Act::Range(&range.keys),
         Read::Txn(txn) => Act::Txn(txn),
         Read::Members | Read::Login(_) => Act::Identified,
-        Read::Downgrade(_) | Read::HashKv(..) | Read::Hash => Act::Admin,
+        Read::Downgrade(_) | Read::HashKv(_) | Read::Hash => Act::Admin,
         Read::Leases(_) | Read::LeaseKeys(_) => return access.reader(&source.snapshot, by),
     };
     access.permit(&source.snapshot, by, act).map(|()| None)

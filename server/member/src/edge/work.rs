@@ -14,6 +14,7 @@ use bytes::Bytes;
 use holdfast_core::api::query::{AnswerBody, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::LeaseId;
+use holdfast_core::inspector::UnfinishedHash;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::KeyReader;
 use holdfast_core::mvcc::answer_memory::Hold;
@@ -24,6 +25,8 @@ use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
 use holdfast_core::store::Pair;
 use holdfast_storage::snapshot::Snapshot;
+
+use super::maintenance::hashes::HashSlice;
 
 /// The remaining work for an answer.
 #[derive(Debug)]
@@ -36,6 +39,10 @@ pub(super) enum Work {
     Preload(Preload),
     HashKv(HashKv),
     Hash(HashAll),
+    /// The hash of a compaction, for a call. It is read from a snapshot of its own.
+    CompactionHash(UnfinishedHash),
+    /// A part of such a hash in the background. No call waits for it.
+    HashSlice(Box<HashSlice>),
     /// The leases. Before they are listed, `attached` checks that the caller may read all keys that
     /// are attached to leases.
     Leases {
@@ -131,6 +138,7 @@ impl Work {
             Work::Resolution(resolution) => resolution.starved(),
             Work::LeaseKeys { hold, .. } | Work::Leases { hold, .. } => hold.starved(),
             Work::Preload(_) | Work::HashKv(_) | Work::Hash(_) => None,
+            Work::CompactionHash(_) | Work::HashSlice(_) => None,
         }
     }
 
@@ -142,6 +150,8 @@ impl Work {
             Work::Preload(preload) => Ok(preload.step(snapshot, budget)),
             Work::HashKv(hash) => hash.step(snapshot, budget),
             Work::Hash(hash) => hash.step(snapshot, budget),
+            Work::CompactionHash(hash) => hash.step(budget),
+            Work::HashSlice(slice) => Ok(slice.step(budget)),
             Work::Leases { attached: Some(at), .. } => {
                 if check_attached(snapshot, at, budget)?
                     && let Work::Leases { attached, .. } = self
@@ -192,6 +202,8 @@ impl Work {
             Work::Preload(_) => unreachable!("no call waits for it"),
             Work::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
             Work::Hash(hash) => AnswerBody::Hash(hash.finish()),
+            Work::CompactionHash(hash) => AnswerBody::HashKv(hash.finish()),
+            Work::HashSlice(_) => unreachable!("no call waits for it"),
             Work::Leases { mut found, hold, .. } => {
                 found.finish();
                 found.attach(&mut hold.seal());

@@ -101,8 +101,7 @@ impl Intake<'_> {
             Query::LeaseLeases => return self.take_read(reading(Read::Leases(None)), true),
             Query::Status => return self.answer_status(call, &by),
             Query::HashKv { revision } => {
-                let known = self.config.compaction_hashes.find(Revision(revision), None);
-                return self.take_read(reading(Read::HashKv(revision, known)), true);
+                return self.take_read(reading(Read::HashKv(revision)), true);
             }
             Query::Hash => return self.take_read(reading(Read::Hash), true),
             Query::Defragment => return self.answer_defragment(call, &by),

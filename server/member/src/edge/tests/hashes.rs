@@ -112,9 +112,28 @@ impl Rig {
         whose
     }
 
+    fn compact(&mut self, before: i64, revision: i64) {
+        let (before, revision) = (Revision(before), Revision(revision));
+        self.apply(Op::Compact { revision });
+        self.publish();
+        self.turn(true, &[Fact::Compacted { revision, before }]);
+    }
+
+    /// Runs turns until no hash of a compaction is unfinished.
+    fn finish_hashes(&mut self) {
+        for _ in 0..1000 {
+            self.now = self.now + Duration::from_millis(1);
+            self.taken();
+        }
+    }
+
+    fn keeps_state_of(&self, compaction: i64) -> bool {
+        self.edge.config.compaction_hashes.begin_again(Revision(compaction)).is_some()
+    }
+
     fn hash_kv(&mut self, revision: i64) -> Answered {
         self.ask(1, Query::HashKv { revision });
-        for _ in 0..100 {
+        for _ in 0..1000 {
             if let Some((_, answer)) = self.taken().pop() {
                 return answer;
             }
@@ -187,13 +206,65 @@ fn compactions_are_remembered_compared_and_answered() {
     assert_eq!(cluster.pass(EVERY), [1], "the majority is right, though the other leads");
 }
 
+/// A member with 500 keys that were written twice.
+fn rewritten() -> Rig {
+    let mut rig = Rig::new(500, 64);
+    (0..500).for_each(|number| drop(rig.apply(put(number))));
+    rig.publish();
+    rig
+}
+
 #[test]
-fn without_the_gate_nothing_is_remembered() {
-    let mut cluster = filled(COMPARED);
-    cluster.compact(-1, 30);
-    cluster.compact(30, 40);
-    cluster.pass(Duration::ZERO);
-    assert_eq!(cluster.members[0].hash_kv(30), Err(Rejection::Compacted));
+fn the_hash_of_a_compaction_is_the_same_before_and_after_it_is_remembered() {
+    let mut rig = rewritten();
+    let before = rig.hash_kv(600);
+    rig.compact(-1, 600);
+    assert_eq!(rig.edge.config.compaction_hashes.all(), []);
+    assert_eq!(rig.hash_kv(600), before);
+    rig.finish_hashes();
+    assert_eq!(rig.edge.config.compaction_hashes.all().len(), 1);
+    let next = rig.hash_kv(800);
+    rig.compact(600, 800);
+    rig.finish_hashes();
+    assert_eq!([rig.hash_kv(600), rig.hash_kv(800)], [before, next]);
+    assert!(!rig.keeps_state_of(600) && !rig.keeps_state_of(800));
+}
+
+#[test]
+fn an_unfinished_hash_is_given_up_after_a_later_compaction() {
+    let mut rig = rewritten();
+    rig.compact(-1, 600);
+    let next = rig.hash_kv(800);
+    let mut rig = rewritten();
+    rig.compact(-1, 600);
+    rig.compact(600, 800);
+    rig.now = rig.now + EVERY;
+    rig.taken();
+    assert!(!rig.keeps_state_of(600) && rig.keeps_state_of(800));
+    assert_eq!([rig.hash_kv(600), rig.hash_kv(800)], [Err(Rejection::Compacted), next]);
+}
+
+#[test]
+fn few_states_are_kept_for_hashes_and_none_while_space_is_short() {
+    let mut rig = rewritten();
+    (600..640).for_each(|revision| rig.compact(revision - 1, revision));
+    let kept = |rig: &Rig| (600..640).filter(|revision| rig.keeps_state_of(*revision)).count();
+    assert_eq!(kept(&rig), CompactionHashes::MAX);
+    let kind = response::AlarmKind::NoSpace;
+    rig.apply(Op::Alarm(AlarmOp::Raise { member: MEMBER, kind, automatic: true }));
+    rig.publish();
+    rig.taken();
+    rig.now = rig.now + EVERY;
+    rig.finish_hashes();
+    assert_eq!((kept(&rig), rig.edge.config.compaction_hashes.all()), (0, vec![]));
+}
+
+#[test]
+fn the_revision_0_is_the_newest_after_a_compaction_to_0() {
+    let mut rig = rewritten();
+    rig.compact(-1, 0);
+    rig.finish_hashes();
+    assert_eq!(rig.hash_kv(0), rig.hash_kv(1001));
 }
 
 #[test]
@@ -230,9 +301,5 @@ fn many_questions_of_one_peer_keep_one_hash() {
         let ask = HashAsk { number: 77, revision: Revision(revision), compacted: Revision(-1) };
         rig.turn(false, &[Fact::HashAsked { by: MemberId(1), ask }]);
     }
-    for revision in 2..40 {
-        let (revision, before) = (Revision(revision), Revision(revision - 1));
-        rig.turn(false, &[Fact::Compacted { revision, before }]);
-    }
-    assert_eq!(rig.edge.inspection.jobs_len(), 1, "nothing is remembered here");
+    assert_eq!(rig.edge.inspection.jobs_len(), 1);
 }
