@@ -65,7 +65,7 @@ use holdfast_core::id::{MemberId, Revision};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::archive::Archive;
-use holdfast_member::edge::EdgeCounts;
+use holdfast_member::edge::{EdgeCounts, reported_size};
 use holdfast_member::identity::Hex;
 use holdfast_member::peers::Peers;
 use holdfast_member::telemetry::observer::TurnTimes;
@@ -503,9 +503,9 @@ impl Metrics {
         page.gauge("etcd_debugging_auth_revision", "How often users and roles have changed.")
             .value(store.auth_revision);
         page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of data and history.")
-            .value(store.size_bytes);
+            .value(reported_size(store.size_bytes));
         page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Of these, bytes not garbage.")
-            .value(store.size_in_use_bytes);
+            .value(reported_size(store.size_in_use_bytes));
         page.gauge("etcd_server_quota_backend_bytes", "Bytes beyond which writes are refused.")
             .value(store.quota_bytes);
         let alarms = self.alarms.borrow();

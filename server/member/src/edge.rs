@@ -84,6 +84,7 @@ pub use helpers::{HelperThreads, Helpers, ThreadWake};
 pub use inspection::HashChecks;
 use inspection::Inspection;
 use maintenance::compaction::AutoCompactor;
+pub use maintenance::reported_size;
 pub use readers::{InlineReaders, Readers, Reading, ThreadReaders};
 pub(crate) use repair_wait::{REPAIR_RETRY, RepairWait};
 use state::MemberState;

@@ -15,7 +15,7 @@ use super::state::MemberState;
 /// The answer to Status.
 pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     let (snapshot, status) = (state.snapshot(), state.status());
-    let stored = i64::try_from(machine::stored_bytes(snapshot)).unwrap_or(i64::MAX);
+    let stored = i64::try_from(reported_size(machine::stored_bytes(snapshot))).unwrap_or(i64::MAX);
     let mut errors = match status.leader {
         Some(_) => Vec::new(),
         None => vec![Rejection::NoLeader.text().to_string()],
@@ -23,6 +23,13 @@ pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     errors.extend(machine::alarms(snapshot).iter().map(Alarm::to_string));
     // Compaction frees space at once, so a defragmentation has nothing to return.
     StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota, errors }
+}
+
+/// The size of the store in Status and in the metrics. An empty store reports the least size of a
+/// record, because scripts divide by the size and JSON omits a 0. The quota uses `stored_bytes`.
+#[doc(hidden)]
+pub fn reported_size(stored_bytes: u64) -> u64 {
+    stored_bytes.max(machine::RECORD_OVERHEAD)
 }
 
 /// Checks whether this member may hand over its leadership to the member `to`.

@@ -384,3 +384,11 @@ async fn observe(mut client: epb::ElectionClient) -> Vec<String> {
     }
     values
 }
+
+#[tokio::test]
+async fn an_empty_store_has_a_size() {
+    let server = Server::start("empty-size", &[]).await;
+    let status = maintenance(&server).await.status(pb::StatusRequest {}).await;
+    let status = status.expect("is answered").into_inner();
+    assert_eq!((status.db_size, status.db_size_in_use), (64, 64));
+}
