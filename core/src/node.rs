@@ -415,6 +415,9 @@ impl Node {
             Some(Verdict::Leave) => self.members.leave(&node),
             None => {}
         }
+        if self.members.is_leaving() && self.disputes.is_removal_known_to_all(&node) {
+            self.members.leave_early(now);
+        }
         Ok(())
     }
 

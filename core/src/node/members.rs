@@ -20,6 +20,8 @@
 //! A removed member runs on for some election timeouts before it halts. Until then it still votes
 //! and acknowledges entries. Another member may not know yet that the removal is committed. That
 //! member needs a majority of the old members, and the removed member may have to be part of it.
+//! So the member halts earlier only if all voters have refused it as removed. If it has applied its
+//! removal, it still runs for a second after that entry, as in etcd.
 //!
 //! Laws:
 //!  1. The voters and learners of raft are exactly those in the replicated table.
@@ -71,6 +73,10 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// removal is committed waits up to two of them before it asks for votes. Then its entry must be
 /// acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
+
+/// Time for which a member that has applied its removal answers its clients, although no other
+/// member needs it any more. etcd has the same.
+const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 /// A change that is not proposed yet.
 #[derive(Debug)]
@@ -135,6 +141,8 @@ pub(super) struct Members {
     lost_in: BTreeMap<MemberId, Term>,
     /// When this member halts, because it was removed.
     leaving: Option<Instant>,
+    /// When this member has applied its removal.
+    removed_at: Option<Instant>,
     /// The replicated table has this member's current birth and version.
     is_start_published: bool,
     next_publication: Instant,
@@ -405,6 +413,7 @@ impl Members {
         let counted = (raft.voters(), raft.learners());
         assert_eq!(counted, (ids(false), ids(true)), "law 1 of the members");
         if known.removed.contains(&node.member) {
+            self.removed_at.get_or_insert(node.now);
             self.leave(node);
             if raft.role() == Role::Leader {
                 raft.resign(at.index);
@@ -422,6 +431,12 @@ impl Members {
     pub(super) fn leave(&mut self, node: &NodeContext<'_>) {
         let linger = node.limits.election_timeout * LINGER_TIMEOUTS;
         self.leaving.get_or_insert(node.now + linger);
+    }
+
+    /// All voters know that this member was removed, so none of them needs its vote.
+    pub(super) fn leave_early(&mut self, now: Instant) {
+        let end = self.removed_at.map_or(now, |at| at + LAST_ANSWERS);
+        self.leaving = self.leaving.map(|until| until.min(end));
     }
 
     /// A snapshot has replaced the state, and perhaps the published birth and version.

@@ -68,7 +68,7 @@ impl Script {
                 self.world()?.idle(id);
             }
             "cut" | "heal" | "crash" | "refused" | "start" | "lose" | "copy" | "restore"
-            | "full" => self.fault(name, rest)?,
+            | "full" | "expel" => self.fault(name, rest)?,
             "hold" | "release" | "flush" | "fail" => self.hold(name, rest)?,
             _ => return Err("no such command".to_owned()),
         }
@@ -219,6 +219,7 @@ impl Script {
             }
             ("refused", None) => world.refused(id),
             ("refused", Some(_)) => world.refused_to(id, member(rest.get(1))?),
+            ("expel", _) => world.expel(id, member(rest.get(1))?),
             ("full", how) => world.tell_space(id, how == Some(&"on")),
             ("copy", _) => {
                 let slot = world.slots.get_mut(&id).ok_or("no such member")?;

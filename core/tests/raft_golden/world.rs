@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_core::api::kv::KeyValue;
-use holdfast_core::api::membership::{Started, Version};
+use holdfast_core::api::membership::{PeerRefusal, Started, Version};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Request};
 use holdfast_core::api::response::{Member, Response};
@@ -314,6 +314,12 @@ impl World {
     /// One member believes that the process of another one has ended.
     pub fn refused_to(&mut self, gone: MemberId, id: MemberId) {
         self.give(id, Input::Ended { peer: gone });
+        self.settle();
+    }
+
+    /// A peer refuses a member's connection, because that member was removed.
+    pub fn expel(&mut self, peer: MemberId, removed: MemberId) {
+        self.give(removed, Input::Refused { peer, why: PeerRefusal::Removed });
         self.settle();
     }
 

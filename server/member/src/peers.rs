@@ -395,6 +395,11 @@ impl Peers {
                     self.answer_inquiry(link, has_certificate);
                     closed = true;
                 }
+                // A removed peer may send nothing but pings. It stops sooner if it is refused.
+                LinkEvent::Alive if link.peer().is_some_and(|peer| self.is_removed(peer)) => {
+                    link.refuse(Refusal::Removed);
+                    closed = true;
+                }
                 LinkEvent::Alive => {}
                 LinkEvent::Message(message) => match link.peer() {
                     Some(from) if self.queues.borrow().contains_key(&from) => {

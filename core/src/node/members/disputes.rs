@@ -346,6 +346,12 @@ impl Disputes {
         has_waited.then(|| Verdict::Halt(super::removed(node.member)))
     }
 
+    /// Whether all other voters have lately refused this member as removed.
+    pub fn is_removal_known_to_all(&self, node: &NodeContext<'_>) -> bool {
+        let mut others = self.own.known.voters().filter(|voter| voter.id != node.member);
+        others.all(|voter| matches!(self.dispute(node, &voter.id), Some(Dispute::Removed { .. })))
+    }
+
     /// What a peer has held against this member lately.
     fn dispute(&self, node: &NodeContext<'_>, peer: &MemberId) -> Option<Dispute> {
         let (own, contact) = (&self.own, self.contacts.get(peer)?);

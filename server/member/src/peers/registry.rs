@@ -80,6 +80,11 @@ impl Peers {
         }
     }
 
+    /// Whether the replicated state says that this peer was removed.
+    pub(super) fn is_removed(&self, peer: MemberId) -> bool {
+        self.admission.borrow().membership().removed.contains(&peer)
+    }
+
     /// This member's end of a new connection.
     pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
         let standing = self.admission.borrow().standing();

@@ -291,6 +291,34 @@ fn the_removed_and_the_reborn_are_told_so_and_the_unknown_is_taken_in() {
 }
 
 #[test]
+fn a_removed_peer_that_only_pings_is_told_so() {
+    on_pipes(async |pipes| {
+        let one = peers(1, &Rc::default());
+        one.update(&pipes, members(&[1, 2]));
+        let (mut near, far) = tokio::io::duplex(1 << 12);
+        let (other, own) = (one.clone(), pipes.clone());
+        tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
+        let mut link = Link::new(Role::Dialer, local(2), Some(MemberId(1)));
+        let mut exchange = async |link: &mut Link| {
+            near.write_all(&link.take_output()).await.expect("it listens");
+            let (mut answer, mut events) = ([0; 512], Vec::new());
+            let read = near.read(&mut answer).await.expect("it answers");
+            link.receive(&answer[..read], &mut events);
+            events.pop()
+        };
+        assert!(matches!(exchange(&mut link).await, Some(LinkEvent::Opened { .. })));
+        let mut known = members(&[1]);
+        known.removed.insert(MemberId(2));
+        one.update(&pipes, known);
+        link.ping();
+        let last = exchange(&mut link).await;
+        let refusal =
+            matches!(last, Some(LinkEvent::Closed(LinkError::RefusedBy(Refusal::Removed))));
+        assert!(refusal, "{last:?}");
+    });
+}
+
+#[test]
 fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
