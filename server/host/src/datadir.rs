@@ -157,6 +157,7 @@ impl DataDir {
                 Ok(disk) => return Ok(Some(disk)),
                 Err(Obstacle::Busy(_)) if start.elapsed() >= patience => return Ok(None),
                 Err(Obstacle::Busy(error)) => error,
+                Err(Obstacle::Refused(why)) if why.starts_with("--wal-dir") => return Err(why),
                 Err(Obstacle::Refused(why)) => {
                     return Err(format!("--data-dir {}: {why}", self.place()));
                 }
@@ -205,7 +206,7 @@ impl DataDir {
         let folder = self.layout.folder(state);
         let disk = FileDisk::open_with(folder, options).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => Obstacle::Busy(error.to_string()),
-            _ => Obstacle::Refused(unusable("open", &self.layout.data_dir, &error)),
+            _ => Obstacle::Refused(self.unopened(folder, &error)),
         })?;
         // The disk takes its own lock, so another process may have come in between.
         if self.state()? != state {
@@ -213,6 +214,16 @@ impl DataDir {
         }
         refuse_disowned(folder)?;
         Ok(disk)
+    }
+
+    /// The refusal for a disk in `folder` that does not open. It names the flag of the directory
+    /// in which the error's path lies.
+    fn unopened(&self, folder: &Path, error: &io::Error) -> String {
+        let is_in_log = error.to_string().contains(&*folder.join("wal").to_string_lossy());
+        match &self.wal_dir {
+            Some(wal_dir) if is_in_log => log::unusable(wal_dir, error),
+            _ => unusable("open", &self.layout.data_dir, error),
+        }
     }
 
     /// Brings the data and the log to their places. Returns the state after that.

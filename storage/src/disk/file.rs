@@ -538,7 +538,12 @@ fn wait_for_writes(folder: &Path) -> io::Result<()> {
     };
     for file in files {
         let path = file?.path();
-        let file = open_file(&path, OFlags::RDONLY)?;
+        // The root of a file system has the folder `lost+found`, which only root can open.
+        if !path.is_file() {
+            continue;
+        }
+        let file =
+            open_file(&path, OFlags::RDONLY).map_err(|error| named("open", &path, &error))?;
         let begun = std::time::Instant::now();
         while rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             == Err(Errno::WOULDBLOCK)

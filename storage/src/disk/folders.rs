@@ -100,7 +100,8 @@ impl Folders {
     pub fn settle(&self, folder: &Path) -> io::Result<()> {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
-            if path.is_dir() {
+            // Only root can open `lost+found`, which is there if the folder is a mount point.
+            if path.is_dir() && !path.ends_with("lost+found") {
                 self.sync(&path)?;
             }
         }
@@ -249,6 +250,23 @@ mod tests {
         let disk = FileDisk::open_in(&root, FileOptions::default(), durable.folders());
         durable.is_all_there_is(scratch.path(), "after the start");
         drop(disk);
+    }
+
+    /// Root can open every folder, so a link that leads nowhere stands for the one in `wal`.
+    #[test]
+    fn a_disk_opens_beside_folders_that_only_root_can_read() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let path = |name: &str| scratch.path().join(name);
+        for folder in ["lost+found", "wal"] {
+            fs::create_dir(path(folder)).expect("it is made");
+        }
+        std::os::unix::fs::symlink("nowhere", path("wal/lost+found")).expect("it is made");
+        let sync = |folder: &Path| match folder.ends_with("lost+found") {
+            true => Err(io::ErrorKind::PermissionDenied.into()),
+            false => Ok(()),
+        };
+        let folders = Folders::synced_by(Box::new(sync));
+        FileDisk::open_in(scratch.path(), FileOptions::default(), folders).expect("it opens");
     }
 
     #[test]

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_member::identity;
 use holdfast_storage::disk::{make_folder, rename_file, write_file};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use tracing::warn;
 
 use super::layout::{Layout, SUPERBLOCK, exists, has_extension, names};
@@ -182,6 +183,16 @@ pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
+/// Refuses a `--wal-dir` that exists, and that this user cannot keep files in. Changes nothing,
+/// because another process may use the directory.
+pub(crate) fn check_usable(wal_dir: &Path) -> Result<(), String> {
+    let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
+    match fs::read_dir(wal_dir).and_then(|_| Ok(accessat(CWD, wal_dir, all, AtFlags::EACCESS)?)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(wal_dir, &error)),
+        _ => Ok(()),
+    }
+}
+
 /// Makes sure that the log is where `--wal-dir` wants it. `holdfast` is the folder of Holdfast's
 /// files.
 ///
@@ -328,7 +339,7 @@ fn moved(from: &Path, to: &Path) -> String {
     )
 }
 
-fn unusable(path: &Path, error: &io::Error) -> String {
+pub(super) fn unusable(path: &Path, error: &io::Error) -> String {
     format!(
         "--wal-dir: cannot use {}: {error}: choose a directory that this user can write to",
         path.display()

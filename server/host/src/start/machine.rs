@@ -27,7 +27,7 @@ use super::observer::Log;
 use super::supervisor::{self, ProcessConfig};
 use super::{Hosting, addresses, takeover};
 use crate::config::{Config, HttpFlags, TracingFlags};
-use crate::datadir::DataDir;
+use crate::datadir::{DataDir, log};
 use crate::metrics::{MemorySources, Metrics};
 use crate::traces::exporter::Exporter;
 
@@ -221,6 +221,9 @@ impl RealDirectory {
         let place = config.data_dir.display().to_string();
         let refused =
             |cause: String| Fault::new("opening the data directory", place.clone(), cause);
+        if let Some(Err(cause)) = config.wal_dir.as_deref().map(log::check_usable) {
+            return Err(Fault::new("opening the directory of the log", "--wal-dir", cause).into());
+        }
         let folders = DataDir::prepare(&config.data_dir).map_err(refused)?;
         let folders = folders.with_log(config.wal_dir.as_deref()).served();
         for warning in &folders.warnings {

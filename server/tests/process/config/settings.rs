@@ -72,6 +72,20 @@ async fn the_log_has_a_directory_of_its_own() {
     );
 }
 
+#[test]
+fn a_log_directory_that_cannot_be_used_is_not_blamed_on_the_data_directory() {
+    let mut server = Server::prepare("wal-unusable", &[]);
+    let folder = server.layout.dir.join("fast");
+    fs::create_dir(&folder).expect("is made");
+    fs::write(folder.join("file"), "").expect("is written");
+    for path in [folder.join("file"), folder.join("file/below"), folder] {
+        server.layout.flags = vec![format!("--wal-dir={}", path.display())];
+        let said = server.refuses();
+        let refusal = said.lines().last().unwrap_or_default();
+        assert!(refusal.contains("--wal-dir") && !refusal.contains("--data-dir"), "{said}");
+    }
+}
+
 /// The log is first moved out of the data directory, and then once more.
 #[tokio::test]
 async fn a_log_can_be_moved_while_the_member_is_stopped() {
