@@ -27,7 +27,7 @@ use holdfast_member::driver::recovery::{BootConfig, has_lost_identity};
 use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
-use holdfast_storage::disk::{Disk, DiskOp};
+use holdfast_storage::disk::{Disk, DiskOp, DiskSpace};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use holdfast_tls::MemberTls;
@@ -275,7 +275,7 @@ fn member_config(
         info!(member_id = %identity::Hex(member.0), "forcing restart member, if it has data to go on with");
     }
     let seed = identity::random().map_err(entropy)?;
-    let (quota_bytes, quota_shown) = quota(config, disk)?;
+    let (quota_bytes, quota_shown) = quota(config.quota_backend_bytes, disk.space());
     let limits = Limits { quota_bytes, ..budget.limits(config) };
     let cache = budget.fixed_cache();
     Ok(MemberConfig {
@@ -341,22 +341,27 @@ pub fn connections_max() -> usize {
 
 /// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
 /// of the file system to the log, to records that compaction has not removed yet, and to other
-/// files.
-fn quota(config: &Config, disk: &dyn Disk) -> Result<(Option<u64>, i64), Fault> {
-    let given = config.quota_backend_bytes;
+/// files. Some file systems, such as ramfs and many of FUSE, report no size.
+fn quota(given: i64, space: std::io::Result<DiskSpace>) -> (Option<u64>, i64) {
     if given != 0 {
-        return Ok((u64::try_from(given).ok(), given));
+        return (u64::try_from(given).ok(), given);
     }
-    let space = disk.space().map_err(|error| {
-        Fault::new(
-            "asking for the size of the file system",
-            config.data_dir.display().to_string(),
-            error,
-        )
-    })?;
-    let quota = (space.total / 5).saturating_mul(4);
-    Ok((Some(quota), i64::try_from(quota).unwrap_or(i64::MAX)))
+    let quota = match space {
+        Ok(DiskSpace { total: total @ 1.., .. }) => (total / 5).saturating_mul(4),
+        unknown => {
+            warn!(
+                error = unknown.err().map(|error| error.to_string()),
+                "the file system of --data-dir reports no size, so the quota is 2 GiB, as in etcd: \
+                 set --quota-backend-bytes for another"
+            );
+            QUOTA_OF_ETCD
+        }
+    };
+    (Some(quota), i64::try_from(quota).unwrap_or(i64::MAX))
 }
+
+/// etcd's default of `--quota-backend-bytes`.
+const QUOTA_OF_ETCD: u64 = 2 << 30;
 
 fn addresses(urls: &[MemberUrl]) -> Vec<String> {
     urls.iter().map(|url| place_of(url.as_str())).collect()
@@ -448,4 +453,19 @@ pub fn report(fault: &Fault, log: &Logging) -> i32 {
         logging::report_end(&fault.to_string(), &fault.what, &fields);
     }
     i32::from(!node::is_removal(fault))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_a_size_has_etcd_s_quota() {
+        let sized = |total| Ok(DiskSpace { free: 0, total });
+        assert_eq!(quota(0, sized(1000)), (Some(800), 800));
+        for space in [sized(0), Err(std::io::ErrorKind::Unsupported.into())] {
+            assert_eq!(quota(0, space), (Some(2 << 30), 2 << 30));
+        }
+        assert_eq!(quota(7, sized(0)), (Some(7), 7));
+    }
 }

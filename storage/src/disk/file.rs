@@ -490,7 +490,8 @@ pub(super) fn length_of(parts: &[(u64, Buffer)]) -> usize {
 /// The size of the file system of a folder.
 fn space(folder: &Path) -> io::Result<DiskSpace> {
     let stat = rustix::fs::statvfs(folder)?;
-    Ok(DiskSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Ok(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
 }
 
 fn device(folder: &Path) -> io::Result<u64> {

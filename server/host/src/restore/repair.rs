@@ -144,7 +144,10 @@ pub(crate) fn restore_own_state(
         let base = base.ok_or_else(|| format!("it has no snapshot up to entry {}", last.0))?;
         Ok((history.between(base, None), last))
     })?;
-    check_room(&plan, disk()?.space().map_err(|error| error.to_string())?.free)?;
+    // Some file systems report no size.
+    if let Some(space) = disk()?.space().ok().filter(|space| space.total > 0) {
+        check_room(&plan, space.free)?;
+    }
     let folder = tempfile::Builder::new().prefix(FOLDER_PREFIX).tempdir_in(data_dir);
     let folder = folder
         .map_err(|error| format!("cannot make a folder in {}: {error}", data_dir.display()))?;
