@@ -54,6 +54,7 @@ pub mod control;
 mod descriptors;
 mod facts;
 pub mod join;
+mod late_names;
 mod lock;
 #[doc(hidden)]
 pub mod machine;
@@ -383,7 +384,7 @@ async fn member_identity(
     let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
     if config.limits.auto_replace && config.initial_flaw.is_none() {
         if config.initial_cluster_state == ClusterState::New {
-            join::check_founder(config).map_err(refused)?;
+            join::check_founder(config, network.runtime).await.map_err(refused)?;
         }
         if let Some(found) = newcomer::find_identity(config, network, past(config, disk)?).await? {
             return Ok(found);

@@ -13,6 +13,7 @@
 //! Worked example: b is started with `a=http://h:1,b=http://h:2` and `existing`. a answers that the
 //! cluster is c9, with a at h:1 and an unnamed member n77 at h:2. So b is n77 of c9.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -29,6 +30,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::connection::{PeerListener, PeerNetwork, Unreached, receive};
+use super::late_names;
 use super::supervisor::on_own_event_loop;
 use crate::config::{Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids};
 
@@ -94,7 +96,9 @@ pub(super) async fn join_on(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
          given URLs: check that a member of --initial-cluster runs and can be reached",
     )?;
-    let own = find_own(config, &roster)?;
+    let unmatched = unmatched_urls(config, &roster);
+    let own =
+        late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
     if roster.genesis.is_empty() {
         return Err("the cluster was made before members could join it".into());
     }
@@ -118,7 +122,7 @@ pub(super) async fn begin_on(
     network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<MemberIdentity, String> {
     let advertised = &config.initial_advertise_peer;
-    check_founder(config)?;
+    check_founder(config, network.runtime).await?;
     let (member, cluster) = ids::of(config);
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     for url in others.flat_map(|other| &other.peer_urls) {
@@ -151,9 +155,18 @@ pub(super) async fn begin_on(
 }
 
 /// Checks that `--initial-cluster` has the advertised peer URLs for this member.
-pub(super) fn check_founder(config: &Config) -> Result<(), String> {
-    check_advertised(&config.initial_cluster, &config.name, &config.initial_advertise_peer)
-        .map_err(|flaw| format!("failed to verify flags: {flaw}"))
+pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Result<(), String> {
+    let (members, advertised) = (&config.initial_cluster, &config.initial_advertise_peer);
+    let own = members.iter().filter(|member| member.name == config.name);
+    // No address makes lists of different lengths equal.
+    let own = own.filter(|own| own.peer_urls.len() == advertised.len());
+    let urls = own.flat_map(|own| own.peer_urls.iter().chain(advertised));
+    let urls: Vec<&str> = urls.map(MemberUrl::as_str).collect();
+    let compare = || {
+        let checked = check_advertised(members, &config.name, advertised);
+        checked.map_err(|flaw| format!("failed to verify flags: {flaw}"))
+    };
+    late_names::compared(runtime, &urls, compare).await
 }
 
 /// The identity of this member in the new cluster that its flags describe.
@@ -247,6 +260,19 @@ fn find_own<'a>(config: &Config, roster: &'a MemberList) -> Result<&'a Member, S
     own.ok_or_else(|| unequal(format!("{} is not listed", config.name)))
 }
 
+/// The peer URLs that [`find_own`] must resolve: those of the members that only one of the two
+/// lists has by its text. No address makes lists of different lengths equal.
+fn unmatched_urls<'a>(config: &'a Config, roster: &'a MemberList) -> Vec<&'a str> {
+    let listed = config.initial_cluster.iter().map(|member| &member.peer_urls);
+    let listed: BTreeSet<BTreeSet<&str>> =
+        listed.map(|urls| urls.iter().map(MemberUrl::as_str).collect()).collect();
+    let known = roster.members.iter().map(|member| &member.peer_urls);
+    let known: BTreeSet<BTreeSet<&str>> =
+        known.map(|urls| urls.iter().map(String::as_str).collect()).collect();
+    let unmatched = listed.symmetric_difference(&known).filter(|_| listed.len() == known.len());
+    unmatched.flatten().copied().collect()
+}
+
 /// Whether two lists of URLs name the same addresses, by their text or, as in etcd, after names are
 /// resolved.
 fn has_urls(known: &Member, listed: &InitialMember) -> bool {
@@ -313,9 +339,12 @@ mod tests {
             "by another name"
         );
         roster.members[0].peer_urls = vec!["http://127.0.0.1:3".into()];
+        roster.members[1].peer_urls = vec!["http://127.0.0.1:1".into()];
+        assert_eq!(unmatched_urls(&config, &roster), ["http://127.0.0.1:2", "http://127.0.0.1:3"]);
         let error = find_own(&config, &roster).expect_err("nobody is at :2");
         assert!(error.contains("unmatched member while checking PeerURLs"), "{error}");
         roster.members.pop();
+        assert_eq!(unmatched_urls(&config, &roster), [""; 0]);
         let error = find_own(&config, &roster).expect_err("it was not added");
         assert!(error.contains("member count is unequal"), "{error}");
     }
