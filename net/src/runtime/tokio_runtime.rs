@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use holdfast_core::time::Instant;
@@ -26,18 +26,36 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 pub struct TokioRuntime {
     origin: std::time::Instant,
     reuse_port: bool,
+    source: Option<IpAddr>,
 }
 
 impl TokioRuntime {
     /// A runtime whose clock starts now.
     pub fn new() -> TokioRuntime {
-        TokioRuntime { origin: std::time::Instant::now(), reuse_port: false }
+        TokioRuntime { origin: std::time::Instant::now(), reuse_port: false, source: None }
     }
 
     /// The same runtime. With `reuse_port`, other processes may listen on its ports at the same
     /// time (`--socket-reuse-port`).
     pub fn reusing_ports(self, reuse_port: bool) -> TokioRuntime {
         TokioRuntime { reuse_port, ..self }
+    }
+
+    /// The same runtime. With a `source`, its TCP connections leave from that address, and only go
+    /// to addresses of the same IP version.
+    #[doc(hidden)]
+    pub fn dialling_from(self, source: Option<IpAddr>) -> TokioRuntime {
+        TokioRuntime { source, ..self }
+    }
+
+    async fn dial(&self, place: SocketAddr) -> io::Result<TcpStream> {
+        let Some(source) = self.source else { return TcpStream::connect(place).await };
+        if source.is_ipv4() != place.is_ipv4() {
+            return Err(io::ErrorKind::AddrNotAvailable.into());
+        }
+        let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        socket.bind((source, 0).into())?;
+        socket.connect(place).await
     }
 }
 
@@ -77,7 +95,7 @@ impl Runtime for TokioRuntime {
         }
         let mut failure = None;
         for place in tokio::net::lookup_host(address).await? {
-            match TcpStream::connect(place).await {
+            match self.dial(place).await {
                 Ok(stream) => return prepared(stream).map(Socket::Tcp),
                 // An address that this machine cannot use says nothing about the other end.
                 Err(error) if failure.is_some() && is_unusable(&error) => {}
@@ -190,6 +208,17 @@ mod tests {
         let address = format!("127.0.0.1:{}", port_of(&first));
         shared.listen(&address).await.expect("it is shared");
         assert!(alone.listen(&address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn connections_leave_from_the_chosen_address() {
+        let source = IpAddr::from([127, 0, 0, 7]);
+        let runtime = TokioRuntime::new().dialling_from(Some(source));
+        let mut listener = runtime.listen("127.0.0.1:0").await.expect("a port is free");
+        let address = format!("127.0.0.1:{}", port_of(&listener));
+        let _dialled = runtime.connect(&address).await.expect("it listens");
+        let accepted = runtime.accept(&mut listener).await.expect("somebody has dialled");
+        assert_eq!(runtime.remote(&accepted).map(|remote| remote.ip()), Some(source));
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 //! through its [`Control`] that it is ready. An order through the same `Control` stops it.
 
 use std::io::IsTerminal;
+use std::net::{IpAddr, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -166,8 +167,28 @@ pub fn tell_of_config(config: &Config) {
         Some(Err(error)) => info!(error, "failed to detect default host"),
         None => {}
     }
+    if config.feature_gates.is_on("SetMemberLocalAddr") {
+        tell_of_local_address(config.local_address());
+    }
     for warning in &config.warnings {
         warn!("{warning}");
+    }
+}
+
+fn tell_of_local_address(address: Option<IpAddr>) {
+    let Some(address) = address else {
+        return warn!(
+            "unable to set a member local address due to lack of suitable local addresses"
+        );
+    };
+    info!("LocalAddr" = %address, "setting member local address");
+    if let Err(error) = UdpSocket::bind((address, 0)) {
+        warn!(
+            %address,
+            %error,
+            "no peer can be dialled from the advertised address: give this machine that address, \
+             or switch the feature gate SetMemberLocalAddr off"
+        );
     }
 }
 

@@ -40,7 +40,7 @@ pub const GATES: [Gate; GATES_COUNT] = [
     gate("LeaseCheckpoint", "ALPHA", false, "what is left of leases is always replicated"),
     gate("LeaseCheckpointPersist", "ALPHA", false, "what is left of leases is always stored"),
     gate("PriorityRequest", "ALPHA", false, "a leader's own revocations are never refused"),
-    gate("SetMemberLocalAddr", "ALPHA", false, "peer connections leave from any address"),
+    gate("SetMemberLocalAddr", "ALPHA", false, ""),
     gate("StopGRPCServiceOnDefrag", "ALPHA", false, "a defragmentation stops nothing"),
     gate("TxnModeWriteWithSharedBuffer", "BETA", true, "reads never copy a buffer"),
 ];

@@ -122,6 +122,7 @@ impl Machine for RealMachine {
         work: impl AsyncFnOnce(TokioRuntime) -> T + Send + 'static,
     ) -> Result<Option<T>, Fault> {
         let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
+        let runtime = runtime.dialling_from(config.local_address());
         let (thread, answered) =
             supervisor::on_start_thread(move || supervisor::on_own_event_loop(work(runtime)))?;
         let done = tokio::select! {
@@ -202,7 +203,9 @@ impl RealMachine {
             metrics,
             archive: config.archive.clone(),
         };
-        let ended = supervisor::run_until_stopped(disk.clone(), process, log, control).await;
+        let source = config.local_address();
+        let ended =
+            supervisor::run_until_stopped(disk.clone(), process, source, log, control).await;
         if let Some(exporter) = exporter {
             exporter.finish();
         }

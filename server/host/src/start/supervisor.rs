@@ -1,6 +1,7 @@
 //! Runs a member with the real disk and the real network. Also has the event loop and the signals of
 //! a process.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -136,7 +137,7 @@ pub async fn supervise(
     signals: Signals,
 ) -> Result<Ended, Fault> {
     let control = Arc::default();
-    until_signal(signals, &control, run_until_stopped(disk, config, observer, &control)).await
+    until_signal(signals, &control, run_until_stopped(disk, config, None, observer, &control)).await
 }
 
 /// Waits for the end of `member`. A signal stops it through `control`.
@@ -161,10 +162,11 @@ pub(super) async fn until_signal(
     }
 }
 
-/// Runs a member on `disk` until an order or a fault ends it.
+/// Runs a member on `disk` until an order or a fault ends it. It dials its peers from `source`.
 pub(super) async fn run_until_stopped(
     disk: Arc<FileDisk>,
     config: ProcessConfig,
+    source: Option<IpAddr>,
     observer: Rc<dyn Observer>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
@@ -186,7 +188,7 @@ pub(super) async fn run_until_stopped(
         opened.map_err(|cause| Fault::new("opening the archive", url, cause))
     });
     let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
-    let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
+    let runtime = TokioRuntime::new().reusing_ports(config.reuse_port).dialling_from(source);
     let tls = config.member.tls.clients.clone();
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::cluster::{self, InitialMember};
 use super::discovery::Discovery;
 use crate::config::scan::Values;
-use crate::config::{ConfigError, Machine, MemberUrl};
+use crate::config::{Config, ConfigError, Machine, MemberUrl};
 
 /// The URLs of a member.
 pub(in crate::config) struct Places {
@@ -100,6 +100,17 @@ impl Places {
     }
 }
 
+impl Config {
+    /// The address from which this member dials its peers. With the gate SetMemberLocalAddr it is
+    /// the first IP address of the advertised peer URLs that other machines can reach.
+    pub(crate) fn local_address(&self) -> Option<IpAddr> {
+        let hosts = self.initial_advertise_peer.iter().filter_map(|url| url.host().parse().ok());
+        let mut addresses = hosts.map(|ip: IpAddr| ip.to_canonical());
+        let found = addresses.find(|ip| !ip.is_loopback() && !ip.is_unspecified());
+        found.filter(|_| self.feature_gates.is_on("SetMemberLocalAddr"))
+    }
+}
+
 /// Checks law 1.
 pub(in crate::config) fn bindable(urls: Vec<MemberUrl>) -> Result<Vec<MemberUrl>, ConfigError> {
     match urls.iter().find(|url| !url.is_bindable()) {
@@ -116,5 +127,29 @@ fn advertised(values: &Values, flag: &str) -> Result<Vec<MemberUrl>, ConfigError
             "--{flag} {:?} must be \"host:port\" (unexpected empty host ({url}))",
             values.text(flag)
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::sections::parse;
+
+    #[test]
+    fn the_local_address_is_the_first_that_others_can_reach() {
+        for (urls, is_on, expected) in [
+            (
+                "http://a:1,http://127.0.0.1:1,http://192.0.2.2:1,http://192.0.2.1:1",
+                true,
+                "192.0.2.1",
+            ),
+            ("http://0.0.0.0:1,http://[2001:db8::1]:1", true, "2001:db8::1"),
+            ("http://localhost:1,http://[::1]:1", true, ""),
+            ("http://192.0.2.1:1", false, ""),
+        ] {
+            let urls = format!("--initial-advertise-peer-urls={urls}");
+            let gate = format!("--feature-gates=SetMemberLocalAddr={is_on}");
+            let config = parse(&[&urls, &gate]).expect("is valid");
+            assert_eq!(config.local_address(), expected.parse().ok(), "{urls}");
+        }
     }
 }
