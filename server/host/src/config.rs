@@ -549,6 +549,10 @@ fn warn_of_values(values: &Values, limits: &Limits, warnings: &mut Vec<String>) 
         warnings
             .push("--quota-backend-bytes is negative: the data may grow without a limit".into());
     }
+    if values.count("bootstrap-defrag-threshold-megabytes") > 0 {
+        // Scripts wait for this line of etcd.
+        warnings.push("Skipping defragmentation".to_owned());
+    }
     if values.switch("unsafe-no-fsync") {
         warnings.push(
             "--unsafe-no-fsync: acknowledged writes are lost when the machine loses power".into(),

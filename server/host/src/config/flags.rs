@@ -723,9 +723,9 @@ pub const FLAGS: &[Flag] = &[
     flag(
         "bootstrap-defrag-threshold-megabytes",
         Count,
-        Accepted,
+        Served,
         "0",
-        "there is nothing to defragment",
+        "Above 0, a start logs that it skips the defragmentation: no file needs one.",
     ),
     flag(
         "memory-mlock",

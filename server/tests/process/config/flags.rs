@@ -92,6 +92,12 @@ async fn flags_without_effect_are_accepted_with_one_warning_each() {
     }
 }
 
+#[tokio::test]
+async fn a_start_with_a_threshold_skips_the_defragmentation() {
+    let server = Server::start("defrag", &["--bootstrap-defrag-threshold-megabytes=1"]).await;
+    server.says(r#""msg":"Skipping defragmentation""#).await;
+}
+
 fn run(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let scratch = scratch("refused-flags");
     let mut command = Command::new(binary());
