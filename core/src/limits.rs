@@ -42,7 +42,7 @@ pub struct Limits {
     pub append_messages_in_flight_max: usize,
     /// Largest replicated request, in bytes as etcd counts them (`--max-request-bytes`).
     pub request_bytes_max: usize,
-    /// Operations in one transaction (`--max-txn-ops`).
+    /// Operations in one transaction (`--max-txn-ops`). With 0 only empty transactions pass.
     pub txn_ops_max: usize,
     /// Entries applied between two checkpoints (`--snapshot-count`). More if each checkpoint
     /// writes the whole index, and that costs more than the log of so many entries.
@@ -174,7 +174,8 @@ impl Limits {
     /// counts it. Holdfast's encoding of an operation takes some bytes more, and a command also
     /// contains the user.
     pub fn command_bytes_max(&self) -> usize {
-        self.request_bytes_max.saturating_add(1024 + self.txn_ops_max.saturating_mul(64))
+        let overhead = self.txn_ops_max.saturating_mul(64).saturating_add(1024);
+        self.request_bytes_max.saturating_add(overhead)
     }
 
     /// Largest message that a client may send, in bytes: as in etcd, 512 KiB more than a request.
@@ -229,7 +230,6 @@ impl Limits {
             ("bytes in a turn", self.turn_bytes_max),
             ("append messages in flight", self.append_messages_in_flight_max),
             ("--max-request-bytes", self.request_bytes_max),
-            ("--max-txn-ops", self.txn_ops_max),
             ("keys applied in a turn", self.apply_slice_keys),
             ("bytes applied in a turn", self.apply_slice_bytes),
             ("events in a publication", self.publication_events_max),

@@ -594,7 +594,6 @@ const BAD_VALUES: &[(Args, &str)] = &[
     ),
     (&["--name="], "--name must not be empty"),
     (&["--heartbeat-interval=0"], "--heartbeat-interval must be at least 1 ms"),
-    (&["--max-txn-ops=0"], "--max-txn-ops must be at least 1"),
     (&["--max-request-bytes=0"], "--max-request-bytes must be at least 1"),
     (
         &["--max-request-bytes=33554433"],
