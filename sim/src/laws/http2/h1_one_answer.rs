@@ -1,7 +1,8 @@
 //! H1: each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form.
 //!
 //! This form is a head, whole messages, and trailers with a status. A successful unary call has
-//! exactly one message. H3 checks that each call gets an answer at all.
+//! exactly one message. A deadline within a message resets the stream instead. H3 checks that
+//! each call gets an answer at all.
 
 use std::collections::BTreeMap;
 
@@ -78,6 +79,10 @@ impl Stream {
             Frame::Reset { reason: 0, .. } if self.over => Ok(()),
             _ if self.over => Err(format!("its answer is over, and then comes {frame:?}")),
             Frame::Reset { reason: frame::REFUSED_STREAM, .. } if !self.head => {
+                self.over = true;
+                Ok(())
+            }
+            Frame::Reset { reason: frame::CANCEL, .. } if !self.bytes.is_empty() => {
                 self.over = true;
                 Ok(())
             }
