@@ -5,7 +5,8 @@
 //!
 //! Not checked: the meaning of the events. Laws that are checked: (1) no panic; (2) each call that
 //! the services get ends once; (3) the output consists of complete frames, and DATA stays within
-//! the connection's window; (4) the events do not depend on how bytes are split into reads.
+//! the connection's window; (4) the events do not depend on how bytes are split into reads; (5)
+//! trailers follow only whole messages.
 
 use bytes::BytesMut;
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use holdfast_core::time::Instant;
 
 use super::frame::{self, END_HEADERS, END_STREAM, HEAD, Head, Kind};
 use super::gzip;
+use super::piece::PREFIX;
 use super::slab::STREAM_BYTES;
 use super::{Connection, Http2Options, Names, Rate, Taken};
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
@@ -56,6 +58,8 @@ struct Run {
     read_max: usize,
     told: Vec<String>,
     data_left: i64,
+    /// The bytes of each answer after its last whole message.
+    partial: BTreeMap<u32, Vec<u8>>,
 }
 
 impl Run {
@@ -80,6 +84,7 @@ impl Run {
             read_max,
             told: Vec::new(),
             data_left: 65_535,
+            partial: BTreeMap::new(),
         }
     }
 
@@ -231,10 +236,27 @@ impl Run {
             if head.kind == Kind::Data {
                 self.data_left -= head.length as i64;
             }
+            self.check_messages(head, &output[HEAD..HEAD + head.length]);
             output = &output[HEAD + head.length..];
         }
         assert!(output.is_empty(), "the output is whole frames");
         assert!(self.read_max == 1 || self.data_left >= 0, "DATA stays within the window");
+    }
+
+    fn check_messages(&mut self, head: Head, payload: &[u8]) {
+        let partial = self.partial.entry(head.stream).or_default();
+        if head.kind == Kind::Data {
+            partial.extend_from_slice(payload);
+        }
+        while let Some([0 | 1, length @ ..]) = partial.first_chunk::<PREFIX>()
+            && let whole = PREFIX + u32::from_be_bytes(*length) as usize
+            && whole <= partial.len()
+        {
+            partial.drain(..whole);
+        }
+        // The answer to a request that is not gRPC is a text.
+        let is_cut = matches!(partial.first(), Some(0 | 1));
+        assert!(!(is_cut && head.kind == Kind::Headers), "trailers follow whole messages");
     }
 }
 

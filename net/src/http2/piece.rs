@@ -54,6 +54,11 @@ impl Piece {
         PREFIX - self.sent + self.body.len()
     }
 
+    /// Whether a part of the message is sent. A piece without a prefix always counts as begun.
+    pub(super) fn is_begun(&self) -> bool {
+        self.sent > 0
+    }
+
     /// See [`Payload::detach`].
     pub(super) fn detach(&mut self) {
         self.body.detach();

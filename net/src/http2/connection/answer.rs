@@ -8,7 +8,8 @@
 //! which they were given; (2) no stream waits for another stream's window; (3) when a full stream
 //! has room again, the services are told once. Replies to a full stream are still accepted. They
 //! are few, because its client's requests are held back: they answer one request, or belong to one
-//! revision of a watch.
+//! revision of a watch; (4) trailers never follow a part of a message, because gRPC's clients would
+//! report `unexpected EOF` instead of the status.
 //!
 //! Worked example: a watch sends 20 KiB, and the client's window has room for 16 KiB. One frame
 //! leaves at once. The other 4 KiB leave after the next WINDOW_UPDATE.
@@ -332,9 +333,29 @@ impl Connection {
     /// Ends a call with an error of the transport. Waiting messages are dropped.
     pub(super) fn fail(&mut self, slot: u32, status: GrpcStatus) {
         let Some(stream) = self.slab.get(slot) else { return };
+        if stream.queue.front().is_some_and(Piece::is_begun) {
+            if let Some(reason) = reset_for(status.code) {
+                frame::put_reset(&mut self.out.bytes, stream.id, reason);
+            }
+            return self.cancel(slot, true);
+        }
         if let (Some(stream), false) = (stream.name, stream.answered) {
             self.events.push(FromClient::Cancelled { stream });
         }
         self.conclude(slot, &status);
+    }
+}
+
+/// The reason of a reset that gRPC's clients report as `code`. They report CANCEL as
+/// DeadlineExceeded once their deadline has passed.
+///
+/// Only REFUSED_STREAM would become Unavailable, and it promises that the call had no effect. A call
+/// fails with Unavailable only when its connection ends, which clients report as Unavailable, too.
+fn reset_for(code: Code) -> Option<Reason> {
+    match code {
+        Code::Unavailable => None,
+        Code::DeadlineExceeded => Some(Reason::Cancel),
+        Code::ResourceExhausted => Some(Reason::EnhanceYourCalm),
+        _ => Some(Reason::Protocol),
     }
 }

@@ -278,3 +278,40 @@ async fn proxies_know_each_other_and_speak_tls() {
     let said = second.refuses("grpc-proxy", &["--endpoints", &url, &shown], None);
     has_all(&said, &["cert has non empty Common Name (front)"]);
 }
+
+/// etcd 3.7.1 and its proxy never send trailers within a message, which Go's client would report as
+/// `unexpected EOF`. They reset a running call with CANCEL, which it reports as DeadlineExceeded.
+#[tokio::test]
+async fn a_deadline_within_an_answer_resets_its_stream() {
+    let server = Server::start("proxy-cut", &[]).await;
+    let proxy = started("proxy-cut-front", &server, &[]).await;
+    proxy.kv().await.put(put("a", &"x".repeat(200_000))).await.expect("it is stored");
+    let cut = async |address| {
+        let socket = TcpStream::connect(address).await.expect("it listens");
+        let (mut client, connection) = h2::client::handshake(socket).await.expect("HTTP/2");
+        tokio::spawn(connection);
+        // On a busy machine, the deadline can pass before the answer begins.
+        for seconds in [1, 5, 30] {
+            let request = ::http::Request::post("http://x/etcdserverpb.KV/Range")
+                .header("content-type", "application/grpc")
+                .header("grpc-timeout", format!("{seconds}S"));
+            let request = request.body(()).expect("it is valid");
+            let (response, mut body) = client.send_request(request, false).expect("it is open");
+            body.send_data(b"\0\0\0\0\x03\x0a\x01a"[..].into(), true).expect("it is open");
+            let mut answer = response.await.expect("the head comes").into_body();
+            // The window is never enlarged, so only 64 KiB arrive.
+            let mut has_begun = false;
+            while let Some(data) = answer.data().await {
+                match data {
+                    Ok(_) => has_begun = true,
+                    Err(error) => return error.reason(),
+                }
+            }
+            assert!(!has_begun, "trailers follow a part of the message");
+        }
+        None
+    };
+    let (direct, proxied) = (&server.layout, &proxy.cluster.layout);
+    let reasons = tokio::join!(cut(direct.client_address(0)), cut(proxied.client_address(0)));
+    assert_eq!(reasons, (Some(h2::Reason::CANCEL), Some(h2::Reason::CANCEL)));
+}

@@ -139,8 +139,8 @@ impl Stream {
         let Some(code) = code.filter(|code| *code <= 16 && !twice) else {
             return wrong("an end without a status");
         };
-        if code == 0 && !self.bytes.is_empty() {
-            return wrong("the status is OK and the last message is not whole");
+        if !self.bytes.is_empty() {
+            return wrong("trailers follow a part of a message");
         }
         let enough = match self.kind {
             Kind::Unary => self.messages == 1,
