@@ -11,7 +11,9 @@ use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 
 /// Converts one JSON object to the bytes of a message of this type.
 ///
@@ -140,6 +142,23 @@ impl Value<'_> {
         true
     }
 
+    /// Reads the JSON of a field that takes numbers. serde_json would round a number that has a
+    /// fraction or an exponent.
+    fn numeric<E: Error>(self, json: &str) -> Result<bool, E> {
+        match json.as_bytes().first() {
+            Some(b'n') => self.visit_unit(),
+            Some(b'[' | b'{') => Err(self.invalid(&json[..1])),
+            Some(b'"') => match serde_json::from_str::<String>(json) {
+                Ok(text) => self.visit_str(&text),
+                Err(_) => Err(self.invalid(shown(json))),
+            },
+            _ => match number(json) {
+                Some(value) => self.integer(value, shown(json)),
+                None => Err(self.invalid(shown(json))),
+            },
+        }
+    }
+
     /// Writes a whole number, if it fits into the field.
     fn integer<E: Error>(self, value: i128, shown: impl fmt::Display) -> Result<bool, E> {
         // In protobuf, a negative number of 32 bits takes as many bytes as one of 64 bits.
@@ -163,7 +182,12 @@ impl<'de> DeserializeSeed<'de> for Value<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<bool, D::Error> {
-        input.deserialize_any(self)
+        match self.kind() {
+            Some(Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Enum(_)) => {
+                self.numeric(<&RawValue>::deserialize(input)?.get())
+            }
+            _ => input.deserialize_any(self),
+        }
     }
 }
 
@@ -186,18 +210,15 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<bool, E> {
-        self.integer(value.into(), value)
+        Err(self.invalid(value))
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<bool, E> {
-        self.integer(value.into(), value)
+        Err(self.invalid(value))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<bool, E> {
-        match whole(value) {
-            Some(whole) => self.integer(whole, value),
-            None => Err(self.invalid(value)),
-        }
+        Err(self.invalid(value))
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<bool, E> {
@@ -212,7 +233,7 @@ impl<'de> Visitor<'de> for Value<'_> {
                 None => Ok(false),
             },
             Some(Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64) => match number(text) {
-                Some(value) => self.integer(value, format_args!("{text:?}")),
+                Some(value) => self.integer(value, format_args!("{:?}", shown(text))),
                 None => Err(self.invalid(format_args!("{:?}", shown(text)))),
             },
             _ => Err(self.invalid(format_args!("{:?}", shown(text)))),
@@ -243,29 +264,26 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 }
 
-/// The value of a number such as `1e3` or `2.0`, if it has no fraction.
-fn whole(value: f64) -> Option<i128> {
-    // No field has more than 64 bits.
-    (value.fract() == 0.0 && value.abs() < 2f64.powi(65)).then_some(value as i128)
-}
-
-/// Parses a whole number from a string, which must contain exactly one JSON number. This works on
-/// the digits, because a floating-point number would lose the fraction of a large number.
+/// Parses a whole number from a text, which must be exactly one JSON number. This works on the
+/// digits, because a floating-point number has only 53 bits.
 fn number(text: &str) -> Option<i128> {
-    serde_json::from_str::<serde_json::Number>(text).ok()?;
-    if text.contains(char::is_whitespace) {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let is_digit = |one: char| one.is_ascii_digit();
+    if !unsigned.starts_with(is_digit) || !unsigned.ends_with(is_digit) {
         return None;
     }
-    let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    let (digits, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let fraction = fraction.trim_end_matches('0');
-    let value: i128 = format!("{whole}{fraction}").parse().ok()?;
-    let exponent = exponent.parse::<i64>().ok()?.checked_sub_unsigned(fraction.len() as u64)?;
-    let power = 10_i128.checked_pow(u32::try_from(exponent.unsigned_abs()).ok()?)?;
-    match exponent {
-        0.. => value.checked_mul(power),
-        _ => (value % power == 0).then_some(value / power),
+    let digits = [whole, fraction].concat();
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() {
+        return Some(0);
     }
+    let point = exponent.parse::<i64>().ok()?.checked_add_unsigned(whole.len() as u64)?;
+    let zeros = u32::try_from(point.checked_sub_unsigned(significant.len() as u64)?).ok()?;
+    let value = significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros)?)?;
+    Some(if text.starts_with('-') { -value } else { value })
 }
 
 /// Decoders of the standard and of the URL-safe alphabet.

@@ -94,6 +94,56 @@ fn numbers_are_numbers_or_text() {
     read::<pb::MoveLeaderRequest>(r#"{"targetID":-1}"#).expect_err("it has no sign");
 }
 
+/// The results are those of etcd 3.7.1.
+#[test]
+fn numbers_with_an_exponent_or_a_fraction_are_exact() {
+    let long = format!("12{}e-50", "0".repeat(50));
+    for (number, limit) in [
+        ("9007199254740993e0", Some(9_007_199_254_740_993)),
+        ("9.007199254740995e15", Some(9_007_199_254_740_995)),
+        ("9007199254740997.0", Some(9_007_199_254_740_997)),
+        ("9.223372036854775807e18", Some(i64::MAX)),
+        (&long, Some(12)),
+        ("0.14e2", Some(14)),
+        ("15E+0", Some(15)),
+        ("-1.6e1", Some(-16)),
+        ("-0", Some(0)),
+        ("-0.0e-5", Some(0)),
+        ("0e99999999999", Some(0)),
+        ("9.223372036854775808e18", None),
+        ("1.0000000000000000001", None),
+        ("9007199254740993.5", None),
+        ("1e-400", None),
+        ("1e400", None),
+        ("1e99999999999", None),
+    ] {
+        for json in [number.to_owned(), format!("\"{number}\"")] {
+            let refusal = format!("invalid value for int64 field limit: {json}");
+            match range(&format!("{{\"limit\":{json}}}")) {
+                Ok(range) => assert_eq!(Some(range.limit), limit, "{json}"),
+                Err(error) => assert!(limit.is_none() && error.ends_with(&refusal), "{error}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_number_keeps_its_value_wherever_its_point_is() {
+    let mut rng = Rng::new(3);
+    for _ in 0..2000 {
+        let value = (rng.below(u64::MAX) >> rng.below(64)).max(1);
+        let zeros = rng.below(30) as usize;
+        let digits = format!("{value}{}", "0".repeat(zeros + 1));
+        let (whole, fraction) = digits.split_at(rng.between(1, digits.len() as u64 - 1) as usize);
+        let exponent = fraction.len() as i64 - zeros as i64 - 1;
+        let id = |last: &str| {
+            let json = format!("{{\"targetID\":{whole}.{fraction}{last}e{exponent}}}");
+            read::<pb::MoveLeaderRequest>(&json).ok().map(|request| request.target_id)
+        };
+        assert_eq!([id(""), id("1")], [Some(value), None], "{whole}.{fraction}e{exponent}");
+    }
+}
+
 #[test]
 fn names_have_two_spellings_and_are_given_once() {
     let expected =
