@@ -6,8 +6,8 @@
 //!
 //! Both directions convert bytes to bytes by the message's descriptor. They build no tree of
 //! values, because a tree of many small messages takes many times the memory of its text. Both
-//! recurse as deep as the input is nested: serde_json refuses JSON with more than 128 levels, and
-//! messages to be written come from this server.
+//! recurse as deep as the messages are nested: a request may be as deep as over gRPC, and messages to
+//! be written come from this server.
 //!
 //! Not handled here: field types that etcd's API does not have, which are floating point, fixed
 //! width, groups and maps. A test checks that no message of the gateway has such a field.

@@ -56,6 +56,7 @@ pub use health::{
     Serving, decode_health_check, encode_health, encode_health_list, unknown_health_service,
 };
 pub use maintenance::{SERVER_VERSION, STORAGE_VERSION};
+pub(crate) use read::TXN_DEPTH_MAX;
 pub use shown::{describe_request, shown_key};
 pub use status::status_of;
 pub use watch::{decode_watch, encode_watch_response, watch_payload};

@@ -1,7 +1,8 @@
 //! Converts JSON to the bytes of a message.
 //!
 //! Laws: (1) a field may occur once, under either of its names; (2) at most one field of a `oneof`
-//! may occur; (3) `null` is the same as a missing field.
+//! may occur; (3) `null` is the same as a missing field; (4) messages are nested at most
+//! [`DEPTH_MAX`] deep. Values of unknown fields are skipped without recursion.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,11 +10,18 @@ use std::fmt;
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use holdfast_core::api::rejection::Rejection;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+
+use crate::wire::TXN_DEPTH_MAX;
+
+/// The deepest nesting of messages. Only transactions can contain themselves. Each level has two
+/// messages, the transaction and its operation, and the last operation has a request.
+const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
 
 /// Converts one JSON object to the bytes of a message of this type.
 ///
@@ -22,7 +30,8 @@ use serde_json::value::RawValue;
 pub fn to_message(kind: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(json.len());
     let mut input = serde_json::Deserializer::from_slice(json);
-    let object = Object { kind, out: &mut out };
+    input.disable_recursion_limit();
+    let object = Object { kind, depth: 1, out: &mut out };
     object.deserialize(&mut input).and_then(|()| input.end()).map_err(|error| told(&error))?;
     Ok(out)
 }
@@ -33,6 +42,9 @@ fn told(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let place = format!(" at line {line} column {column}");
     let text = text.strip_suffix(&place).unwrap_or(&text);
+    if text == Rejection::TooManyOps.to_string() {
+        return text.to_owned();
+    }
     let kind = if text.starts_with(UNEXPECTED) { "syntax error " } else { "" };
     format!("proto: {kind}(line {line}:{column}): {text}")
 }
@@ -43,6 +55,8 @@ const UNEXPECTED: &str = "unexpected token ";
 /// Reads the fields of an object into `out`.
 struct Object<'a> {
     kind: &'a MessageDescriptor,
+    /// The number of messages that are open, with this one.
+    depth: usize,
     out: &'a mut Vec<u8>,
 }
 
@@ -62,6 +76,10 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        if self.depth > DEPTH_MAX {
+            // The same refusal as over gRPC.
+            return Err(Error::custom(Rejection::TooManyOps));
+        }
         let (mut fields, mut oneofs) = (BTreeSet::new(), BTreeSet::new());
         while let Some(field) = map.next_key_seed(Name(self.kind))? {
             let Some(field) = field else {
@@ -71,7 +89,8 @@ impl<'de> Visitor<'de> for Object<'_> {
             if !fields.insert(field.number()) {
                 return Err(Error::custom(format!("duplicate field {:?}", field.name())));
             }
-            let value = Value { field: &field, is_element: false, out: self.out };
+            let value =
+                Value { field: &field, is_element: false, depth: self.depth, out: self.out };
             let given = map.next_value_seed(value)?;
             if let Some(oneof) = field.containing_oneof().filter(|_| given)
                 && !oneofs.insert(oneof.name().to_owned())
@@ -111,6 +130,8 @@ impl Visitor<'_> for Name<'_> {
 struct Value<'a> {
     field: &'a FieldDescriptor,
     is_element: bool,
+    /// The depth of the field's message.
+    depth: usize,
     out: &'a mut Vec<u8>,
 }
 
@@ -244,9 +265,9 @@ impl<'de> Visitor<'de> for Value<'_> {
         if self.kind().is_some() {
             return Err(self.invalid("["));
         }
-        let Value { field, out, .. } = self;
+        let Value { field, depth, out, .. } = self;
         while elements
-            .next_element_seed(Value { field, is_element: true, out: &mut *out })?
+            .next_element_seed(Value { field, is_element: true, depth, out: &mut *out })?
             .is_some()
         {}
         Ok(true)
@@ -256,7 +277,7 @@ impl<'de> Visitor<'de> for Value<'_> {
         let Some(Kind::Message(kind)) = self.kind() else { return Err(self.invalid("{")) };
         encode_key(self.field.number(), WireType::LengthDelimited, self.out);
         let start = self.out.len();
-        Object { kind: &kind, out: self.out }.visit_map(map)?;
+        Object { kind: &kind, depth: self.depth + 1, out: self.out }.visit_map(map)?;
         let mut length = Vec::with_capacity(4);
         encode_varint((self.out.len() - start) as u64, &mut length);
         self.out.splice(start..start, length);

@@ -11,6 +11,7 @@ use prost_reflect::{
 use super::*;
 use crate::gateway::Route;
 use crate::proto::etcdserverpb as pb;
+use crate::wire::TXN_DEPTH_MAX;
 
 fn kind(name: &str) -> MessageDescriptor {
     let route = Route::find("/v3/kv/range").expect("there is such a path");
@@ -223,19 +224,29 @@ fn what_is_no_message_is_refused_with_its_place() {
     assert!(invalid.is_err(), "text is UTF-8");
 }
 
+/// The stack is that of the threads which convert large messages.
 #[test]
-fn depth_is_bounded() {
-    let nested = |levels: usize| {
+fn depth_has_the_bound_of_grpcs_decoder() {
+    let convert = |levels: usize| {
         let (open, close) = (r#"{"success":[{"request_txn":"#, "}]}");
-        format!("{}{{}}{}", open.repeat(levels), close.repeat(levels))
+        let last = r#"{"success":[{"request_put":{"key":"YQ=="}}]}"#;
+        let json = format!("{}{last}{}", open.repeat(levels - 1), close.repeat(levels - 1));
+        let (kind, mut again) = (kind("etcdserverpb.TxnRequest"), Vec::new());
+        to_json(&kind, &to_message(&kind, json.as_bytes())?, &mut again)?;
+        Ok::<_, String>(again == json.as_bytes())
     };
-    read::<pb::TxnRequest>(&nested(40)).expect("that is not deep");
-    for levels in [50, 100_000] {
-        let error = read::<pb::TxnRequest>(&nested(levels)).expect_err("that is too deep");
-        assert!(error.contains("recursion limit exceeded"), "{error}");
-    }
-    let ignored = format!("{{\"x\":{}", "[".repeat(1_000_000));
-    range(&ignored).expect_err("an unknown field may not be deeper either");
+    let test = move || {
+        assert_eq!(convert(TXN_DEPTH_MAX), Ok(true));
+        for levels in [TXN_DEPTH_MAX + 1, 100_000] {
+            let refusal = "etcdserver: too many operations in txn request";
+            assert_eq!(convert(levels), Err(refusal.to_owned()));
+        }
+        for (field, open) in [("x", "["), ("x", "{\"x\":"), ("limit", "["), ("key", "[")] {
+            range(&format!("{{\"{field}\":{}", open.repeat(1_000_000))).expect_err(field);
+        }
+    };
+    let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(test);
+    thread.expect("there is a thread").join().expect("the test passes");
 }
 
 fn write(message: &impl Message, name: &str) -> String {

@@ -27,7 +27,7 @@ use crate::proto::etcdserverpb::{
 /// at least one, so no valid transaction is deeper than 129 levels. If `--max-txn-ops` is higher,
 /// this limit applies first. This many levels fit into a stack of 1 MiB, even in an unoptimised
 /// build.
-pub(super) const TXN_DEPTH_MAX: usize = 160;
+pub(crate) const TXN_DEPTH_MAX: usize = 160;
 
 /// The deepest nesting of unknown groups, as in prost.
 const GROUP_DEPTH_MAX: usize = 100;

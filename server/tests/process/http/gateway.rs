@@ -312,6 +312,24 @@ async fn large_and_odd_requests_harm_nobody() {
     assert!(!server.said().contains("panicked"), "{}", server.said());
 }
 
+/// The results are those of etcd 3.7.1. An entry of the log holds 64 levels.
+#[tokio::test]
+async fn transactions_are_nested_as_deep_as_over_grpc() {
+    let server = Server::start("deep", &[]).await;
+    let nested = |levels: usize| {
+        let (open, close) = (r#"{"success":[{"request_txn":"#, "}]}");
+        let body = format!("{}{{}}{}", open.repeat(levels), close.repeat(levels));
+        let response = post(server.layout.ports[0].0, "/v3/kv/txn", &body);
+        (response.status, response.text())
+    };
+    let (status, answer) = nested(63);
+    assert_eq!((status, answer.matches("response_txn").count()), (200, 63));
+    let refusal = r#"{"code":3,"message":"etcdserver: too many operations in txn request"}"#;
+    for levels in [129, 161, 3000] {
+        assert_eq!(nested(levels), (400, refusal.to_owned()), "{levels}");
+    }
+}
+
 #[tokio::test]
 async fn hosts_and_origins_can_be_limited() {
     let flags = ["--host-whitelist=127.0.0.1,db", "--cors=http://page:80"];
