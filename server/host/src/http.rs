@@ -31,7 +31,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use holdfast_core::api::response::AlarmKind;
 use holdfast_net::wire::SERVER_VERSION;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{self, Parts};
 use hyper::service::service_fn;
@@ -49,6 +49,7 @@ mod body;
 mod health;
 #[doc(hidden)]
 pub mod io;
+mod path;
 #[doc(hidden)]
 pub mod profile;
 mod query;
@@ -198,16 +199,17 @@ where
     let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
     let service = {
         let (activity, options, upgraded) = (activity.clone(), options.clone(), upgraded.clone());
-        service_fn(move |request: Request<Incoming>| {
+        service_fn(move |mut request: Request<Incoming>| {
             let (probe, options) = (probe.clone(), options.clone());
             let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
             async move {
                 let _busy = Busy::new(&activity);
+                let elsewhere = path::normalize(&mut request, options.gateway.is_some());
                 let gone = await_start(request.uri().path(), &*probe, &options, &line).await;
                 let refused = || refusal(&request, &*probe, &options, (is_secure, is_named));
                 let response = match gone.or_else(refused) {
                     Some(refusal) => refusal,
-                    None => answer(request, &*probe, &options, (line, &upgraded)).await,
+                    None => answer(request, elsewhere, &*probe, &options, (line, &upgraded)).await,
                 };
                 Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
             }
@@ -265,7 +267,7 @@ const VERSION_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Whether a path belongs to the JSON gateway.
 fn is_call(path: &str) -> bool {
-    path.starts_with("/v3/") || path.starts_with("/v3beta/")
+    path.starts_with("/v3/")
 }
 
 /// Refuses a request that has no host or several ones (RFC 9112, 3.2), or whose host is not
@@ -301,25 +303,29 @@ fn refusal<B>(
 /// etcd's message.
 const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// Answers a request, and tells browsers which pages may read the answer.
+/// Answers a request, and tells browsers which pages may read the answer. `elsewhere` is the
+/// answer to a path that is not served as it is.
 async fn answer(
-    mut request: Request<Incoming>,
+    request: Request<Incoming>,
+    elsewhere: Option<Reply>,
     probe: &impl Probe,
     options: &HttpOptions,
     (line, upgraded): (HangUp, &Cell<Option<Socket>>),
 ) -> Response<Body> {
     if options.surface == Surface::Metrics {
-        return respond(&request, probe, Surface::Metrics).await;
+        return match elsewhere {
+            Some(reply) => reply,
+            None => respond(&request, probe, Surface::Metrics).await,
+        };
     }
     let fields = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::whole(Bytes::new()))
+    } else if let Some(reply) = elsewhere {
+        reply
     } else {
-        if let Some(place) = renamed(request.uri()) {
-            *request.uri_mut() = place;
-        }
         match &options.gateway {
-            Some(gateway) if request.uri().path().starts_with("/v3/") => {
+            Some(gateway) if is_call(request.uri().path()) => {
                 if socket::is_wanted(&fields) {
                     return upgrade(request, gateway, &options.access, upgraded);
                 }
@@ -357,12 +363,6 @@ fn upgrade<B>(
             refusal
         }
     }
-}
-
-/// `/v3beta/` is an old name of `/v3/`.
-fn renamed(place: &Uri) -> Option<Uri> {
-    let rest = place.path_and_query()?.as_str().strip_prefix("/v3beta/")?;
-    format!("/v3/{rest}").parse().ok()
 }
 
 type Reply = Response<Body>;

@@ -54,6 +54,9 @@ async fn every_route_leads_to_a_call() {
         assert_eq!(refused(port, path, "{}"), (404, json!({"code": 5, "message": "Not Found"})));
     }
     assert_eq!(post(port, "/v3alpha/kv/range", "{}").text(), "404 page not found\n");
+    ask(port, "/v3/kv/%72ange", &json!({"key": "YQ"}));
+    let doubled = post(port, "/v3//kv/range", "{}");
+    assert_eq!((doubled.status, doubled.field("location")), (307, Some("/v3/kv/range")));
 }
 
 #[tokio::test]
