@@ -462,5 +462,6 @@ fn json(text: &str) -> String {
 pub mod client_ports;
 pub mod json_gateway;
 pub mod member_pages;
+pub(crate) mod peer_pages;
 #[cfg(test)]
 mod tests;

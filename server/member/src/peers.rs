@@ -13,6 +13,7 @@
 //! history is refused, and is told the reason. The core learns of every handshake and every refusal,
 //! and decides whether this member must stop.
 
+mod pages;
 mod registry;
 mod secure;
 mod strangers;
@@ -42,6 +43,8 @@ use crate::driver::DriverInput;
 use crate::identity::Hex;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
+#[doc(hidden)]
+pub use pages::{Duplex, PeerPages};
 use secure::Unreached;
 use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
@@ -139,6 +142,8 @@ pub struct Peers {
     /// Number of accepted connections of members.
     accepted: Cell<usize>,
     strangers: Strangers,
+    /// Answers HTTP requests.
+    pages: OnceCell<Box<dyn PeerPages>>,
     wake: Rc<dyn Fn()>,
     /// For URLs with `https`.
     credentials: OnceCell<Arc<Credentials>>,
@@ -167,6 +172,7 @@ impl Peers {
             claims: RefCell::default(),
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
+            pages: OnceCell::new(),
             wake,
             credentials: OnceCell::new(),
             observer,
@@ -320,7 +326,7 @@ impl Peers {
         let mut link = self.link(Role::Acceptor, None);
         let mut events = Vec::new();
         let mut buffer = vec![0; READ_BYTES];
-        let mut heard = true;
+        let (mut heard, mut is_first) = (true, true);
         let mut tick = pin!(runtime.sleep(SILENCE));
         loop {
             let read = tokio::select! {
@@ -339,6 +345,9 @@ impl Peers {
                 }
             };
             let Ok(read @ 1..) = read else { return };
+            if std::mem::take(&mut is_first) && self.is_page(&buffer[..read]) {
+                return self.serve_page(runtime, (&mut stream, &buffer[..read]), &stranger).await;
+            }
             heard = true;
             link.receive(&buffer[..read], &mut events);
             let mut closed = self.heard_from(runtime, &mut link, &mut events, has_certificate);

@@ -3,5 +3,6 @@
 mod apisix;
 mod gateway;
 mod gateway_twin;
+mod peer_port;
 mod web;
 mod websocket;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{KeyRange, Range};
-use holdfast_core::api::response::AlarmKind;
+use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
@@ -60,6 +60,11 @@ impl MemberProbe {
     /// The same probe for a member that serves calls only when `ready` says so.
     pub(crate) fn with_readiness(self, ready: Readiness) -> MemberProbe {
         MemberProbe { ready, ..self }
+    }
+
+    /// The members in this member's state, in the order of their ids.
+    pub(super) fn members(&self) -> Vec<Member> {
+        machine::members(self.sessions.borrow().view().snapshot())
     }
 
     /// Why the member does not serve calls yet.

@@ -37,6 +37,7 @@ use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
 use crate::http::client_ports::ClientHttp;
 use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
+use crate::http::peer_pages::PeerPort;
 use crate::metrics::{Metrics, Sources};
 
 /// How a process ended.
@@ -202,6 +203,8 @@ pub(super) async fn run_until_stopped(
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
     let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
     let probe = Rc::new(probe.with_readiness(member.readiness()));
+    let cluster = member.config.boot.cluster;
+    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster }));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));

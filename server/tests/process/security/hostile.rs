@@ -43,8 +43,14 @@ fn garbage() -> Vec<Garbage> {
         Garbage {
             bytes: b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(),
             client: b"HTTP/1.1 404 ",
-            peer: b"HTTP/1.1 400 ",
+            peer: b"HTTP/1.1 404 ",
             log: "not the peer protocol but an HTTP request",
+        },
+        Garbage {
+            bytes: b"GET /raft/stream/message/1 HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(),
+            client: b"HTTP/1.1 404 ",
+            peer: b"HTTP/1.1 400 ",
+            log: "members of etcd cannot join",
         },
         Garbage {
             client: b"HTTP/1.1 400 ",

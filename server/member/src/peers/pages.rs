@@ -1,0 +1,70 @@
+//! Passes HTTP/1 requests at a peer URL to the server of its pages.
+//!
+//! Laws: (1) with TLS, a request arrives only after the same handshake and checks as a member's
+//! greeting; (2) its connection counts among those whose other end has not identified itself, and
+//! ends within [`SILENCE`](super::SILENCE).
+//!
+//! Worked example: a script sends `GET /members`. No member's greeting begins with a letter, so the
+//! request is answered, and the connection is closed.
+
+use std::pin::Pin;
+
+use holdfast_net::runtime::Runtime;
+use holdfast_net::sniff::{PREFACE, Sniffed, sniff};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::strangers::Stranger;
+use super::{ONE_TOO_MANY, Peers, within};
+
+/// A connection of any kind.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+/// Serves HTTP/1 at the peer URLs.
+pub trait PeerPages {
+    /// Answers one request. `first` has the bytes that were already read. The result is a warning
+    /// for the log, if the request does not belong here.
+    fn answer<'a>(
+        &'a self,
+        io: &'a mut dyn Duplex,
+        first: &'a [u8],
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>>;
+}
+
+impl Peers {
+    /// Sets the server of pages. Without one, each HTTP request is refused.
+    #[doc(hidden)]
+    pub fn set_pages(&self, pages: Box<dyn PeerPages>) {
+        // Called once. A second call would have no effect.
+        let _ = self.pages.set(pages);
+    }
+
+    /// Whether the first read of a connection begins a request for a page. A method may arrive in
+    /// parts.
+    pub(super) fn is_page(&self, first: &[u8]) -> bool {
+        let is_http = match sniff(first) {
+            Sniffed::Http1 => true,
+            Sniffed::More => first[0].is_ascii_uppercase() && !first.starts_with(&PREFACE[..2]),
+            Sniffed::Http2 | Sniffed::Tls | Sniffed::Garbage => false,
+        };
+        is_http && self.pages.get().is_some()
+    }
+
+    pub(super) async fn serve_page<R: Runtime>(
+        &self,
+        runtime: &R,
+        (io, first): (&mut dyn Duplex, &[u8]),
+        stranger: &Stranger<'_>,
+    ) {
+        let Some(pages) = self.pages.get() else { return };
+        let warning = tokio::select! {
+            biased;
+            answered = within(runtime, pages.answer(io, first)) => answered.flatten(),
+            () = stranger.displaced() => Some(ONE_TOO_MANY.to_owned()),
+        };
+        if let Some(warning) = warning {
+            self.complain_limited(runtime, None, &warning);
+        }
+    }
+}
