@@ -18,6 +18,8 @@
 
 mod connection;
 mod loop_timer;
+#[doc(hidden)]
+pub mod pages;
 mod streams;
 pub mod tally;
 
@@ -36,7 +38,9 @@ use holdfast_core::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::call::FromClient;
+use crate::http2::PageMode;
 use connection::Task;
+use pages::{PageRequest, PageServer, Pages};
 
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
 pub use loop_timer::LoopTimer;
@@ -75,12 +79,20 @@ pub struct GrpcOptions {
     pub remote: Option<SocketAddr>,
     http2: Http2Options,
     timer: Rc<dyn Timer>,
+    pages: Option<(PageMode, PageServer)>,
 }
 
 impl GrpcOptions {
     /// etcd's limits, where etcd has any.
     pub fn new(timer: Rc<dyn Timer>) -> GrpcOptions {
-        GrpcOptions { certified_user: None, remote: None, http2: Http2Options::default(), timer }
+        let http2 = Http2Options::default();
+        GrpcOptions { certified_user: None, remote: None, http2, timer, pages: None }
+    }
+
+    /// Lets the connection pass requests for pages to `server`, which must not wait.
+    #[doc(hidden)]
+    pub fn serve_pages(&mut self, mode: PageMode, server: impl Fn(PageRequest) + 'static) {
+        self.pages = Some((mode, Rc::new(server)));
     }
 }
 
@@ -139,10 +151,15 @@ pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     streams: Rc<Streams>,
     options: GrpcOptions,
 ) -> Result<(), ServeError> {
-    let GrpcOptions { certified_user, remote, http2, timer } = options;
+    let GrpcOptions { certified_user, remote, http2, timer, pages } = options;
     let shared = streams.join(http2, timer.now(), remote);
+    let pages = pages.map(|(mode, server)| {
+        shared.connection.borrow_mut().serve_pages(mode);
+        Pages::new(server)
+    });
     let mut task = Task::new(io, shared, services, streams, timer);
     task.certified_user = certified_user;
+    task.pages = pages;
     task.receive(&first);
     poll_fn(|cx| task.poll(cx)).await
 }

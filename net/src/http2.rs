@@ -48,10 +48,15 @@ mod piece;
 mod police;
 mod slab;
 
+#[doc(hidden)]
+pub use connection::FirstRequest;
 pub use connection::{Broken, Connection, End, Names, Taken};
+pub(crate) use connection::{PageId, PagePart};
 pub use field::timeout;
 pub use frame::Reason;
 pub use fuzz::fuzz_http2;
+#[doc(hidden)]
+pub use head::{PageFields, PageHead, PageMode};
 pub use keepalive::KeepaliveOptions;
 pub use options::Http2Options;
 pub use police::Rate;

@@ -2,7 +2,7 @@
 //!
 //! This is a pure function of the received bytes. While the result is [`Sniffed::More`], the caller
 //! reads on, for as long as it is willing to wait. A decision needs at most as many bytes as
-//! [`PREFACE`] has. Not handled here: TLS, where ALPN names the protocol.
+//! [`PREFACE`] has. Not handled here: TLS, where ALPN names the version of HTTP.
 //!
 //! Worked example: `P` can begin the preface or an HTTP/1 method, so the result is `More`. The
 //! whole preface is `Http2`, `GET ` is `Http1`, and a TLS handshake on a port without TLS is `Tls`.

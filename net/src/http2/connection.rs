@@ -30,6 +30,7 @@
 mod answer;
 mod clock;
 mod control;
+mod page;
 mod request;
 
 use std::collections::VecDeque;
@@ -49,6 +50,8 @@ use crate::call::{Code, FromClient, GrpcStatus, StreamId};
 use crate::sniff::PREFACE;
 pub use answer::Taken;
 use clock::Clock;
+pub use page::FirstRequest;
+pub(crate) use page::{PageId, PagePart};
 use request::Block;
 
 /// After this many decompressed bytes the services get the messages before more frames are handled.
@@ -170,6 +173,8 @@ pub struct Connection {
     idle_frames: Bucket,
     clock: Clock,
     events: Vec<FromClient>,
+    /// Requests for pages that were not taken yet.
+    new_pages: VecDeque<PageId>,
     end: Option<End>,
 }
 
@@ -207,6 +212,7 @@ impl Connection {
             idle_frames: Bucket::new(options.idle_frames),
             clock: Clock::new(&options, now),
             events: Vec::new(),
+            new_pages: VecDeque::new(),
             end: None,
             options,
         };

@@ -18,7 +18,7 @@ use super::frame::{self, END_HEADERS, END_STREAM, HEAD, Head, Kind};
 use super::gzip;
 use super::piece::PREFIX;
 use super::slab::STREAM_BYTES;
-use super::{Connection, Http2Options, Names, Rate, Taken};
+use super::{Connection, Http2Options, Names, PageId, PageMode, PagePart, Rate, Reason, Taken};
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
 use crate::payload::PayloadBuilder;
 use crate::sniff::PREFACE;
@@ -55,6 +55,8 @@ struct Run {
     connection: Connection,
     names: Counter,
     now: Instant,
+    /// The pages whose head is sent.
+    pages: Vec<PageId>,
     read_max: usize,
     told: Vec<String>,
     data_left: i64,
@@ -81,6 +83,7 @@ impl Run {
             connection: Connection::new(options, Instant(0)),
             names: Counter::default(),
             now: Instant(0),
+            pages: Vec::new(),
             read_max,
             told: Vec::new(),
             data_left: 65_535,
@@ -89,6 +92,9 @@ impl Run {
     }
 
     fn play(mut self, mut program: &[u8]) -> Vec<String> {
+        if program.len().is_multiple_of(2) {
+            self.connection.serve_pages(PageMode::BesideGrpc);
+        }
         let mut hello = PREFACE.to_vec();
         frame::put_settings(&mut hello, &[]);
         self.receive(&hello);
@@ -137,6 +143,11 @@ impl Run {
             4 | 5 => {
                 let (call, size) = (byte(), byte());
                 self.reply(usize::from(call), usize::from(size) * 128, op.is_multiple_of(2));
+                self.continue_page(
+                    usize::from(call),
+                    usize::from(size) * 128,
+                    op.is_multiple_of(2),
+                );
             }
             6 => {
                 self.now = self.now + Duration::from_millis(u64::from(byte()) * 50);
@@ -198,12 +209,30 @@ impl Run {
         }
     }
 
+    /// Reads from one of the open pages, and sends its next part or resets it.
+    fn continue_page(&mut self, nth: usize, size: usize, last: bool) {
+        self.pages.retain(|page| self.connection.has_page(*page));
+        let Some(page) = self.pages.get(nth % self.pages.len().max(1)).copied() else { return };
+        self.told.push(format!("{:?}", self.connection.read_page(page)));
+        let part = if last { PagePart::End } else { PagePart::Data(vec![b'x'; size].into()) };
+        if self.connection.page_has_room(page) {
+            self.connection.answer_page(page, part);
+        } else if last {
+            self.connection.reset_page(page, Reason::Cancel);
+        }
+    }
+
     /// Takes events and output until there are no more.
     fn look(&mut self) {
         loop {
             let events = std::mem::take(self.connection.events());
             for event in &events {
                 self.hear(event);
+            }
+            while let Some((page, head)) = self.connection.next_page() {
+                self.told.push(format!("{head:?}"));
+                self.connection.answer_page(page, PagePart::Head(200, head.fields));
+                self.pages.push(page);
             }
             let output = self.connection.take_output();
             self.check_output(&output);
@@ -271,7 +300,9 @@ fn headers(stream: u8, path: u8, flags: u8) -> Vec<u8> {
     let path = PATHS[usize::from(path) % PATHS.len()];
     let mut block = vec![0x83, 0x86, 0x44, path.len() as u8];
     block.extend_from_slice(path);
-    block.extend_from_slice(b"\x5f\x10application/grpc");
+    if flags & 0x0a != 0x0a {
+        block.extend_from_slice(b"\x5f\x10application/grpc");
+    }
     if flags & 0x10 != 0 {
         block.extend_from_slice(b"\0\x0dgrpc-encoding\x04gzip");
     }

@@ -1,5 +1,6 @@
 //! Evaluates the header list of a request. The result is a call with its method, timeout and
-//! metadata, a refusal with the text of etcd's gRPC library, or an HTTP/2 error.
+//! metadata, a request for a page, a refusal with the text of etcd's gRPC library, or an HTTP/2
+//! error.
 //!
 //! Not handled here: rules about single fields ([`super::field`]), and the message. Laws: (1) each
 //! pseudo-header occurs once and before all other fields, and no required one is missing (RFC 9113,
@@ -51,6 +52,31 @@ impl Head {
     }
 }
 
+/// Which requests of a connection ask for pages. A page is any answer of HTTP that is not gRPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageMode {
+    /// Those whose content type is not gRPC's.
+    BesideGrpc,
+    /// All requests.
+    Only,
+}
+
+/// Names and values of header fields.
+pub type PageFields = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// The head of a request for a page.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PageHead {
+    /// `:method`
+    pub method: String,
+    /// `:path`
+    pub path: Vec<u8>,
+    /// The fields without the pseudo-headers. Some may be missing if the path is a method of gRPC.
+    pub fields: PageFields,
+    /// The number of bytes that the client will send, if it states one.
+    pub content_length: Option<u64>,
+}
+
 /// The result of evaluating a header list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
@@ -60,7 +86,9 @@ pub(super) enum Request {
     Refused(u16, GrpcStatus),
     /// A call with a compression that this server does not support.
     UnknownEncoding(GrpcStatus),
-    /// A valid HTTP/2 request that is not gRPC.
+    /// A request for a page.
+    Page(Box<PageHead>),
+    /// A valid HTTP/2 request that is not gRPC, and is not served.
     Foreign(NotGrpc),
     /// A header list that violates HTTP/2.
     Malformed,
@@ -73,6 +101,11 @@ impl Request {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Request::Call(head) => head.heap_bytes(),
+            Request::Page(head) => {
+                let fields = head.fields.iter().map(|(name, value)| name.len() + value.len());
+                let list = head.fields.capacity() * size_of::<[Vec<u8>; 2]>();
+                size_of::<PageHead>() + head.path.len() + list + fields.sum::<usize>()
+            }
             Request::Foreign(foreign) => size_of::<NotGrpc>() + foreign.status.message.capacity(),
             Request::Refused(..)
             | Request::UnknownEncoding(_)
@@ -112,6 +145,8 @@ pub(super) struct HeadReader {
     fields: Fields,
     /// The API version that the client sent last. Clients send the same version with every call.
     version: Option<Arc<str>>,
+    /// `None` if the connection serves only gRPC.
+    pub(super) pages: Option<PageMode>,
 }
 
 /// The fields that were read of a request. The struct is moved and cleared for each request, so it
@@ -137,13 +172,16 @@ struct Fields {
     rare: Option<Box<Rare>>,
 }
 
-/// Texts of fields that no valid call has, for error messages.
+/// Texts of fields that no valid call has, for error messages and for pages.
 #[derive(Debug, Default)]
 struct Rare {
     method: Option<String>,
     content_type: Option<String>,
     timeout: Option<String>,
     encoding: Option<String>,
+    path: Vec<u8>,
+    /// The fields after the first one that no valid call has.
+    fields: PageFields,
 }
 
 impl HeadReader {
@@ -160,6 +198,9 @@ impl HeadReader {
             fields.take_pseudo(field);
         } else {
             fields.regular = true;
+            if let Some(rare) = &mut fields.rare {
+                rare.keep_field(field);
+            }
             match field.tag {
                 Tag::ClientApiVersion => self.take_version(field.value),
                 _ => fields.take_regular(field),
@@ -188,7 +229,14 @@ impl HeadReader {
     /// Evaluates the complete list.
     pub(super) fn finish(&mut self, size_max: usize) -> Request {
         let fields = std::mem::take(&mut self.fields);
-        if fields.size > size_max { Request::TooLarge } else { fields.request() }
+        if fields.size > size_max { Request::TooLarge } else { fields.request(self.pages) }
+    }
+}
+
+impl Rare {
+    #[cold]
+    fn keep_field(&mut self, field: Field<'_>) {
+        self.fields.push((field.name.to_vec(), field.value.to_vec()));
     }
 }
 
@@ -203,7 +251,10 @@ impl Fields {
             Tag::Scheme => std::mem::replace(&mut self.scheme, true),
             Tag::Authority => std::mem::replace(&mut self.authority, true),
             Tag::Path(method) => self.set_path(Path::Served(method)),
-            _ => self.set_path(Path::Other(shown(field.value))),
+            _ => {
+                self.rare().path = field.value.to_vec();
+                self.set_path(Path::Other(shown(field.value)))
+            }
         };
         self.malformed |= again;
     }
@@ -249,13 +300,25 @@ impl Fields {
         self.rare.get_or_insert_default()
     }
 
-    fn request(self) -> Request {
+    #[cold]
+    fn page(self) -> Request {
+        let Rare { method, path, fields, .. } = *self.rare.unwrap_or_default();
+        let path = if let Path::Served(method) = self.path { method.path().into() } else { path };
+        let method = method.unwrap_or_else(|| "POST".to_owned());
+        let content_length = self.content_length;
+        Request::Page(Box::new(PageHead { method, path, fields, content_length }))
+    }
+
+    fn request(self, pages: Option<PageMode>) -> Request {
         let rare = self.rare.as_deref();
         let other_method = rare.and_then(|rare| rare.method.as_deref());
         let connect = other_method == Some("CONNECT");
         let named = !matches!(self.path, Path::None) && self.scheme;
         if self.malformed || !self.has_method || connect == named {
             return Request::Malformed;
+        }
+        if pages.is_some_and(|mode| !self.grpc || mode == PageMode::Only) && !connect {
+            return self.page();
         }
         if !self.grpc {
             let shown = rare.and_then(|rare| rare.content_type.as_deref()).unwrap_or_default();

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
-use super::frame::{self, ACK, END_HEADERS, END_STREAM, Kind};
+use super::frame::{self, ACK, END_HEADERS, END_STREAM, Kind, PAYLOAD_MAX};
 use super::hpack::Encoder;
 use super::piece::{self, PREFIX};
 use crate::call::GrpcStatus;
@@ -136,6 +136,19 @@ impl Outbox {
         let at = self.open(stream, END_HEADERS);
         self.encoder.foreign_head(http, &mut self.bytes);
         frame::close(&mut self.bytes, at);
+    }
+
+    /// The head of a page, in as many frames as it needs.
+    pub(super) fn page_head(&mut self, stream: u32, http: u16, fields: &[(Vec<u8>, Vec<u8>)]) {
+        let mut block = Vec::new();
+        self.encoder.page_head(http, fields, &mut block);
+        let (mut parts, mut kind) = (block.chunks(PAYLOAD_MAX), Kind::Headers);
+        while let Some(part) = parts.next() {
+            let flags = if parts.len() == 0 { END_HEADERS } else { 0 };
+            frame::put_head(&mut self.bytes, kind, flags, (stream, part.len()));
+            self.bytes.extend_from_slice(part);
+            kind = Kind::Continuation;
+        }
     }
 
     /// The trailers of an answer with messages.

@@ -15,7 +15,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use super::gzip::Compressor;
-use super::head::{Head, NotGrpc};
+use super::head::{Head, NotGrpc, PageHead};
 use super::inbox::Inbox;
 use super::piece::Piece;
 use crate::call::{GrpcStatus, StreamId};
@@ -48,6 +48,10 @@ pub(super) struct Stream {
     /// The answer to a request that is not gRPC. It is sent when the request has ended.
     pub(super) foreign: Option<Box<NotGrpc>>,
 
+    /// Whether the request asks for a page. Its body waits in `held`.
+    pub(super) is_page: bool,
+    /// The head of that request, until it is taken.
+    pub(super) page: Option<Box<PageHead>>,
     /// Whether the client has ended its side.
     pub(super) recv_ended: bool,
     /// Bytes that the client may still send before its window is enlarged.
@@ -108,6 +112,8 @@ impl Stream {
         self.head = None;
         self.packer = None;
         self.foreign = None;
+        self.is_page = false;
+        self.page = None;
         self.recv_ended = false;
         self.recv_unreturned = 0;
         self.recv_promised = None;

@@ -206,9 +206,8 @@ fn server(
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     if options.side == Side::Clients {
-        // gRPC clients offer only h2. A client that offers both wants web pages, which HTTP/1
-        // serves.
-        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
+        // HTTP/2 comes first, because gRPC needs it, and it serves pages, too.
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     }
     Ok(Arc::new(config))
 }

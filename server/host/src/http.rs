@@ -1,8 +1,8 @@
-//! Serves HTTP/1 requests: health, readiness, version, metrics, variables, profiles and the JSON
+//! Serves HTTP requests: health, readiness, version, metrics, variables, profiles and the JSON
 //! gateway.
 //!
-//! The caller has read the first bytes of a connection to tell HTTP/1 from HTTP/2, and passes them
-//! on. The answers come from a [`Probe`], so this module knows nothing of a member's internals.
+//! The caller passes on a whole connection of HTTP/1 with its first bytes, or one request of HTTP/2.
+//! The answers come from a [`Probe`], so this module knows nothing of a member's internals.
 //! Requests below `/v3/` go to [`crate::http::json_gateway`].
 //!
 //! Only the page of metrics can be compressed.
@@ -30,6 +30,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use holdfast_core::api::response::AlarmKind;
+use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::wire::SERVER_VERSION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -48,6 +49,8 @@ mod activity;
 mod body;
 mod health;
 #[doc(hidden)]
+pub mod http2;
+#[doc(hidden)]
 pub mod io;
 mod path;
 #[doc(hidden)]
@@ -57,6 +60,7 @@ mod vars;
 
 use activity::{Activity, Busy};
 pub use body::Body;
+use http2::RequestBody;
 pub use io::HangUp;
 use io::HyperConnection;
 use query::Query;
@@ -199,18 +203,13 @@ where
     let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
     let service = {
         let (activity, options, upgraded) = (activity.clone(), options.clone(), upgraded.clone());
-        service_fn(move |mut request: Request<Incoming>| {
+        service_fn(move |request: Request<Incoming>| {
             let (probe, options) = (probe.clone(), options.clone());
             let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
             async move {
                 let _busy = Busy::new(&activity);
-                let elsewhere = path::normalize(&mut request, options.gateway.is_some());
-                let gone = await_start(request.uri().path(), &*probe, &options, &line).await;
-                let refused = || refusal(&request, &*probe, &options, (is_secure, is_named));
-                let response = match gone.or_else(refused) {
-                    Some(refusal) => refusal,
-                    None => answer(request, elsewhere, &*probe, &options, (line, &upgraded)).await,
-                };
+                let (request, client) = (request.map(RequestBody::from), (is_secure, is_named));
+                let response = handle(request, &*probe, &options, client, (line, &upgraded)).await;
                 Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
             }
         })
@@ -232,6 +231,34 @@ where
     match upgraded.take() {
         Some(socket) => socket.run(io, read_buf).await,
         None => drop(io.shutdown().await),
+    }
+}
+
+/// Serves one request of an HTTP/2 connection with TLS.
+async fn serve_page(page: PageRequest, probe: Rc<impl Probe>, options: Rc<HttpOptions>) {
+    let is_named = page.certified_user.as_ref().is_some_and(|name| !name.is_empty());
+    let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
+    let handler = async |request, line| {
+        // HTTP/2 forbids the fields that ask for a WebSocket.
+        handle(request, &*probe, &options, (true, is_named), (line, &Cell::default())).await
+    };
+    http2::serve(page, patience, handler).await;
+}
+
+/// Checks a request, and answers it. `client` tells whether the client uses TLS, and whether its
+/// certificate names a user.
+async fn handle(
+    mut request: Request<RequestBody>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    client: (bool, bool),
+    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+) -> Reply {
+    let elsewhere = path::normalize(&mut request, options.gateway.is_some());
+    let gone = await_start(request.uri().path(), probe, options, &line).await;
+    match gone.or_else(|| refusal(&request, probe, options, client)) {
+        Some(refusal) => refusal,
+        None => answer(request, elsewhere, probe, options, (line, upgraded)).await,
     }
 }
 
@@ -281,7 +308,7 @@ fn refusal<B>(
 ) -> Option<Reply> {
     // If there were two hosts, a proxy in front of this server could check the other one.
     match request.headers().get_all(header::HOST).iter().count() {
-        0 if request.version() >= Version::HTTP_11 => {
+        0 if request.version() == Version::HTTP_11 => {
             return Some(error(StatusCode::BAD_REQUEST, "missing required Host header"));
         }
         0 | 1 => {}
@@ -306,7 +333,7 @@ const NAMED: &str = "CommonName of client sending a request against gateway will
 /// Answers a request, and tells browsers which pages may read the answer. `elsewhere` is the
 /// answer to a path that is not served as it is.
 async fn answer(
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     elsewhere: Option<Reply>,
     probe: &impl Probe,
     options: &HttpOptions,
@@ -329,7 +356,7 @@ async fn answer(
                 if socket::is_wanted(&fields) {
                     return upgrade(request, gateway, &options.access, upgraded);
                 }
-                gateway.clone().answer(request, line).await
+                gateway.clone().answer_any(request, line).await
             }
             _ if options.profiles && request.uri().path().starts_with(profile::ROOT) => {
                 profile::answer(request, line, &*options.sleep).await

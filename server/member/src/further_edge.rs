@@ -28,17 +28,19 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 use holdfast_net::call::FromClient;
+use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::grpc::{GrpcOptions, LoopTimer, Services, Streams};
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::Notify;
+use tokio::sync::mpsc::UnboundedSender;
 
 use crate::config::{MemberConfig, STREAM_BYTES_MAX, edge_config, sessions_config};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, Helpers};
 use crate::reception;
-use crate::reception::Accepted;
+use crate::reception::{Accepted, PageRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
 use crate::services::{SessionCounts, Sessions};
 use crate::telemetry::spans::{Spans, Traced};
@@ -160,18 +162,25 @@ pub struct EdgeSeed {
     /// The settings of its member.
     config: MemberConfig,
     snapshot: Snapshot,
+    pages: UnboundedSender<PageRequest>,
 }
 
 impl EdgeSeed {
-    /// The parts of edge `number`. `snapshot` is the member's state before its first turn.
-    pub(crate) fn new(
-        number: usize,
+    /// The parts of all further edges. `snapshot` is the member's state before its first turn.
+    pub(crate) fn all(
         config: &MemberConfig,
-        snapshot: Snapshot,
-        driver: Arc<Notify>,
-    ) -> EdgeSeed {
-        let mailboxes = Arc::new(EdgeMailboxes::new(&edge_config(config, number), driver));
-        EdgeSeed { number, mailboxes, config: config.clone(), snapshot }
+        snapshot: &Snapshot,
+        driver: &Arc<Notify>,
+        pages: &PageRelay,
+    ) -> Vec<EdgeSeed> {
+        let seed = |number| EdgeSeed {
+            number,
+            mailboxes: Arc::new(EdgeMailboxes::new(&edge_config(config, number), driver.clone())),
+            config: config.clone(),
+            snapshot: snapshot.clone(),
+            pages: pages.sender.clone(),
+        };
+        (1..=config.further_edges).map(seed).collect()
     }
 }
 
@@ -182,6 +191,8 @@ pub struct EdgeWorker<R: Runtime> {
     mailboxes: Arc<EdgeMailboxes>,
     results: RefCell<MailboxContent>,
     options: GrpcOptions,
+    /// Takes requests for pages to the driver's thread.
+    pages: UnboundedSender<PageRequest>,
     spans: Option<Rc<Spans>>,
     runtime: R,
     stopped: Cell<bool>,
@@ -190,7 +201,7 @@ pub struct EdgeWorker<R: Runtime> {
 impl<R: Runtime> EdgeWorker<R> {
     /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
-        let EdgeSeed { number, mailboxes, config, snapshot } = seed;
+        let EdgeSeed { number, mailboxes, config, snapshot, pages } = seed;
         let worker = u8::try_from(number).expect("the configuration bounds the edges");
         let streams =
             Rc::new(Streams::new(worker, STREAM_BYTES_MAX).counting(mailboxes.tallies.clone()));
@@ -210,6 +221,7 @@ impl<R: Runtime> EdgeWorker<R> {
             mailboxes,
             results: RefCell::default(),
             options,
+            pages,
             spans,
             runtime,
             stopped: Cell::new(false),
@@ -230,10 +242,12 @@ impl<R: Runtime> EdgeWorker<R> {
     ) {
         let (streams, mut options) = (self.streams.clone(), self.options.clone());
         options.remote = self.runtime.remote(&accepted.io);
-        let spans = self.spans.clone();
+        let (spans, relay) = (self.spans.clone(), self.pages.clone());
+        // Sending fails if the member has ended. The stream is then reset.
+        let pages = move |request| drop(relay.send(request));
         let services = Rc::new(RefCell::new(Listening(self)));
         let services = Traced::around(spans.as_ref(), &streams, services);
-        reception::serve(accepted, wrap(services), streams, options).await;
+        reception::serve(accepted, (wrap(services), pages), streams, options).await;
     }
 
     /// The sessions of this edge.

@@ -29,7 +29,9 @@ use crate::driver_loop::{DiskQueue, LogEnd, Worker};
 use crate::edge::{Edge, Helpers};
 use crate::further_edge::{EdgeMailboxes, EdgeSeed};
 use crate::peers::Peers;
-use crate::reception::{ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, Readiness, Spread};
+use crate::reception::{
+    ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, PageRelay, Readiness, Spread,
+};
 use crate::services::Sessions;
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
@@ -71,6 +73,7 @@ pub struct Member<R: Runtime> {
     pub places: Arc<Semaphore>,
     /// The parts of the further edges, until [`Member::take_further`] is called.
     seeds: Cell<Vec<EdgeSeed>>,
+    pages: PageRelay,
     #[doc(hidden)]
     pub runtime: R,
     #[doc(hidden)]
@@ -139,10 +142,8 @@ impl<R: Runtime> Member<R> {
         }
         let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
         let edge = Edge::new(edge_config(&config, 0), booted.engine.snapshot(), helpers);
-        let seeds = (1..=config.further_edges).map(|number| {
-            EdgeSeed::new(number, &config, booted.engine.snapshot(), disks.wake.clone())
-        });
-        let seeds: Vec<EdgeSeed> = seeds.collect();
+        let pages = PageRelay::default();
+        let seeds = EdgeSeed::all(&config, &state, &disks.wake, &pages);
         let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
         let sessions = Rc::new(RefCell::new(Sessions::new(
             edge,
@@ -163,6 +164,7 @@ impl<R: Runtime> Member<R> {
             closed: watch::Sender::new(false),
             places: Arc::new(Semaphore::new(config.connections_max)),
             seeds: Cell::new(seeds),
+            pages,
             runtime,
             config: Rc::new(config),
             observer,
@@ -264,6 +266,7 @@ impl<R: Runtime> Member<R> {
         }
         let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(self.runtime.clone())));
         *options = self.config.connections.clone();
+        self.pages.start(&self.runtime, gate.clone());
         let reception = Rc::new(ConnectionAcceptor {
             runtime: self.runtime.clone(),
             services: self.services.clone(),

@@ -1,16 +1,20 @@
 //! Recognizes the protocol of a new client connection, and passes the connection on: TLS or not,
-//! gRPC or HTTP/1.
+//! HTTP/2 or HTTP/1.
 //!
 //! ```text
-//! first bytes ─► TLS ─► handshake ─► ALPN, or the first bytes within ─► gRPC: an edge
+//! first bytes ─► TLS ─► handshake ─► ALPN, or the first bytes within ─► HTTP/2: an edge
 //!             └► plain: the first bytes ──────────────────────────────► HTTP/1: the gate
 //! ```
+//!
+//! With TLS, each request of HTTP/2 goes to the services if it is gRPC, and otherwise to the gate.
+//! Without TLS, HTTP/2 serves only gRPC. Both are as in etcd.
 //!
 //! Laws: (1) a port serves the schemes of its URLs, `http`, `https` or both. If a client without
 //! TLS connects to a port for TLS only, the log says so, and a client of HTTP/1 gets an error that
 //! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
-//! connections nothing; (4) a gRPC connection gets no byte before the member is ready, as in etcd.
-//! So clients with several endpoints do not choose this member, and other clients wait.
+//! connections nothing; (4) an HTTP/2 connection gets no byte before the member is ready, as in etcd,
+//! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
+//! get an answer.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -21,7 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::grpc::{self, GrpcOptions, Services, Sleep, Streams};
+use holdfast_net::http2::{FirstRequest, PageMode};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::sniff::{Sniffed, sniff};
@@ -32,10 +38,15 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::OwnedSemaphorePermit;
 
 mod limit;
+mod pages;
 mod readiness;
 
 #[doc(hidden)]
 pub use limit::ConnectionLimit;
+pub(crate) use pages::PageRelay;
+use pages::WhenReady;
+#[doc(hidden)]
+pub use pages::serve_only_pages;
 #[doc(hidden)]
 pub use readiness::Readiness;
 
@@ -59,10 +70,16 @@ pub trait Spread<IO> {
     fn give(&self, own: usize, accepted: Accepted<IO>) -> Option<Accepted<IO>>;
 }
 
-/// Serves connections on a client port that are not gRPC.
+/// Serves everything on a client port that is not gRPC.
 pub trait Gate<IO> {
     /// Serves one connection. `first` has the bytes that were already read.
     fn serve(&self, io: MaybeTls<IO>, first: Bytes) -> Sleep;
+
+    /// Answers one request of an HTTP/2 connection with TLS. The default refuses it.
+    #[doc(hidden)]
+    fn answer(&self, request: PageRequest) -> Sleep {
+        Box::pin(pages::refuse(request))
+    }
 }
 
 /// The longest wait for the first bytes of a connection.
@@ -140,7 +157,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             }
             (Sniffed::Garbage, _) => {}
             (Sniffed::Http2, _) => {
-                let Some(first) = self.await_ready(&mut io, first).await else { return };
+                let Some(first) = self.await_ready(&mut io, first, |_| false).await else { return };
                 self.hand_over(Accepted { io, tls: None, first, place }).await;
             }
             _ => {
@@ -169,7 +186,12 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         let Some((mut stream, first, kind)) = identified else { return };
         match kind {
             Sniffed::Http2 => {
-                let Some(first) = self.await_ready(&mut stream, first).await else { return };
+                let mut request: Option<Box<FirstRequest>> = None;
+                let is_page = |bytes: &[u8]| request.get_or_insert_default().is_page(bytes);
+                let Some(first) = self.await_ready(&mut stream, first, is_page).await else {
+                    return;
+                };
+                drop(request);
                 let (io, connection) = stream.into_parts();
                 let tls = Some(Session { connection, speaks, user });
                 self.hand_over(Accepted { io, tls, first, place }).await;
@@ -182,38 +204,55 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         }
     }
 
-    /// Waits until gRPC may be served (law 4). Returns `first` and the bytes that have arrived
-    /// meanwhile. `None` if the client has gone, so that its connection does not keep a place.
-    async fn await_ready(&self, io: &mut (impl AsyncRead + Unpin), first: Bytes) -> Option<Bytes> {
+    /// Waits until gRPC may be served, or until `is_page`, which gets each byte once, has found a
+    /// request for a page (law 4). Returns `first` and the bytes that have arrived meanwhile. `None`
+    /// if the client has gone, so that its connection does not keep a place.
+    async fn await_ready(
+        &self,
+        io: &mut (impl AsyncRead + Unpin),
+        first: Bytes,
+        mut is_page: impl FnMut(&[u8]) -> bool,
+    ) -> Option<Bytes> {
         if self.ready.is_ready() {
             return Some(first);
         }
-        let mut bytes = BytesMut::from(first);
-        loop {
+        let (mut bytes, mut seen) = (BytesMut::from(first), 0);
+        while !is_page(&bytes[seen..]) {
+            seen = bytes.len();
             tokio::select! {
                 biased;
-                () = self.ready.wait() => return Some(bytes.freeze()),
+                () = self.ready.wait() => break,
                 read = io.read_buf(&mut bytes), if bytes.len() < EARLY_BYTES_MAX => {
                     read.ok().filter(|read| *read > 0)?;
                 }
             }
         }
+        Some(bytes.freeze())
     }
 
     async fn hand_over(&self, accepted: Accepted<R::Stream>) {
-        if let Some(own) = self.spread.give(self.streams.connections(), accepted) {
-            let (services, streams) = (self.services.clone(), self.streams.clone());
-            let mut options = self.options.clone();
-            options.remote = self.runtime.remote(&own.io);
-            serve(own, services, streams, options).await;
-        }
+        let (mut services, streams) = (self.services.clone(), self.streams.clone());
+        let own = if self.ready.is_ready() {
+            let Some(own) = self.spread.give(streams.connections(), accepted) else { return };
+            own
+        } else {
+            let (streams, ready) = (streams.clone(), self.ready.clone());
+            services = Rc::new(RefCell::new(WhenReady { services, streams, ready }));
+            accepted
+        };
+        let mut options = self.options.clone();
+        options.remote = self.runtime.remote(&own.io);
+        let (runtime, gate) = (self.runtime.clone(), self.gate.clone());
+        let pages = move |request| runtime.spawn(gate.answer(request));
+        serve(own, (services, pages), streams, options).await;
     }
 }
 
-/// Serves gRPC on a connection until its end.
+/// Serves HTTP/2 on a connection until its end. With TLS, `pages` takes the requests that are not
+/// gRPC.
 pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     accepted: Accepted<IO>,
-    services: Rc<RefCell<dyn Services>>,
+    (services, pages): (Rc<RefCell<dyn Services>>, impl Fn(PageRequest) + 'static),
     streams: Rc<Streams>,
     mut options: GrpcOptions,
 ) {
@@ -223,6 +262,7 @@ pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
         None => drop(grpc::serve(io, first, services, streams, options).await),
         Some(session) => {
             options.certified_user.clone_from(&session.user);
+            options.serve_pages(PageMode::BesideGrpc, pages);
             drop(Box::pin(grpc::serve(session.on(io), first, services, streams, options)).await);
         }
     }

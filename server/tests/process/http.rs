@@ -1,8 +1,9 @@
-//! Tests of the JSON gateway and of the other services over HTTP/1.
+//! Tests of the JSON gateway and of the other services over HTTP.
 
 mod apisix;
 mod gateway;
 mod gateway_twin;
+mod http2;
 mod peer_port;
 mod web;
 mod websocket;

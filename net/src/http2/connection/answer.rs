@@ -201,7 +201,7 @@ impl Connection {
         true
     }
 
-    fn queue(&mut self, slot: u32, piece: Piece) {
+    pub(super) fn queue(&mut self, slot: u32, piece: Piece) {
         let Some(stream) = self.slab.get(slot) else { return };
         let length = piece.left();
         stream.queue.push_back(piece);
@@ -333,7 +333,7 @@ impl Connection {
     /// Ends a call with an error of the transport. Waiting messages are dropped.
     pub(super) fn fail(&mut self, slot: u32, status: GrpcStatus) {
         let Some(stream) = self.slab.get(slot) else { return };
-        if stream.queue.front().is_some_and(Piece::is_begun) {
+        if stream.is_page || stream.queue.front().is_some_and(Piece::is_begun) {
             if let Some(reason) = reset_for(status.code) {
                 frame::put_reset(&mut self.out.bytes, stream.id, reason);
             }

@@ -154,6 +154,11 @@ impl Connection {
                 stream.foreign = Some(Box::new(foreign));
                 if block.end_stream { self.end_of_stream(slot, names) } else { Ok(()) }
             }
+            Request::Page(head) => {
+                let slot = self.open(block.stream, kept);
+                self.begin_page(slot, head);
+                if block.end_stream { self.end_of_stream(slot, names) } else { Ok(()) }
+            }
             Request::Call(head) => {
                 let slot = self.open(block.stream, kept);
                 self.begin(slot, block, head, names)
@@ -373,7 +378,7 @@ impl Connection {
         if stream.foreign.is_some() || stream.answered {
             return self.return_window(slot, length);
         }
-        if stream.full || !stream.held.is_empty() {
+        if stream.full || stream.is_page || !stream.held.is_empty() {
             stream.held.extend_from_slice(data);
             self.recv_unreturned -= data.len() as u32;
             return self.return_window(slot, length - data.len() as u32);
@@ -456,6 +461,9 @@ impl Connection {
         stream.recv_ended = true;
         if stream.recv_promised.is_some_and(|left| left > 0) {
             return self.reset(slot, Reason::Protocol);
+        }
+        if stream.is_page {
+            return Ok(());
         }
         if let Some(foreign) = stream.foreign.take() {
             self.answer_foreign(slot, *foreign);

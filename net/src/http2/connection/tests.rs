@@ -112,3 +112,22 @@ fn one_long_answer_is_compressed_at_a_time() {
     }
     assert_eq!(connection.calls_open(), 0, "all are answered");
 }
+
+#[test]
+fn a_long_head_of_a_page_takes_several_frames() {
+    let mut connection = connection();
+    connection.serve_pages(super::super::PageMode::Only);
+    connection.receive(Instant(0), &head(1, "/a", &[]), &mut Slots);
+    let (page, _) = connection.next_page().expect("every request asks for a page");
+    connection.take_output();
+    let fields = vec![(b"location".to_vec(), vec![b'Z'; 2 * PAYLOAD_MAX])];
+    connection.answer_page(page, PagePart::Head(307, fields));
+    let (output, mut frames) = (connection.take_output(), Vec::new());
+    let mut rest = &output[..];
+    while let Some(head) = rest.first_chunk::<HEAD>().map(Head::read) {
+        frames.push((head.kind, head.flags, head.length <= PAYLOAD_MAX));
+        rest = &rest[HEAD + head.length..];
+    }
+    let expected = [(Kind::Headers, 0), (Kind::Continuation, 0), (Kind::Continuation, END_HEADERS)];
+    assert_eq!(frames, expected.map(|(kind, flags)| (kind, flags, true)));
+}

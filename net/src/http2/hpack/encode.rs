@@ -99,6 +99,19 @@ impl Encoder {
         string(b"text/plain; charset=utf-8", out);
     }
 
+    /// The head of a page.
+    pub(in crate::http2) fn page_head(
+        &mut self,
+        http: u16,
+        fields: &[(Vec<u8>, Vec<u8>)],
+        out: &mut Vec<u8>,
+    ) {
+        self.confirm_limit(out);
+        integer(STATIC_STATUS, 4, 0, out);
+        string(http.to_string().as_bytes(), out);
+        fields.iter().for_each(|(name, value)| literal(name, value, out));
+    }
+
     /// The trailers of an answer with messages.
     #[inline]
     pub(in crate::http2) fn trailers(&mut self, status: &GrpcStatus, out: &mut Vec<u8>) {

@@ -135,7 +135,24 @@ impl Listen for Endless {
     }
 }
 
+/// A future that returns when the client has gone. `None` after that.
+impl Listen for Option<Sleep> {
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(gone) = self {
+            ready!(gone.as_mut().poll(cx));
+            *self = None;
+        }
+        Poll::Ready(())
+    }
+}
+
 impl HangUp {
+    /// For a client that has gone when `gone` returns.
+    pub(super) fn when(gone: impl Future<Output = ()> + 'static) -> HangUp {
+        let gone: Option<Sleep> = Some(Box::pin(gone));
+        HangUp(Rc::new(RefCell::new(gone)))
+    }
+
     /// For a call that is dropped when its client has gone.
     pub fn never() -> HangUp {
         HangUp(Rc::new(RefCell::new(Endless)))

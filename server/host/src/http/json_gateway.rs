@@ -1,4 +1,4 @@
-//! Serves etcd's JSON gateway: gRPC calls as JSON over HTTP/1.
+//! Serves etcd's JSON gateway: gRPC calls as JSON over HTTP.
 //!
 //! The gateway is a gRPC client of its own member. For each request it opens a connection in
 //! memory, which the member serves like one of a socket. So rights, limits, errors and cancellation
@@ -32,7 +32,7 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use crate::http::{Body, HangUp};
+use crate::http::{Body, HangUp, RequestBody};
 
 mod call;
 mod convert;
@@ -68,6 +68,15 @@ impl Gateway {
     pub async fn answer(
         self: Rc<Gateway>,
         request: Request<Incoming>,
+        line: HangUp,
+    ) -> Response<Body> {
+        self.answer_any(request.map(RequestBody::from), line).await
+    }
+
+    /// The same for either version of HTTP.
+    pub(super) async fn answer_any(
+        self: Rc<Gateway>,
+        request: Request<RequestBody>,
         line: HangUp,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();

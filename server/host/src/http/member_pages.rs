@@ -1,4 +1,4 @@
-//! Answers HTTP/1 requests about a member: health checks, which really read a key, and the page of
+//! Answers HTTP requests about a member: health checks, which really read a key, and the page of
 //! metrics.
 
 use std::cell::{Cell, RefCell};
@@ -14,16 +14,17 @@ use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
-use holdfast_member::reception::{ConnectionLimit, Gate, Readiness};
+use holdfast_member::reception::{ConnectionLimit, Gate, Readiness, serve_only_pages};
 use holdfast_member::services::Sessions;
 use holdfast_net::grpc::Sleep;
+use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::tls::MaybeTls;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_tls::Credentials;
-use holdfast_tls::accept::{accept as handshake, common_name};
+use holdfast_tls::accept::{Speaks, accept as handshake, common_name};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
@@ -191,7 +192,7 @@ impl Probe for MemberProbe {
     }
 }
 
-/// Serves HTTP/1 connections of one kind of listener.
+/// Serves HTTP for one kind of listener.
 pub struct HttpGate {
     probe: Rc<MemberProbe>,
     options: Rc<HttpOptions>,
@@ -233,6 +234,10 @@ impl Gate<Socket> for HttpGate {
         let visitor = AcceptedConnection { first_bytes: first, is_secure, is_named };
         Box::pin(http::serve(io, visitor, self.probe.clone(), self.options.clone()))
     }
+
+    fn answer(&self, request: PageRequest) -> Sleep {
+        Box::pin(http::serve_page(request, self.probe.clone(), self.options.clone()))
+    }
 }
 
 /// Listens on an address for a flag.
@@ -271,6 +276,9 @@ pub(crate) fn accept_within(
                 let stream = match &tls {
                     None => MaybeTls::Plain(stream),
                     Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
+                        Some(session) if session.speaks == Some(Speaks::Http2) => {
+                            return serve_only_pages(&runtime, (session, stream), gate).await;
+                        }
                         Some(session) => MaybeTls::Tls(session.on(stream)),
                         None => return,
                     },

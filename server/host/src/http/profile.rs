@@ -17,10 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use pprof::{ProfilerGuard, ProfilerGuardBuilder};
 
-use super::{HangUp, PLAIN, Query, Reply, Sleep, error, only_get, typed};
+use super::{HangUp, PLAIN, Query, Reply, RequestBody, Sleep, error, only_get, typed};
 
 mod encoding;
 
@@ -58,13 +57,13 @@ const ABSENT: [(&str, &str); 7] = [
 
 /// Answers a request below [`ROOT`].
 pub async fn answer(
-    request: Request<Incoming>,
+    request: Request<impl Into<RequestBody>>,
     line: HangUp,
     sleep: &dyn Fn(Duration) -> Sleep,
 ) -> Reply {
     let path = request.uri().path()[ROOT.len()..].trim_start_matches('/').to_owned();
     if path == "symbol" {
-        return symbols(request).await;
+        return symbols(request.map(Into::into)).await;
     }
     if let Some(refusal) = only_get(&request) {
         return refusal;
@@ -174,7 +173,7 @@ fn file(bytes: Vec<u8>) -> Reply {
 
 /// The names of addresses. The query or the body has the addresses in hexadecimal, with `+` between
 /// them.
-async fn symbols(request: Request<Incoming>) -> Reply {
+async fn symbols(request: Request<RequestBody>) -> Reply {
     let query = request.uri().query().unwrap_or_default().to_owned();
     let body = match Limited::new(request.into_body(), ADDRESSES_BYTES_MAX).collect().await {
         Ok(body) => body.to_bytes(),

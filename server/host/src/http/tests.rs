@@ -168,6 +168,7 @@ fn the_gateway_refuses_users_of_certificates() {
     };
     assert_eq!(status(true, true, "/v3/kv/range"), 400);
     assert_eq!(status(true, true, "/v3beta/kv/range"), 400);
+    assert_eq!(status(true, true, "/%763/kv/range"), 400);
     assert_eq!(status(true, true, "/version"), 200);
     // These requests reach the gateway, which refuses GET.
     assert_eq!(status(false, true, "/v3/kv/range"), 501);

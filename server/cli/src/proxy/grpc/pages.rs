@@ -1,4 +1,4 @@
-//! Serves the proxy's pages over HTTP/1: health and metrics, its own and the members'.
+//! Serves the proxy's pages over HTTP: health and metrics, its own and the members'.
 //!
 //! | path | answer |
 //! |---|---|
@@ -18,11 +18,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_host::http::http2::{self, RequestBody};
 use holdfast_host::http::io::HyperConnection;
-use holdfast_host::http::{Body, HEAD_BYTES_MAX, profile};
+use holdfast_host::http::{Body, HEAD_BYTES_MAX, HangUp, profile};
 use holdfast_member::reception::Gate;
 use holdfast_net::call::Method;
 use holdfast_net::grpc::Sleep;
+use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::runtime::socket::Socket;
 use holdfast_net::tls::MaybeTls;
@@ -64,19 +66,11 @@ impl Gate<Socket> for Pages {
     fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
         let (proxy, profiles) = (self.proxy.clone(), self.profiles);
         Box::pin(async move {
-            let patience = || -> Sleep { Box::pin(sleep(PATIENCE)) };
             let io = HyperConnection::new(io, &first, Rc::default(), Box::new(patience));
             let line = io.hang_up();
-            let wait = |time| -> Sleep { Box::pin(sleep(time)) };
             let service = service_fn(move |request: Request<Incoming>| {
-                let (proxy, line) = (proxy.clone(), line.clone());
-                async move {
-                    let is_profile = profiles && request.uri().path().starts_with(profile::ROOT);
-                    Ok::<_, Infallible>(match is_profile {
-                        true => profile::answer(request, line, &wait).await,
-                        false => answer(&proxy, &request).await,
-                    })
-                }
+                let answer = handle(proxy.clone(), profiles, request.map(Into::into), line.clone());
+                async move { Ok::<_, Infallible>(answer.await) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
@@ -86,6 +80,28 @@ impl Gate<Socket> for Pages {
             // An error of the connection concerns only its client.
             let _ = connection.await;
         })
+    }
+
+    fn answer(&self, page: PageRequest) -> Sleep {
+        let (proxy, profiles) = (self.proxy.clone(), self.profiles);
+        let handler = move |request, line| handle(proxy, profiles, request, line);
+        Box::pin(http2::serve(page, patience, handler))
+    }
+}
+
+fn patience() -> Sleep {
+    Box::pin(sleep(PATIENCE))
+}
+
+async fn handle(
+    proxy: Rc<Proxy>,
+    profiles: bool,
+    request: Request<RequestBody>,
+    line: HangUp,
+) -> Response<Body> {
+    match profiles && request.uri().path().starts_with(profile::ROOT) {
+        true => profile::answer(request, line, &|time| Box::pin(sleep(time))).await,
+        false => answer(&proxy, &request).await,
     }
 }
 

@@ -13,12 +13,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_net::grpc::Sleep;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Receiver;
 use tonic::Status;
 
 use super::room::{MemoryBudget, SMALL_BYTES};
+use crate::http::RequestBody;
 
 /// The most bytes that are still read of a refused request, so that its client gets to read the
 /// answer.
@@ -36,14 +37,14 @@ pub struct Patience {
 /// The source of the bytes.
 pub enum Source {
     /// A request's body.
-    Body(Incoming),
+    Body(RequestBody),
     /// Messages of a WebSocket.
     Messages(Receiver<Bytes>),
 }
 
 impl Source {
     /// The next bytes; `None` at the end.
-    async fn next(&mut self) -> Option<Result<Bytes, hyper::Error>> {
+    async fn next(&mut self) -> Option<std::io::Result<Bytes>> {
         match self {
             Source::Body(body) => {
                 let frame = body.frame().await?;

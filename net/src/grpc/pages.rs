@@ -1,0 +1,195 @@
+//! Carries requests for pages from an HTTP/2 connection to their server, and the answers back. A
+//! page is any answer of HTTP that is not gRPC. Its server may run on another thread.
+//!
+//! Not handled here: frames ([`crate::http2`]), and the content of pages.
+//!
+//! Laws: (1) one part waits in each direction, so the slower side sets the pace; (2) a connection has
+//! at most [`PAGES_MAX`] requests at the server, including those that its client has cancelled; (3) a
+//! request that is dropped before the end of its answer resets its stream.
+//!
+//! Worked example: a proxy sends `GET /health` between two puts on one connection. The services get
+//! the puts, and the server of pages gets a [`PageRequest`].
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+
+use super::streams::SharedConnection;
+use crate::http2::{PageFields, PageHead, PageId, PagePart, Reason};
+
+/// The most requests of one connection. Further ones are refused, and their client may repeat them.
+pub const PAGES_MAX: usize = 1024;
+
+/// A request for a page.
+pub struct PageRequest {
+    /// Its method, path and fields.
+    pub head: PageHead,
+    /// The user that the client's certificate names.
+    pub certified_user: Option<Arc<str>>,
+    /// Its body.
+    pub body: PageBody,
+    /// Takes its answer.
+    pub answer: PageAnswer,
+}
+
+/// The body of a request.
+pub struct PageBody(mpsc::Receiver<Option<Bytes>>);
+
+impl PageBody {
+    /// The next bytes; `None` once, at the end.
+    ///
+    /// # Errors
+    /// The stream was closed before the end.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Bytes>>> {
+        self.0.poll_recv(cx).map(|next| next.ok_or_else(gone))
+    }
+}
+
+/// An answer that has not begun.
+pub struct PageAnswer {
+    parts: mpsc::Sender<PagePart>,
+    /// Tells the connection when the answer is dropped, also while its parts wait.
+    _alive: oneshot::Sender<()>,
+    _counted: Arc<()>,
+}
+
+/// An answer whose head is sent.
+pub struct PageWriter(PageAnswer);
+
+impl PageAnswer {
+    /// Returns when the stream is closed.
+    pub fn closed(&self) -> impl Future<Output = ()> + use<> {
+        let parts = self.parts.clone();
+        async move { parts.closed().await }
+    }
+
+    /// Sends the head. The names of the fields must be in lower case.
+    ///
+    /// # Errors
+    /// The client has gone.
+    pub async fn begin(self, status: u16, fields: PageFields) -> io::Result<PageWriter> {
+        self.send(PagePart::Head(status, fields)).await?;
+        Ok(PageWriter(self))
+    }
+
+    async fn send(&self, part: PagePart) -> io::Result<()> {
+        self.parts.send(part).await.map_err(|_| gone())
+    }
+}
+
+impl PageWriter {
+    /// Sends bytes of the body, when the earlier ones have left.
+    ///
+    /// # Errors
+    /// The client has gone.
+    pub async fn write(&self, data: Bytes) -> io::Result<()> {
+        self.0.send(PagePart::Data(data)).await
+    }
+
+    /// Ends the answer. Returns when all of it is in the connection's output, or the client has gone.
+    pub async fn end(self) {
+        if self.0.send(PagePart::End).await.is_ok() {
+            self.0.closed().await;
+        }
+    }
+}
+
+fn gone() -> io::Error {
+    io::ErrorKind::ConnectionReset.into()
+}
+
+/// Takes the requests for pages.
+pub(super) type PageServer = Rc<dyn Fn(PageRequest)>;
+
+type Carrier = Pin<Box<dyn Future<Output = ()>>>;
+
+/// The open pages of one connection.
+pub(super) struct Pages {
+    server: PageServer,
+    open: Vec<(PageId, Carrier)>,
+    /// Each request at the server holds a copy.
+    counted: Arc<()>,
+}
+
+impl Pages {
+    pub(super) fn new(server: PageServer) -> Pages {
+        Pages { server, open: Vec::new(), counted: Arc::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Passes new requests on, and moves the parts of all open pages. Call it after each read and
+    /// each write of the connection, because these wake nobody.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        shared: &Rc<SharedConnection>,
+        user: Option<&Arc<str>>,
+    ) {
+        let next = || shared.connection.borrow_mut().next_page();
+        while let Some((page, head)) = next() {
+            if Arc::strong_count(&self.counted) > PAGES_MAX {
+                shared.connection.borrow_mut().reset_page(page, Reason::RefusedStream);
+                continue;
+            }
+            let ((request, body), (parts, answer)) = (mpsc::channel(1), mpsc::channel(1));
+            let (_alive, dropped) = oneshot::channel();
+            let carrier = carry(shared.clone(), page, (request, answer), dropped);
+            self.open.push((page, Box::pin(carrier)));
+            (self.server)(PageRequest {
+                head: *head,
+                certified_user: user.cloned(),
+                body: PageBody(body),
+                answer: PageAnswer { parts, _alive, _counted: self.counted.clone() },
+            });
+        }
+        self.open.retain_mut(|(page, carrier)| {
+            carrier.as_mut().poll(cx).is_pending() && shared.connection.borrow_mut().has_page(*page)
+        });
+    }
+}
+
+/// Moves the parts of one page in both directions, until its server drops the answer.
+async fn carry(
+    shared: Rc<SharedConnection>,
+    page: PageId,
+    (request, mut answer): (mpsc::Sender<Option<Bytes>>, mpsc::Receiver<PagePart>),
+    dropped: oneshot::Receiver<()>,
+) {
+    let connection = || shared.connection.borrow_mut();
+    let receive = async {
+        while let Ok(room) = request.reserve().await {
+            let data = poll_fn(|_| connection().read_page(page)).await;
+            let is_end = data.is_none();
+            room.send(data);
+            if is_end {
+                break;
+            }
+        }
+        pending::<()>().await;
+    };
+    let send = async {
+        let mut next = |cx: &mut Context<'_>| match connection().page_has_room(page) {
+            true => answer.poll_recv(cx),
+            false => Poll::Pending,
+        };
+        while let Some(part) = poll_fn(&mut next).await {
+            connection().answer_page(page, part);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = receive => {}
+        () = send => {}
+        _ = dropped => {}
+    }
+    connection().reset_page(page, Reason::Cancel);
+}

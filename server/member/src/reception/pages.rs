@@ -1,0 +1,135 @@
+//! Brings the requests for pages on HTTP/2 connections to the [`Gate`], which runs on the driver's
+//! thread.
+//!
+//! Laws: (1) a connection that has asked for a page before the member is ready gets no answer of the
+//! services until then; (2) a connection to a port without gRPC is closed when it is idle.
+//!
+//! Worked example: a further edge serves a proxy's connection. It answers the puts itself, and sends
+//! `GET /health` through the [`PageRelay`].
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_net::call::{Code, FromClient, GrpcStatus, Reply};
+use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::{self, GrpcOptions, Services, Streams};
+use holdfast_net::http2::PageMode;
+use holdfast_net::runtime::{Runtime, RuntimeTimer};
+use holdfast_tls::accept::Session;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::{Gate, Readiness};
+use crate::config::STREAM_BYTES_MAX;
+
+/// A connection to a port without gRPC is closed after such a period without a request. Scrapers
+/// come once a minute.
+const IDLE: Duration = Duration::from_secs(300);
+
+/// The queue from the further edges to the gate. Each connection limits its own requests.
+pub(crate) struct PageRelay {
+    pub sender: UnboundedSender<PageRequest>,
+    receiver: Cell<Option<UnboundedReceiver<PageRequest>>>,
+}
+
+impl Default for PageRelay {
+    fn default() -> PageRelay {
+        let (sender, receiver) = unbounded_channel();
+        PageRelay { sender, receiver: Cell::new(Some(receiver)) }
+    }
+}
+
+impl PageRelay {
+    /// Passes all requests to `gate` from now on.
+    pub fn start<R: Runtime>(&self, runtime: &R, gate: Rc<dyn Gate<R::Stream>>) {
+        let Some(mut requests) = self.receiver.take() else { return };
+        let own = runtime.clone();
+        runtime.spawn(async move {
+            while let Some(request) = requests.recv().await {
+                own.spawn(gate.answer(request));
+            }
+        });
+    }
+}
+
+/// Refuses calls until the member is ready (law 1).
+pub(super) struct WhenReady {
+    pub services: Rc<RefCell<dyn Services>>,
+    pub streams: Rc<Streams>,
+    pub ready: Readiness,
+}
+
+impl Services for WhenReady {
+    fn handle(&mut self, event: FromClient) {
+        match event {
+            FromClient::Call(call) if !self.ready.is_ready() => {
+                let message = "this member does not serve clients yet".to_owned();
+                let status = GrpcStatus { code: Code::Unavailable, message };
+                self.streams.reply(Reply::End { stream: call.stream, status });
+            }
+            event => self.services.borrow_mut().handle(event),
+        }
+    }
+
+    fn batch_end(&mut self) {
+        self.services.borrow_mut().batch_end();
+    }
+}
+
+/// Answers a request for a page on a port that serves only gRPC.
+pub(super) async fn refuse(request: PageRequest) {
+    let kind = (b"content-type".to_vec(), b"text/plain; charset=utf-8".to_vec());
+    let Ok(writer) = request.answer.begin(415, vec![kind]).await else { return };
+    if writer.write(Bytes::from_static(b"this port serves only gRPC\n")).await.is_ok() {
+        writer.end().await;
+    }
+}
+
+/// The services of a connection without calls.
+struct NoServices;
+
+impl Services for NoServices {
+    fn handle(&mut self, _: FromClient) {}
+
+    fn batch_end(&mut self) {}
+}
+
+/// Serves HTTP/2 on a port without gRPC, until the connection ends.
+pub async fn serve_only_pages<R: Runtime>(
+    runtime: &R,
+    (session, io): (Session, R::Stream),
+    gate: Rc<dyn Gate<R::Stream>>,
+) {
+    let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));
+    options.certified_user.clone_from(&session.user);
+    // The numbers of requests that have begun, and that have ended.
+    let counts = Rc::new([Cell::new(0_u64), Cell::new(0)]);
+    let (own, counted) = (runtime.clone(), counts.clone());
+    options.serve_pages(PageMode::Only, move |request| {
+        let (answer, counts) = (gate.answer(request), counted.clone());
+        counts[0].update(|begun| begun + 1);
+        own.spawn(async move {
+            answer.await;
+            counts[1].update(|ended| ended + 1);
+        });
+    });
+    let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
+    let services = Rc::new(RefCell::new(NoServices));
+    let served = grpc::serve(session.on(io), Bytes::new(), services, streams.clone(), options);
+    let close_if_idle = async {
+        loop {
+            let ended = counts[1].get();
+            runtime.sleep(IDLE).await;
+            if counts[0].get() == ended {
+                streams.drain();
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        // Errors concern only this client.
+        _ = served => {}
+        () = close_if_idle => {}
+    }
+}
