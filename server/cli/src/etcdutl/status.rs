@@ -9,9 +9,10 @@ use std::fs::File;
 use std::path::Path;
 
 use holdfast_bolt::{Bucket, Entry};
-use holdfast_etcdfile::{Database, check_sum};
+use holdfast_etcdfile::{Database, State, check_sum};
 use holdfast_host::go_notation;
 use holdfast_host::restore::open_snapshot;
+use holdfast_net::wire::STORAGE_VERSION;
 use sha2::{Digest, Sha256};
 
 use super::Failure;
@@ -75,8 +76,18 @@ fn look(database: &Database<&File>) -> Result<Found, String> {
         revision: database.newest_revision(&state).map_err(|error| error.to_string())?,
         keys: living(database).map_err(|error| error.to_string())?,
         bytes: holdfast_etcdfile::database_bytes(reader.file_bytes()),
-        version: state.storage_version.unwrap_or_default(),
+        version: version(state),
     })
+}
+
+/// The storage version; empty for etcd before 3.6. Holdfast writes neither that version nor the
+/// cluster's into a snapshot, because etcd 3.6 refuses the file of a newer version. Every etcd
+/// writes the cluster's version, so a file with neither is Holdfast's.
+fn version(state: State) -> String {
+    match (state.storage_version, state.cluster_version) {
+        (None, None) => STORAGE_VERSION.to_owned(),
+        (stored, _) => stored.unwrap_or_default(),
+    }
 }
 
 fn hash_of(bucket: &Bucket<'_, &File>, mut hash: u32) -> Result<u32, holdfast_bolt::Error> {

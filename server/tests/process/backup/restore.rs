@@ -64,7 +64,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     ctl(&server, &["snapshot", "save", &snapshot]);
 
     let status = util(&["snapshot", "status", &snapshot]);
-    assert!(status.contains(", 7, 2, "), "{status}");
+    assert!(status.contains(", 7, 2, ") && status.ends_with(", 3.7.0\n"), "{status}");
     let told = util(&["hashkv", &snapshot, "-w", "json"]);
     let told: Value = serde_json::from_str(&told).expect("it is JSON");
     assert_eq!(told["hash"], hash(&server, &[]));
@@ -180,9 +180,11 @@ async fn snapshots_of_all_versions_are_restored() {
 /// The expected hashes are those of etcd 3.7.1 after it has restored the same files.
 #[tokio::test]
 async fn snapshots_of_etcd_have_the_hashes_that_etcd_gives_them() {
-    for version in ["3.4", "3.5", "3.6", "3.7"] {
+    for (version, stored) in [("3.4", ""), ("3.5", ""), ("3.6", "3.6.0"), ("3.7", "3.7.0")] {
         let place = Server::prepare("restore-etcd", &[]);
         let file = unpacked(&place, &format!("storage/etcdfile/tests/fixtures/{version}.db.gz"));
+        let status = util(&["snapshot", "status", &file.to_string_lossy()]);
+        assert!(status.ends_with(&format!(", {stored}\n")), "{version}: {status}");
         let (mut new, _) = restored("restore-etcd-new", &file, &[]);
         new.launch();
         new.says("ready to serve").await;
