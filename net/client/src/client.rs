@@ -258,9 +258,18 @@ impl Client {
 
     /// Whether the call may succeed at another member, or after a new login.
     pub fn is_passing(&self, failure: &Failure) -> bool {
-        let is_user = matches!(self.options.caller, Caller::User(..));
-        let is_logged_out = is_user && LOGIN_ENDED.contains(&failure.status.message());
-        !failure.is_login && (is_logged_out || failure.status.code() == Code::Unavailable)
+        let is_renewable = self.can_renew_identity(failure.status.message());
+        !failure.is_login && (is_renewable || failure.status.code() == Code::Unavailable)
+    }
+
+    /// Whether another attempt has a newer identity than the one that a member has refused with
+    /// this message. A user logs in again. A member identifies a certificate anew for each call.
+    fn can_renew_identity(&self, message: &str) -> bool {
+        match self.options.caller {
+            Caller::User(..) => LOGIN_ENDED.contains(&message),
+            Caller::Nobody => message == USERS_CHANGED,
+            Caller::Token(_) => false,
+        }
     }
 
     /// Opens a stream. It belongs to one connection and is not opened again.
@@ -332,7 +341,6 @@ impl Client {
             return Err(Status::resource_exhausted(text).into());
         }
         let has_others = self.targets.len() > 1;
-        let is_user = matches!(self.options.caller, Caller::User(..));
         let mut attempt = 1;
         loop {
             let (link, token) = self.link().await?;
@@ -344,7 +352,9 @@ impl Client {
             match next {
                 _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
                 Next::GiveUp => return Err(fault.status.into()),
-                Next::LogIn if !is_user => return Err(fault.status.into()),
+                Next::LogIn if !self.can_renew_identity(fault.status.message()) => {
+                    return Err(fault.status.into());
+                }
                 Next::LogIn | Next::MoveOn => self.note(&fault, &link).await,
             }
             attempt += 1;
@@ -551,12 +561,12 @@ pub fn error_text(status: &Status) -> String {
 /// etcd's answer to a login while authentication is off.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
+/// etcd's answer if users or roles have changed since it has identified the caller.
+const USERS_CHANGED: &str = "etcdserver: revision of auth store is old";
+
 /// etcd's answers to a caller whose login has expired.
-const LOGIN_ENDED: [&str; 3] = [
-    "etcdserver: invalid auth token",
-    "etcdserver: revision of auth store is old",
-    "etcdserver: user name is empty",
-];
+const LOGIN_ENDED: [&str; 3] =
+    ["etcdserver: invalid auth token", USERS_CHANGED, "etcdserver: user name is empty"];
 
 /// The answer of a learner to a call that only voters serve.
 const FOR_VOTERS: &str = "etcdserver: rpc not supported for learner";

@@ -1,5 +1,6 @@
 //! A mock server that behaves like a member without a quorum: it grants and revokes leases, as far
-//! as the client can tell, and answers nothing else.
+//! as the client can tell, and answers nothing else. Only a put gets another answer: the first two
+//! of a connection are refused, as if users had changed meanwhile.
 //!
 //! Worked example: `lock door` gets a lease from it, sends the transaction that should acquire the
 //! lock, and waits.
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::time::Instant;
-use holdfast_net::call::{FromClient, Method, Reply};
+use holdfast_net::call::{Code, FromClient, GrpcStatus, Method, Reply};
 use holdfast_net::grpc::{GrpcOptions, Services, Sleep, Streams, Timer, serve};
 use holdfast_net::proto::etcdserverpb as pb;
 use prost::Message;
@@ -44,7 +45,7 @@ async fn accept(listener: TcpListener, told: Sender<Method>) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("the runtime takes it");
     while let Ok((stream, _)) = listener.accept().await {
         let streams = Rc::new(Streams::new(0, 1 << 20));
-        let script = Script { streams: streams.clone(), told: told.clone() };
+        let script = Script { streams: streams.clone(), told: told.clone(), puts: 0 };
         let options = GrpcOptions::new(Rc::new(Clock(tokio::time::Instant::now())));
         spawn_local(serve(stream, Bytes::new(), Rc::new(RefCell::new(script)), streams, options));
     }
@@ -53,6 +54,7 @@ async fn accept(listener: TcpListener, told: Sender<Method>) {
 struct Script {
     streams: Rc<Streams>,
     told: Sender<Method>,
+    puts: usize,
 }
 
 impl Services for Script {
@@ -63,6 +65,14 @@ impl Services for Script {
                 pb::LeaseGrantResponse { id: 7, ttl: 60, ..Default::default() }.encode_to_vec()
             }
             Method::LeaseRevoke => pb::LeaseRevokeResponse::default().encode_to_vec(),
+            Method::Put if self.puts < 2 => {
+                self.puts += 1;
+                let message = "etcdserver: revision of auth store is old".to_owned();
+                let status = GrpcStatus { code: Code::InvalidArgument, message };
+                self.streams.reply(Reply::End { stream: call.stream, status });
+                return;
+            }
+            Method::Put => pb::PutResponse::default().encode_to_vec(),
             method => {
                 // Fails if the test is over.
                 let _ = self.told.send(method);

@@ -113,6 +113,16 @@ fn a_signal_ends_the_wait_for_a_place_in_the_line() {
     }
 }
 
+/// A member identifies a client without a token by its certificate. A given token stays old.
+#[test]
+fn a_call_is_repeated_if_users_have_changed_meanwhile() {
+    let server = Deaf::start();
+    let put = ["--endpoints", &server.url, "put", "a", "1"];
+    assert_eq!(ctl(&put, b"").text(), "OK\n");
+    let ended = ctl(&[&put[..], &["--auth-jwt-token=t"]].concat(), b"");
+    assert_eq!(ended.err, "Error: etcdserver: revision of auth store is old\n");
+}
+
 #[test]
 fn an_endpoint_that_never_answers_holds_up_nothing() {
     let cluster = Cluster::start("silent", 1);
