@@ -29,7 +29,7 @@ use tonic::{Code, Status};
 use crate::exit::Exit;
 use crate::link::{Fault, Link};
 use crate::local::{self, LocalMember};
-use crate::options::{Caller, Options};
+use crate::options::{Caller, Options, pings};
 use crate::secure::Route;
 use crate::{API_VERSION, method};
 
@@ -393,25 +393,35 @@ impl Client {
 
     /// Connects to the first endpoint that answers. The attempts begin with the endpoint `first`.
     /// Also returns the index of the endpoint. Fails only if all members are local and gone.
+    ///
+    /// Each endpoint is tried again by itself, so a silent one does not delay the others.
     async fn dial(&self, first: usize) -> Result<(Link, usize), Failure> {
-        while !self.targets.iter().all(Destination::is_gone) {
-            let mut attempts = JoinSet::new();
-            for step in 0..self.targets.len() {
-                let at = (first + step) % self.targets.len();
-                let (target, options) = (self.targets[at].clone(), self.options.clone());
-                attempts.spawn(async move { Some((open(&target, &options).await?, at)) });
-                if let Ok(Some(Ok(Some(found)))) = timeout(PATIENCE, attempts.join_next()).await {
-                    return Ok(found);
+        let attempt = |at: usize, pause: Option<Duration>| {
+            let (target, options) = (self.targets[at].clone(), self.options.clone());
+            async move {
+                if let Some(pause) = pause {
+                    sleep(pause).await;
                 }
+                let opened = timeout(options.dial_limit(), open(&target, &options)).await;
+                (opened.ok().flatten(), at)
             }
-            while let Some(ended) = attempts.join_next().await {
-                if let Ok(Some(found)) = ended {
-                    return Ok(found);
+        };
+        let count = self.targets.len();
+        let mut untried = (0..count).map(|step| (first + step) % count);
+        let mut attempts = JoinSet::new();
+        loop {
+            if let Some(at) = untried.next() {
+                attempts.spawn(attempt(at, None));
+            }
+            match timeout(PATIENCE, attempts.join_next()).await {
+                Ok(Some(Ok((Some(link), at)))) => return Ok((link, at)),
+                Ok(Some(Ok((None, at)))) if !self.targets[at].is_gone() => {
+                    attempts.spawn(attempt(at, Some(BETWEEN_DIALS)));
                 }
+                Ok(None) => return Err(Status::failed_precondition(local::GONE).into()),
+                Ok(Some(_)) | Err(_) => {}
             }
-            sleep(BETWEEN_ROUNDS).await;
         }
-        Err(Status::failed_precondition(local::GONE).into())
     }
 
     /// Logs the caller in, and returns the token. If authentication is off, there is no token, and
@@ -456,33 +466,26 @@ impl Client {
     }
 }
 
-/// A connection to one endpoint, if it answers in time.
+/// A connection to one endpoint, if it answers.
 async fn open(target: &Destination, options: &Options) -> Option<Link> {
     match target {
         Destination::Network(route) => open_route(route, options).await,
         Destination::Local(member) => {
             let endpoint = Endpoint::from_static("http://localhost");
-            let open = Link::open(member.connect()?, &endpoint, options.receive_max);
-            timeout(options.dial_timeout, open).await.ok()?.ok()
+            Link::open(member.connect()?, &endpoint, options.receive_max).await.ok()
         }
     }
 }
 
 async fn open_route(target: &Route, options: &Options) -> Option<Link> {
-    let (time, wait) = options.keepalive;
     let scheme = if target.tls.is_some() { "https" } else { "http" };
-    let url = format!("{scheme}://{}", target.authority());
-    let endpoint = Endpoint::from_shared(url).ok()?.keep_alive_timeout(wait);
-    let endpoint = match time.is_zero() {
-        true => endpoint,
-        false => endpoint.http2_keep_alive_interval(time.max(KEEPALIVE_MIN)),
-    };
-    let open = async {
-        let stream = target.connect().await;
-        let stream = stream.map_err(|error| options.secure.explain(target, &error)).ok()?;
-        Link::open(stream, &endpoint, options.receive_max).await.ok()
-    };
-    timeout(options.dial_timeout, open).await.ok()?
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", target.authority())).ok()?;
+    if let Some((interval, wait)) = pings(options.keepalive) {
+        endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(wait);
+    }
+    let stream = target.connect().await;
+    let stream = stream.map_err(|error| options.secure.explain(target, &error)).ok()?;
+    Link::open(stream, &endpoint, options.receive_max).await.ok()
 }
 
 fn metadata(token: &Token) -> MetadataMap {
@@ -579,7 +582,5 @@ const ATTEMPTS_MAX: u32 = 100;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 /// How long an endpoint may be silent before the next one is tried at the same time.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The pause between two rounds over all endpoints.
-const BETWEEN_ROUNDS: Duration = Duration::from_millis(100);
-/// The shortest interval between pings that gRPC's client library uses.
-const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
+/// The pause between two attempts to connect to one endpoint.
+const BETWEEN_DIALS: Duration = Duration::from_millis(100);

@@ -43,7 +43,7 @@ pub(crate) fn options() -> Options {
     };
     Options {
         endpoints: Vec::new(),
-        dial_timeout: Duration::from_secs(5),
+        dial_timeout: Duration::ZERO,
         keepalive: (Duration::ZERO, Duration::ZERO),
         send_max: usize::MAX,
         receive_max: RECEIVE_MAX,

@@ -11,10 +11,11 @@ use crate::secure::Secure;
 pub struct Options {
     /// The endpoints to connect to. There is at least one.
     pub endpoints: Vec<String>,
-    /// How long one attempt to connect may take.
+    /// How long one attempt to connect may take. 0 means no limit. Every attempt gets at least 20
+    /// seconds, as in etcd's client.
     pub dial_timeout: Duration,
     /// How often to check that the connection is alive, and how long to wait for the answer. An
-    /// interval of 0 means never.
+    /// interval of 0 means never, and a wait of 0 means 20 seconds.
     pub keepalive: (Duration, Duration),
     /// The largest request to send, in bytes.
     pub send_max: usize,
@@ -24,6 +25,21 @@ pub struct Options {
     pub secure: Secure,
     /// The identity of the caller.
     pub caller: Caller,
+}
+
+impl Options {
+    /// The time limit of one attempt to connect.
+    pub(crate) fn dial_limit(&self) -> Duration {
+        if self.dial_timeout.is_zero() { Duration::MAX } else { self.dial_timeout.max(DIAL_MIN) }
+    }
+}
+
+/// The interval between pings and the wait for their answers, as etcd's client derives them from
+/// its settings; `None` for no pings.
+#[doc(hidden)]
+pub fn pings((interval, wait): (Duration, Duration)) -> Option<(Duration, Duration)> {
+    let wait = if wait.is_zero() { PING_WAIT } else { wait };
+    (!interval.is_zero()).then_some((interval.max(PING_INTERVAL_MIN), wait))
 }
 
 /// The identity of a caller.
@@ -42,3 +58,10 @@ pub const SEND_MAX: usize = 2 * 1024 * 1024;
 
 /// The largest answer that etcd's client takes by default, in bytes.
 pub const RECEIVE_MAX: usize = i32::MAX as usize;
+
+/// The least time that gRPC for Go gives an attempt to connect.
+const DIAL_MIN: Duration = Duration::from_secs(20);
+
+/// The shortest interval between pings in gRPC for Go, and its default wait for their answers.
+const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const PING_WAIT: Duration = Duration::from_secs(20);

@@ -4,6 +4,7 @@
 //! functions. The other files run the built binary against members that they start.
 
 mod alone;
+mod connecting;
 mod deaf;
 mod failover;
 mod forms;

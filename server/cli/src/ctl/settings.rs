@@ -15,6 +15,7 @@ use holdfast_core::api::auth::Secret;
 use tokio::time::Instant;
 
 use super::client::Client;
+use super::command_line::{Action, Invocation};
 use super::commands::auth::ask_password;
 use super::flags::Flags;
 use super::print::Printer;
@@ -31,7 +32,7 @@ pub struct Settings {
     pub time: Duration,
     /// When the time limit ends.
     pub deadline: Instant,
-    /// How long one attempt to connect may take.
+    /// See [`Options::dial_timeout`].
     pub dial_timeout: Duration,
     /// How often to check that the connection is alive, and how long to wait for the answer. An
     /// interval of 0 means never.
@@ -108,7 +109,7 @@ impl Settings {
             return Err(Exit::new(Exit::BAD_CONNECTION, text));
         }
         let (endpoints, secure) = places(flags).await?;
-        let time = flags.span("command-timeout").min(LONGEST);
+        let time = time_limit(&session.invocation);
         Ok(Settings {
             endpoints,
             printer: Printer::of(flags)?,
@@ -171,6 +172,20 @@ impl Settings {
     }
 }
 
+/// The time limit of a command. A command that waits has the limit only for its first connection.
+/// etcdctl gives such a command no limit, so 0 does not end it at once.
+fn time_limit(invocation: &Invocation) -> Duration {
+    let given = invocation.flags.span("command-timeout").min(LONGEST);
+    match invocation.action {
+        Action::Lock | Action::Elect | Action::LeaseKeepAlive | Action::MakeMirror
+            if given.is_zero() =>
+        {
+            LONGEST
+        }
+        _ => given,
+    }
+}
+
 /// The endpoints, and the TLS settings for them. The endpoints come from DNS if `--discovery-srv`
 /// is given, otherwise from `--endpoints`.
 async fn places(flags: &Flags) -> Result<(Vec<String>, Secure), Exit> {
@@ -198,7 +213,8 @@ fn named<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<String>, Exit> 
     }
 }
 
-fn bytes(given: i64, default: usize) -> usize {
+/// The limit that a flag gives. 0 and less mean the default, as in etcd's client.
+pub(crate) fn bytes(given: i64, default: usize) -> usize {
     usize::try_from(given).ok().filter(|bytes| *bytes > 0).unwrap_or(default)
 }
 

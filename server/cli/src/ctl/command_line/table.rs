@@ -521,7 +521,7 @@ pub const GLOBAL: &[Flag] = &[
     Flag::text("write-out", "simple", "output format: fields, json, protobuf, simple or table")
         .or('w'),
     Flag::switch("hex", "print bytes, and member ids in json, in hexadecimal"),
-    Flag::span("dial-timeout", "2s", "how long one attempt to connect may take"),
+    Flag::span("dial-timeout", "2s", "limit of an attempt to connect, if above 20s; 0 for none"),
     Flag::span("command-timeout", "5s", "how long a command may take; watch has no end"),
     Flag::span("keepalive-time", "2s", "how often to ask whether the connection lives"),
     Flag::span("keepalive-timeout", "6s", "how long to wait for the answer"),

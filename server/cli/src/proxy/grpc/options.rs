@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::options::{RECEIVE_MAX, SEND_MAX, pings};
 use holdfast_host::config::MemberUrl;
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
 use holdfast_tls::files::certificates;
@@ -20,6 +21,7 @@ use super::upstream;
 use crate::ctl::client::Client;
 use crate::ctl::flags::{Flag, Flags, Kind};
 use crate::ctl::from_flags;
+use crate::ctl::settings::bytes;
 
 const fn list(name: &'static str, default: &'static str, help: &'static str) -> Flag {
     Flag { name, short: None, kind: Kind::List, default, help }
@@ -188,9 +190,12 @@ impl Options {
             warnings,
             tls,
             data_dir: flags.text("data-dir").into(),
-            keepalive: span("dial-keepalive-time").zip(span("dial-keepalive-timeout")),
+            keepalive: pings((
+                flags.span("dial-keepalive-time"),
+                flags.span("dial-keepalive-timeout"),
+            )),
             keepalive_idle: flags.switch("permit-without-stream"),
-            sizes: (size(flags, "max-send-bytes")?, size(flags, "max-recv-bytes")?),
+            sizes: (send_max(flags), bytes(flags.number("max-recv-bytes"), RECEIVE_MAX)),
             client: client_flags(flags),
         })
     }
@@ -298,7 +303,7 @@ fn tls(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<TlsOptions>, 
 fn connections(flags: &Flags) -> Result<Http2Options, String> {
     let (interval, timeout) =
         (flags.span("grpc-keepalive-interval"), flags.span("grpc-keepalive-timeout"));
-    let pings = !interval.is_zero() && !timeout.is_zero();
+    let has_pings = !interval.is_zero() && !timeout.is_zero();
     let interval = interval.max(Duration::from_secs(1));
     let streams = u32::try_from(size(flags, "max-concurrent-streams")?).ok();
     let defaults = Http2Options::default();
@@ -306,9 +311,9 @@ fn connections(flags: &Flags) -> Result<Http2Options, String> {
     Ok(Http2Options {
         // This limit is above `--max-send-bytes`. So `Upstream` sees requests that are too large,
         // and refuses them with the message of etcd's client.
-        recv_bytes_max: size(flags, "max-send-bytes")?.max(RECEIVE_MIN) + (512 << 10),
+        recv_bytes_max: send_max(flags).max(RECEIVE_MIN) + (512 << 10),
         concurrent_streams_max: streams.filter(|most| *most > 0).unwrap_or(u32::MAX),
-        keepalive: pings.then_some(KeepaliveOptions { interval, timeout }),
+        keepalive: has_pings.then_some(KeepaliveOptions { interval, timeout }),
         keepalive_min: if keepalive_min.is_zero() { defaults.keepalive_min } else { keepalive_min },
         ..defaults
     })
@@ -316,6 +321,10 @@ fn connections(flags: &Flags) -> Result<Http2Options, String> {
 
 /// The largest message that gRPC for Go accepts by default.
 const RECEIVE_MIN: usize = 4 << 20;
+
+fn send_max(flags: &Flags) -> usize {
+    bytes(flags.number("max-send-bytes"), SEND_MAX)
+}
 
 fn size(flags: &Flags, name: &str) -> Result<usize, String> {
     let given = flags.number(name);
@@ -347,12 +356,21 @@ mod tests {
             (&["--auto-tls", "--self-signed-cert-validity=0"], "greater than 0"),
             (&["--metrics-addr=https://127.0.0.1:1"], "give --cert-file"),
             (&["--metrics-addr=127.0.0.1:1"], "URL scheme must be"),
-            (&["--max-send-bytes=-1"], "must not be negative"),
+            (&["--max-concurrent-streams=-1"], "must not be negative"),
             (&["--cert=/nowhere"], "--cert /nowhere: cannot be read"),
         ] {
             let error = parsed(words).err().expect("it is refused");
             assert!(error.contains(why), "{words:?}: {error}");
         }
+    }
+
+    #[test]
+    fn a_limit_of_zero_means_the_default_of_etcds_client() {
+        let sizes = parsed(&["--max-send-bytes=0", "--max-recv-bytes=-1"]);
+        assert_eq!(sizes.expect("they are taken").sizes, (SEND_MAX, RECEIVE_MAX));
+        let pings = parsed(&["--dial-keepalive-time=1s", "--dial-keepalive-timeout=0"]);
+        let expected = (Duration::from_secs(10), Duration::from_secs(20));
+        assert_eq!(pings.expect("they are taken").keepalive, Some(expected));
     }
 
     #[test]

@@ -33,8 +33,8 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
 use tracing::{info, warn};
 
-/// How long one attempt to connect may take (etcd's).
-const DIAL: Duration = Duration::from_secs(5);
+/// How long one attempt to connect may take, as in gRPC for Go.
+const DIAL: Duration = Duration::from_secs(20);
 
 /// How long a call waits for a member that can be reached.
 const PATIENCE: Duration = Duration::from_secs(5);

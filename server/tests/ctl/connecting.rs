@@ -1,0 +1,50 @@
+//! Tests of how `holdfast ctl` connects to an endpoint. etcdctl 3.7.1 does the same in each case.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
+use crate::world::{Cluster, ctl};
+
+/// Forwards each connection for which `admit` returns true to a member. Returns its own address.
+fn relay(
+    member: SocketAddr,
+    admit: impl Fn(&mut TcpStream) -> io::Result<bool> + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            if admit(&mut client).unwrap_or(false) {
+                let member = TcpStream::connect(member).expect("it listens");
+                pipe(&client, &member);
+                pipe(&member, &client);
+            }
+        }
+    });
+    address
+}
+
+fn pipe(from: &TcpStream, to: &TcpStream) {
+    let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().expect("it is open"));
+    // Either side may close the connection at any time.
+    thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Write)));
+}
+
+#[test]
+fn a_limit_of_zero_ends_no_connection() {
+    let cluster = Cluster::start("limits", 1);
+    let slow = relay(cluster.members.layout.client_address(0), |_| {
+        thread::sleep(Duration::from_millis(50));
+        Ok(true)
+    });
+    let with = |args: &[&str]| ctl(&[&["--endpoints", &slow], args].concat(), b"");
+    for limit in ["0", "-1s", "1ms"] {
+        let ended = with(&[&format!("--dial-timeout={limit}"), "put", "a", "1"]);
+        assert_eq!(ended.text(), "OK\n", "{limit}: {ended:?}");
+    }
+    assert_eq!(with(&["--command-timeout=0", "lock", "door", "echo", "in"]).text(), "in\n");
+    let ended = with(&["--command-timeout=0", "get", "a"]);
+    assert_eq!(ended.err, "Error: context deadline exceeded\n");
+}
