@@ -5,6 +5,8 @@
 
 pub mod client;
 pub mod exit;
+#[doc(hidden)]
+pub mod http_proxy;
 pub mod keeper;
 pub mod link;
 #[doc(hidden)]

@@ -1,5 +1,5 @@
 //! Chooses the HTTP proxy for a request from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
-//! `NO_PROXY`, and opens a tunnel through it. A variable in lower case wins over its upper case.
+//! `NO_PROXY`. A variable in lower case wins over its upper case.
 //!
 //! Laws:
 //!  1. A malformed variable fails the requests that need it, and they do not bypass the proxy. Only
@@ -10,14 +10,9 @@
 //! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, a request to
 //! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
 
-use std::io;
-use std::net::IpAddr;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+pub use holdfast_client::http_proxy::Proxy;
+use holdfast_client::http_proxy::{in_network, ip, is_loopback};
 use http::Uri;
-use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use url::Url;
 
 /// The content of the variables.
@@ -31,16 +26,6 @@ pub struct Proxies {
 struct Named {
     proxy: Result<Proxy, String>,
     is_on_loopback: bool,
-}
-
-/// An HTTP proxy.
-pub struct Proxy {
-    /// `host:port`
-    pub address: String,
-    /// Whether the proxy itself speaks TLS.
-    pub is_secure: bool,
-    /// The value of the header `Proxy-Authorization`.
-    pub authorization: Option<String>,
 }
 
 impl Proxies {
@@ -79,78 +64,16 @@ impl Proxies {
     }
 }
 
-impl Proxy {
-    fn at(url: &Url) -> Option<Proxy> {
-        // After a `/`, `?` or `#` in a password, its beginning would be taken for the host.
-        let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
-        if !matches!(url.scheme(), "http" | "https") || !is_bare {
-            return None;
-        }
-        let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-        let encoded = BASE64.encode(percent_decode_str(&login).collect::<Vec<u8>>());
-        Some(Proxy {
-            address: format!("{}:{}", url.host_str()?, url.port_or_known_default()?),
-            is_secure: url.scheme() == "https",
-            authorization: (login != ":").then(|| format!("Basic {encoded}")),
-        })
-    }
-
-    /// Asks the proxy to connect `stream` to `target` (`host:port`).
-    pub async fn tunnel<S: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        stream: &mut S,
-        target: &str,
-    ) -> io::Result<()> {
-        let login = self.authorization.as_ref();
-        let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n"));
-        let login = login.unwrap_or_default();
-        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        // The bytes after the head belong to the server, so none of them may be read here.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") {
-            if head.len() == HEAD_BYTES_MAX {
-                return Err(io::Error::other("its answer is too long"));
-            }
-            head.push(stream.read_u8().await?);
-        }
-        let head = String::from_utf8_lossy(&head);
-        match head.split_whitespace().nth(1).and_then(|status| status.parse::<u16>().ok()) {
-            Some(200..300) => Ok(()),
-            Some(status) => Err(io::Error::other(format!("it refuses with status {status}"))),
-            None => Err(io::Error::other("its answer is not HTTP")),
-        }
-    }
-}
-
 fn url_of(text: &str) -> Option<Url> {
     let scheme = if text.contains("://") { "" } else { "http://" };
     Url::parse(&format!("{scheme}{text}")).ok()
-}
-
-fn ip(text: &str) -> Option<IpAddr> {
-    text.trim_matches(['[', ']']).parse().ok()
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || ip(host).is_some_and(|address| address.to_canonical().is_loopback())
 }
 
 /// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
 /// domain with an optional port.
 fn covers(exception: &str, host: &str, port: u16) -> bool {
     if let Some((network, bits)) = exception.split_once('/') {
-        let common = match (ip(network), ip(host)) {
-            (Some(IpAddr::V4(a)), Some(IpAddr::V4(b))) => {
-                (a.to_bits() ^ b.to_bits()).leading_zeros()
-            }
-            (Some(IpAddr::V6(a)), Some(IpAddr::V6(b))) => {
-                (a.to_bits() ^ b.to_bits()).leading_zeros()
-            }
-            _ => return false,
-        };
-        return bits.parse().is_ok_and(|bits: u32| common >= bits);
+        return in_network(host, network, bits);
     }
     let name = exception.strip_suffix(&format!(":{port}")).filter(|_| ip(exception).is_none());
     let name = name.unwrap_or(exception);
@@ -163,9 +86,6 @@ fn covers(exception: &str, host: &str, port: u16) -> bool {
         }
     }
 }
-
-/// The most bytes of a proxy's answer to `CONNECT`.
-const HEAD_BYTES_MAX: usize = 16 << 10;
 
 #[cfg(test)]
 mod tests {
