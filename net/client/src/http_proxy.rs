@@ -5,6 +5,7 @@
 //! Worked example: the proxy `http://proxy:3128` gets `CONNECT a:2379`, and answers with the status
 //! 200. All later bytes of the connection are those of `a:2379`.
 
+use std::fmt::{self, Debug, Formatter};
 use std::io;
 use std::net::IpAddr;
 
@@ -15,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use url::Url;
 
 /// An HTTP proxy.
+#[derive(Clone)]
 pub struct Proxy {
     /// `host:port`
     pub address: String,
@@ -67,6 +69,12 @@ impl Proxy {
             Some(status) => Err(io::Error::other(format!("it refuses with status {status}"))),
             None => Err(io::Error::other("its answer is not HTTP")),
         }
+    }
+}
+
+impl Debug for Proxy {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Proxy").field("address", &self.address).finish_non_exhaustive()
     }
 }
 

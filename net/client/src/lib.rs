@@ -15,6 +15,7 @@ pub mod local;
 pub mod lock_queue;
 pub mod method;
 pub mod options;
+mod proxy_variables;
 pub mod secure;
 pub mod target;
 pub mod watches;

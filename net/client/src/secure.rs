@@ -4,12 +4,13 @@
 //! not, whatever the flags say; 2. an endpoint without a scheme uses TLS if `--cacert`, `--cert` or
 //! `--key` is given, or `--insecure-transport=false`; 3. without `--cacert`, the system's
 //! certificates are trusted; 4. each handshake sends the certificate that the files hold at that
-//! time.
+//! time; 5. `HTTPS_PROXY` and `NO_PROXY` decide whether a connection goes through an HTTP proxy.
 //!
 //! Worked example: with `--cacert ca.crt --endpoints 10.0.0.1:2379`, the server needs a certificate
 //! for 10.0.0.1 that `ca.crt` has signed.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,6 +32,8 @@ use tokio::net::{TcpStream, UnixStream};
 use tracing::warn;
 
 use crate::exit::Exit;
+use crate::http_proxy::Proxy;
+use crate::proxy_variables::proxy_for;
 use crate::target::Target;
 
 /// The TLS settings of a client, under the names of etcdctl's flags. An empty path is not given.
@@ -84,6 +87,7 @@ pub struct Route {
     pub tls: Option<Arc<ClientConfig>>,
     /// The name that the server's certificate must have, if it is not the host in the address.
     domain: Option<String>,
+    proxy: Option<Proxy>,
 }
 
 impl Secure {
@@ -131,17 +135,24 @@ impl Secure {
         let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
         let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
         let tls = is_secure.unwrap_or(self.preferred).then(config).transpose()?;
-        Ok(Route { address, is_unix, tls, domain: self.domain.clone() })
+        let proxy =
+            if is_unix { Ok(None) } else { proxy_for(&address, |name| std::env::var(name).ok()) };
+        let proxy = proxy.map_err(|why| self.report_once(why)).unwrap_or_default();
+        Ok(Route { address, is_unix, tls, domain: self.domain.clone(), proxy })
     }
 
-    /// Reports why a TLS connection has failed, once for each cause, because another attempt does
-    /// not help against a wrong certificate. An endpoint that accepts no connection is not
-    /// mentioned.
+    /// Reports why a TLS connection or a tunnel has failed, once for each cause, because another
+    /// attempt does not help against a wrong certificate or a wrong proxy. An endpoint that accepts
+    /// no connection is not mentioned.
     pub fn explain(&self, route: &Route, error: &io::Error) {
-        if error.kind() != io::ErrorKind::InvalidData {
-            return;
+        if error.get_ref().is_some_and(|cause| cause.is::<NoTunnel>()) {
+            self.report_once(format!("{}: {error}", route.address));
+        } else if error.kind() == io::ErrorKind::InvalidData {
+            self.report_once(format!("{}: no TLS connection: {error}", route.address));
         }
-        let why = format!("{}: no TLS connection: {error}", route.address);
+    }
+
+    fn report_once(&self, why: String) {
         let mut explained = self.explained.lock().unwrap_or_else(PoisonError::into_inner);
         if explained.insert(why.clone()) {
             (self.report)(&why);
@@ -194,6 +205,12 @@ impl Route {
         if self.is_unix { "localhost" } else { &self.address }
     }
 
+    /// The same route without an HTTP proxy.
+    #[doc(hidden)]
+    pub fn direct(self) -> Route {
+        Route { proxy: None, ..self }
+    }
+
     /// Connects, and makes the TLS handshake if the endpoint uses TLS.
     ///
     /// # Errors
@@ -201,11 +218,7 @@ impl Route {
     pub async fn connect(&self) -> io::Result<MaybeTls<Socket>> {
         let stream = match self.is_unix {
             true => Socket::Unix(UnixStream::connect(&self.address).await?),
-            false => {
-                let stream = prepared(TcpStream::connect(&self.address).await?)?;
-                sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS_MAX)?;
-                Socket::Tcp(stream)
-            }
+            false => Socket::Tcp(self.connect_tcp().await?),
         };
         let Some(config) = self.tls.clone() else { return Ok(MaybeTls::Plain(stream)) };
         // For a socket's file, the host name is that of the file, as in etcdctl.
@@ -216,7 +229,39 @@ impl Route {
         let session = Box::new(Connection::Client(session));
         TlsStream::connect(stream, session).await.map(MaybeTls::Tls)
     }
+
+    async fn connect_tcp(&self) -> io::Result<TcpStream> {
+        let Some(proxy) = &self.proxy else { return tcp(&self.address).await };
+        let tunnel = async {
+            let mut stream = tcp(&proxy.address).await?;
+            proxy.tunnel(&mut stream, &self.address).await.map(|()| stream)
+        };
+        let failed = |cause| io::Error::other(NoTunnel { proxy: proxy.address.clone(), cause });
+        tunnel.await.map_err(failed)
+    }
 }
+
+async fn tcp(address: &str) -> io::Result<TcpStream> {
+    let stream = prepared(TcpStream::connect(address).await?)?;
+    sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS_MAX)?;
+    Ok(stream)
+}
+
+/// The HTTP proxy cannot be reached, or has not connected to the endpoint.
+#[derive(Debug)]
+struct NoTunnel {
+    proxy: String,
+    cause: io::Error,
+}
+
+impl Display for NoTunnel {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let NoTunnel { proxy, cause } = self;
+        write!(out, "no connection through the proxy {proxy} (HTTPS_PROXY, NO_PROXY): {cause}")
+    }
+}
+
+impl std::error::Error for NoTunnel {}
 
 /// How long a server may take to acknowledge sent bytes. By default, Linux would wait a quarter of
 /// an hour for a server that has lost its power, and the calls would wait, too.

@@ -1,11 +1,11 @@
 //! Tests of how `holdfast ctl` connects to an endpoint. etcdctl 3.7.1 does the same in each case.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use crate::world::{Cluster, ctl};
+use crate::world::{Cluster, ctl, ctl_with_proxy};
 
 /// Forwards each connection for which `admit` returns true to a member. Returns its own address.
 fn relay(
@@ -47,4 +47,34 @@ fn a_limit_of_zero_ends_no_connection() {
     assert_eq!(with(&["--command-timeout=0", "lock", "door", "echo", "in"]).text(), "in\n");
     let ended = with(&["--command-timeout=0", "get", "a"]);
     assert_eq!(ended.err, "Error: context deadline exceeded\n");
+}
+
+/// Plays an HTTP proxy that knows the host `member.test`, and the user `ann` with `p@ss`.
+fn tunnel(client: &mut TcpStream) -> io::Result<bool> {
+    let (mut head, mut byte) = (String::new(), [0]);
+    while !head.ends_with("\r\n\r\n") {
+        client.read_exact(&mut byte)?;
+        head.push(char::from(byte[0]));
+    }
+    let is_admitted = head.starts_with("CONNECT member.test:2379 HTTP/1.1\r\n")
+        && head.contains("\r\nProxy-Authorization: Basic YW5uOnBAc3M=\r\n");
+    write!(client, "HTTP/1.1 {} Done\r\n\r\n", if is_admitted { 200 } else { 407 })?;
+    Ok(is_admitted)
+}
+
+#[test]
+fn a_variable_names_an_http_proxy() {
+    let cluster = Cluster::start("tunnel", 1);
+    let proxy = relay(cluster.members.layout.client_address(0), tunnel);
+    let [right, wrong] = ["p%40ss", "hunter2"].map(|word| format!("http://ann:{word}@{proxy}"));
+    let put = |proxy: &str, endpoint: &str, flag: &str| {
+        ctl_with_proxy(&[("HTTPS_PROXY", proxy)], &["--endpoints", endpoint, flag, "put", "a", "1"])
+    };
+    assert_eq!(put(&right, "member.test:2379", "--debug").text(), "OK\n");
+    assert_eq!(put(&wrong, &cluster.members.client_url(0), "--debug").text(), "OK\n", "loopback");
+    let said = format!(
+        "member.test:2379: no connection through the proxy {proxy} (HTTPS_PROXY, NO_PROXY): it \
+         refuses with status 407\nError: context deadline exceeded\n"
+    );
+    assert_eq!(put(&wrong, "member.test:2379", "--command-timeout=1s").err, said);
 }

@@ -135,6 +135,16 @@ pub fn ctl_with(variable: (&str, &[u8]), args: &[&str]) -> Ended {
     finish(command, b"")
 }
 
+/// Like [`ctl`], with these variables in place of all others that name or exclude an HTTP proxy.
+pub fn ctl_with_proxy(variables: &[(&str, &str)], args: &[&str]) -> Ended {
+    let mut command = command(&CLIENT_IN_TIME, args);
+    for name in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
+        command.env_remove(name);
+    }
+    command.envs(variables.iter().copied());
+    finish(command, b"")
+}
+
 fn finish(mut command: Command, input: &[u8]) -> Ended {
     let mut child = command.spawn().expect("the binary runs");
     // Fails if the command reads no input and has ended already.

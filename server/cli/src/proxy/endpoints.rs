@@ -103,7 +103,8 @@ async fn refusal(endpoint: &Endpoint, ca: &str) -> Option<String> {
         Secure::of(&flags, "").route(&endpoint.url()).map_err(|exit| exit.sentence().into())
     });
     let route = match route {
-        Ok(route) => route,
+        // The gateway connects without an HTTP proxy, and so does this check in etcd.
+        Ok(route) => route.direct(),
         Err(why) => return Some(why),
     };
     let connected = timeout(PATIENCE, route.connect()).await;

@@ -1,0 +1,163 @@
+//! Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY` and `NO_PROXY`, as gRPC for Go does.
+//!
+//! The archive has other rules for the same variables, those of S3's tools. Laws:
+//!  1. `HTTPS_PROXY` counts for endpoints with and without TLS. A name in upper case wins over its
+//!     lower case.
+//!  2. The connection to the proxy has no TLS, whatever its scheme. Its default port is 443.
+//!  3. `localhost` and loopback addresses are reached directly.
+//!  4. No message contains a variable's value, which can hold a password.
+//!
+//! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, the endpoint
+//! `a.example.com:2379` is reached through the proxy, and `a.internal:2379` is not.
+
+use url::Url;
+
+use crate::http_proxy::{Proxy, in_network, ip, is_loopback};
+
+/// The proxy for `address` (`host:port`), if it has one. `variable` returns the value of a variable
+/// that is set.
+///
+/// # Errors
+/// The variable names no proxy. Go connects directly then.
+pub(crate) fn proxy_for(
+    address: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Option<Proxy>, String> {
+    let first = |names: [&'static str; 2]| {
+        let value = |name| variable(name).filter(|value| !value.is_empty());
+        names.into_iter().find_map(|name| Some((name, value(name)?)))
+    };
+    let Some((name, value)) = first(["HTTPS_PROXY", "https_proxy"]) else { return Ok(None) };
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    let host = ip(host).map_or_else(|| host.to_lowercase(), |ip| ip.to_canonical().to_string());
+    let exceptions = first(["NO_PROXY", "no_proxy"]).unwrap_or_default().1.to_lowercase();
+    if is_loopback(&host) || exceptions.split(',').any(|one| covers(one.trim(), &host, port)) {
+        return Ok(None);
+    }
+    let form = "write it as http://host:port or http://user:password@host:port";
+    let proxy = parse(&value).ok_or_else(|| format!("{name} is ignored: {form}"))?;
+    Ok(Some(proxy))
+}
+
+fn parse(value: &str) -> Option<Proxy> {
+    let rest = value.split_once("://").map_or(value, |(_, rest)| rest);
+    // A path means nothing. A slash before an `@` is in a password, and `Proxy::at` refuses it.
+    let place = rest.split_once('/').filter(|(_, path)| !path.contains('@'));
+    let place = place.map_or(rest, |(place, _)| place);
+    // The scheme only gives the default port (law 2).
+    let proxy = Proxy::at(&Url::parse(&format!("https://{place}")).ok()?)?;
+    Some(Proxy { is_secure: false, ..proxy })
+}
+
+/// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
+/// domain with an optional port. A domain that begins with `.` or `*.` covers only the names below
+/// it.
+fn covers(exception: &str, host: &str, port: &str) -> bool {
+    if exception == "*" {
+        return true;
+    }
+    if let Some((network, bits)) = exception.split_once('/') {
+        return in_network(host, network, bits);
+    }
+    let name = exception.strip_suffix(&format!(":{port}")).filter(|_| ip(exception).is_none());
+    let name = name.unwrap_or(exception);
+    if let Some(host) = ip(host) {
+        return ip(name).is_some_and(|name| name.to_canonical() == host);
+    }
+    match name.strip_prefix("*.").or(name.strip_prefix('.')) {
+        Some(domain) => host.ends_with(&format!(".{domain}")),
+        None => !name.is_empty() && (host == name || host.ends_with(&format!(".{name}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::support::rng::Rng;
+
+    use super::*;
+
+    fn chosen(variables: &[(&str, &str)], address: &str) -> Result<Option<String>, String> {
+        let found = |name: &str| variables.iter().find(|one| one.0 == name);
+        let proxy = proxy_for(address, |name| found(name).map(|one| one.1.to_owned()))?;
+        Ok(proxy.map(|proxy| proxy.address))
+    }
+
+    /// The expected proxies are those to which etcdctl 3.7.1 has connected.
+    #[test]
+    fn the_variables_are_read_as_by_etcdctl() {
+        for (variables, expected) in [
+            (&[("https_proxy", "p:1")][..], Some("p:1")),
+            (&[("HTTP_PROXY", "p:1"), ("ALL_PROXY", "p:1")], None),
+            (&[("HTTPS_PROXY", "p:1"), ("https_proxy", "p:2")], Some("p:1")),
+            (&[("HTTPS_PROXY", ""), ("https_proxy", "p:2")], Some("p:2")),
+            (&[("HTTPS_PROXY", "http://p")], Some("p:443")),
+            (&[("HTTPS_PROXY", "https://p:1")], Some("p:1")),
+            (&[("HTTPS_PROXY", "socks5://p:1")], Some("p:1")),
+            (&[("HTTPS_PROXY", "http://p:1/x")], Some("p:1")),
+            (&[("HTTPS_PROXY", "ann:pw@p:1")], Some("p:1")),
+            (&[("HTTPS_PROXY", "p:1"), ("NO_PROXY", "x"), ("no_proxy", "*")], Some("p:1")),
+            (&[("HTTPS_PROXY", "p:1"), ("no_proxy", "*")], None),
+        ] {
+            let expected = Ok(expected.map(str::to_owned));
+            assert_eq!(chosen(variables, "a.test:2379"), expected, "{variables:?}");
+        }
+    }
+
+    /// The verdicts are those of etcdctl 3.7.1.
+    #[test]
+    fn exceptions_are_those_of_etcdctl() {
+        for (exceptions, host, is_direct) in [
+            ("", "localhost", true),
+            ("", "127.0.0.2", true),
+            ("", "[::1]", true),
+            ("", "[::ffff:127.0.0.1]", true),
+            ("", "0.0.0.0", false),
+            ("x, A.Test ", "a.test", true),
+            ("x a.test", "a.test", false),
+            ("a.test", "A.TEST", true),
+            ("a.test", "b.a.test", true),
+            ("a.test", "ba.test", false),
+            (".a.test", "a.test", false),
+            (".a.test", "b.a.test", true),
+            ("*.a.test", "a.test", false),
+            ("*.a.test", "b.a.test", true),
+            ("*a.test", "ba.test", false),
+            ("a.test:2379", "a.test", true),
+            ("a.test:1", "a.test", false),
+            ("*:2379", "a.test", false),
+            (":2379", "a.test", false),
+            ("10.0.0.0/8", "10.1.2.3", true),
+            ("10.0.0.0/8", "[::ffff:10.1.2.3]", true),
+            ("10.0.0.0/16", "10.1.2.3", false),
+            ("10.1.2.3/33", "10.1.2.3", false),
+            ("10.1.2.3:2379", "10.1.2.3", true),
+            ("10.1.2.3:1", "10.1.2.3", false),
+            ("2.3", "10.1.2.3", false),
+            ("10.*", "10.1.2.3", false),
+            ("fd00::/8", "[fd12::1]", true),
+            ("fd12:0::1", "[fd12::1]", true),
+            ("[fd12::1]:2379", "[fd12::1]", true),
+        ] {
+            let variables = [("HTTPS_PROXY", "p:1"), ("NO_PROXY", exceptions)];
+            let proxy = chosen(&variables, &format!("{host}:2379"));
+            assert_eq!(proxy.map(|proxy| proxy.is_none()), Ok(is_direct), "{exceptions} {host}");
+        }
+    }
+
+    #[test]
+    fn no_part_of_a_password_is_shown_or_taken_for_the_host() {
+        let pieces =
+            [":", "/", "://", "@", "#", "?", "%", "[", "]", "\\", "*.", ",", "7", "é", " "];
+        let mut rng = Rng::new(1);
+        for _ in 0..20_000 {
+            let mut piece = || pieces[rng.below(pieces.len() as u64) as usize];
+            let noise = [piece(), piece(), piece(), piece()].concat();
+            let value = format!("http://ann:{}secret{}@p:1", piece(), piece());
+            match chosen(&[("HTTPS_PROXY", &value), ("NO_PROXY", &noise)], "a.test:1") {
+                Ok(proxy) => assert!(proxy.is_none_or(|proxy| proxy == "p:1"), "{value}"),
+                Err(why) => assert!(!why.contains("secret"), "{why}"),
+            }
+            drop(chosen(&[("HTTPS_PROXY", &noise), ("NO_PROXY", &noise)], &noise));
+        }
+    }
+}
