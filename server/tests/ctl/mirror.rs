@@ -1,5 +1,7 @@
 //! Tests of `make-mirror` between two clusters. The member of each is stopped for a while.
 
+use std::net::TcpListener;
+
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_cli::ctl::commands::mirror::Names;
@@ -64,6 +66,33 @@ fn a_mirror_goes_on_after_lost_connections_and_a_compaction() {
     let Ended { code, err, .. } = start(&source, &source, &["--dest-prefix=copy/"]).end();
     assert!(code == 128 && err.contains("would be copied again"), "{err}");
     assert_eq!(source.ctl(&["get", "copy/", "--prefix"], "").text(), "", "nothing was written");
+}
+
+#[test]
+fn two_clusters_with_the_same_id_are_told_apart() {
+    // Both members advertise this address, as members with default flags do. Nobody calls it.
+    let unused = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let peer = format!("http://{}", unused.local_addr().expect("it is bound"));
+    let flags = [
+        format!("--initial-advertise-peer-urls={peer}"),
+        format!("--initial-cluster=m1={peer}"),
+        "--initial-cluster-token=same".to_owned(),
+    ];
+    let [source, there] = ["twin-a", "twin-b"].map(|name| Cluster::start_with(name, 1, &flags));
+    let header = ["get", "a", "-w", "json"];
+    assert_eq!(source.ctl(&header, ""), there.ctl(&header, ""), "the ids are the same");
+    put(&source, &[("a", "1")]);
+    let _mirror = start(&source, &there, &[]);
+    there.until(&["get", "a"], "a\n1\n");
+    put(&source, &[("a", "2")]);
+    there.until(&["get", "a"], "a\n2\n");
+    for flags in [&[][..], &["--rev=2"]] {
+        let Ended { code, err, .. } = start(&source, &source, flags).end();
+        assert!(code == 128 && err.contains("would be copied again"), "{flags:?}: {err}");
+    }
+    for cluster in [&source, &there] {
+        assert_eq!(cluster.ctl(&["lease", "list"], "").text(), "found 0 leases\n");
+    }
 }
 
 #[test]

@@ -28,10 +28,16 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the members, and waits until each serves clients.
     pub fn start(name: &str, size: usize) -> Cluster {
+        Cluster::start_with(name, size, &[])
+    }
+
+    /// The same with further flags. A later flag replaces an earlier one.
+    pub fn start_with(name: &str, size: usize, flags: &[String]) -> Cluster {
         let members = harness::Cluster::in_folder(CLIENT[0].as_ref(), folder(name), size);
         let mut members = members.expect("ports are free");
         members.layout.flags =
             ["--bcrypt-cost=4", "--experimental-edge-threads=1"].map(String::from).to_vec();
+        members.layout.flags.extend_from_slice(flags);
         members.start_missing().expect("the binary runs");
         let mut cluster = Cluster { members };
         let health = ["--endpoints", &cluster.endpoints_from(0), "endpoint", "health"];

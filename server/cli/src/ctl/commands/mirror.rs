@@ -9,6 +9,7 @@
 //!  2. After a lost connection, the mirror waits and continues without a gap.
 //!  3. If the source was compacted in the meantime, all keys are copied again. Copied keys that the
 //!     source has deleted are then deleted at the destination. All other keys there stay.
+//!  4. A mirror into its own source is refused if the copies would be copied again.
 //!
 //! Worked example: with `--prefix /a/ --dest-prefix /b/`, the key `/a/x` becomes `/b/x`. When the
 //! source deletes `/a/x`, the destination deletes `/b/x`.
@@ -25,6 +26,7 @@ use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_client::watches::{COMPACTED, NO_LEADER, Watches};
 use holdfast_host::go_notation;
+use holdfast_member::identity;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::event::EventType;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
@@ -53,13 +55,17 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let greeting = greeting.map_err(|failure| {
         failure.exit(Exit::ERROR, |why| format!("the destination {destination}: {why}"))
     })?;
+    if names.is_circular() && is_same_cluster(&source, &there, &greeting.header).await? {
+        let text = "the destination is the source, and the copies would be copied again: use another \
+                    --dest-prefix";
+        return Err(Exit::new(Exit::BAD_ARGS, text));
+    }
     let revision = flags.number("rev");
     let written = Arc::new(AtomicU64::new(0));
     tokio::spawn(count(written.clone()));
     let mut mirror = Mirror {
         source: source.patient(),
         names,
-        destination_cluster: cluster_of(&greeting.header),
         // Revisions up to 1 mean all keys.
         copied: (revision <= 1).then(BTreeSet::new),
         next: revision,
@@ -72,6 +78,39 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
         },
     };
     mirror.run().await
+}
+
+/// Whether both clients call the same cluster. `header` is from the destination.
+///
+/// Equal ids prove nothing: clusters with the same initial peer URLs and token have the same id. So
+/// the destination grants a lease with a random id, and the source is asked for that lease. A lease
+/// changes no key and no revision.
+async fn is_same_cluster(
+    source: &Client,
+    destination: &Client,
+    header: &Option<pb::ResponseHeader>,
+) -> Result<bool, Exit> {
+    let (source, destination) = (source.patient(), destination.patient());
+    let id = identity::random().map_err(|error| Exit::new(Exit::ERROR, error))?;
+    let id = (id >> 1).max(1).cast_signed();
+    let question = pb::LeaseTimeToLiveRequest { id, keys: false };
+    let ask = async || source.ask(&method::LEASE_TIME_TO_LIVE, &question).await;
+    if cluster_of(&insist(&source, "source", &ask).await?.header) != cluster_of(header) {
+        return Ok(false);
+    }
+    let lease = pb::LeaseGrantRequest { id, ttl: PROBE_TTL };
+    let grant = async || destination.ask(&method::LEASE_GRANT, &lease).await;
+    // After a lost answer, the lease of the first attempt exists.
+    if let Err(failure) = insist(&destination, "destination", grant).await
+        && failure.status.message() != "etcdserver: lease already exists"
+    {
+        return Err(failure.exit(Exit::ERROR, |why| format!("the destination: {why}")));
+    }
+    let found = insist(&source, "source", &ask).await;
+    // The lease also expires by itself.
+    let revoke = pb::LeaseRevokeRequest { id };
+    drop(timeout(PATIENCE, destination.ask(&method::LEASE_REVOKE, &revoke)).await);
+    Ok(found?.ttl > 0)
 }
 
 /// Prints regularly how many keys were written.
@@ -139,7 +178,6 @@ impl Names {
 struct Mirror {
     source: Client,
     names: Names,
-    destination_cluster: u64,
     /// The keys that were copied, by their names at the source. `None` if the mirror copies only
     /// changes.
     copied: Option<BTreeSet<Bytes>>,
@@ -185,7 +223,6 @@ impl Mirror {
                 }
                 page => page?,
             };
-            self.refuse_circle(&page.header)?;
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
             }
@@ -241,7 +278,6 @@ impl Mirror {
             if let Some(reason) = message.end {
                 return Ok(reason);
             }
-            self.refuse_circle(&message.answer.header)?;
             let revision = message.answer.header.map_or(0, |header| header.revision);
             let last =
                 message.answer.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
@@ -274,15 +310,6 @@ impl Mirror {
             }
         }
         self.writer.flush().await
-    }
-
-    fn refuse_circle(&self, header: &Option<pb::ResponseHeader>) -> Result<(), Exit> {
-        if cluster_of(header) != self.destination_cluster || !self.names.is_circular() {
-            return Ok(());
-        }
-        let text = "the destination is the source, and the copies would be copied again: use another \
-                    --dest-prefix";
-        Err(Exit::new(Exit::BAD_ARGS, text))
     }
 }
 
@@ -372,6 +399,9 @@ const BETWEEN_COUNTS: Duration = Duration::from_secs(30);
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(250);
 /// How long one call may take before it is repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The seconds to live of the lease that tells two clusters apart.
+const PROBE_TTL: i64 = 3600;
 
 /// The number of keys in the first page, when the size of the values is unknown.
 const PAGE_KEYS_FIRST: i64 = 100;
