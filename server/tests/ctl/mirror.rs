@@ -2,9 +2,10 @@
 
 use std::net::TcpListener;
 
-use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_cli::ctl::commands::mirror::Names;
+use holdfast_cli::ctl::settings::Settings;
+use holdfast_cli::ctl::{Session, command_line};
 use rustix::process::Signal;
 
 use crate::world::{Cluster, Ended, Running};
@@ -101,6 +102,18 @@ fn a_mirror_without_a_destination_says_so() {
     let ended = source.ctl(&["--command-timeout=300ms", "make-mirror", "127.0.0.1:1"], "");
     let said = "Error: the destination 127.0.0.1:1: context deadline exceeded\n";
     assert_eq!((ended.code, ended.err.as_str()), (1, said));
+}
+
+#[tokio::test]
+async fn a_mirror_waits_for_its_clusters_unless_a_limit_is_given() {
+    let limit = async |args: &[&str], env| {
+        let invocation = crate::parse(args).expect("they are understood");
+        Settings::of(&mut Session { invocation, env }).await.expect("they fit").time.as_secs()
+    };
+    assert!(limit(&["make-mirror", "d"], vec![]).await > 24 * 3600);
+    assert_eq!(limit(&["make-mirror", "d", "--command-timeout=5s"], vec![]).await, 5);
+    let variable = crate::variable("ETCDCTL_COMMAND_TIMEOUT", b"7s");
+    assert_eq!(limit(&["make-mirror", "d"], vec![variable]).await, 7);
 }
 
 #[test]

@@ -177,6 +177,8 @@ impl Settings {
 fn time_limit(invocation: &Invocation) -> Duration {
     let given = invocation.flags.span("command-timeout").min(LONGEST);
     match invocation.action {
+        // A mirror may be started before its clusters.
+        Action::MakeMirror if !invocation.flags.changed("command-timeout") => LONGEST,
         Action::Lock | Action::Elect | Action::LeaseKeepAlive | Action::MakeMirror
             if given.is_zero() =>
         {

@@ -6,7 +6,8 @@
 //! Laws:
 //!  1. The changes of one revision are one transaction at the destination, unless they are too many
 //!     for one (`--max-txn-ops`).
-//!  2. After a lost connection, the mirror waits and continues without a gap.
+//!  2. After a lost connection, the mirror waits and continues without a gap. It also waits at its
+//!     start, unless `--command-timeout` is given.
 //!  3. If the source was compacted in the meantime, all keys are copied again. Copied keys that the
 //!     source has deleted are then deleted at the destination. All other keys there stay.
 //!  4. A mirror into its own source is refused if the copies would be copied again.
@@ -16,6 +17,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -49,9 +51,12 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     let flags = &session.invocation.flags;
     let there = Client::new(settings.of_destination(flags, &destination)?)?;
-    let source = settings.from_now().connect().await?;
+    let source = Client::new(settings.from_now())?;
+    first_answer("source", source.connect()).await?;
     // This call also checks that the destination answers and accepts the login.
-    let greeting = there.ask(&method::TXN, &pb::TxnRequest::default()).await;
+    let nothing = pb::TxnRequest::default();
+    let greet = async || there.ask_idempotent(&method::TXN, &nothing).await;
+    let greeting = first_answer("destination", insist(&there, "destination", greet)).await;
     let greeting = greeting.map_err(|failure| {
         failure.exit(Exit::ERROR, |why| format!("the destination {destination}: {why}"))
     })?;
@@ -78,6 +83,17 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
         },
     };
     mirror.run().await
+}
+
+/// Waits for the first answer of a cluster. Prints that it waits if the answer is late, because the
+/// address may be wrong.
+async fn first_answer<T>(who: &str, answer: impl Future<Output = T>) -> T {
+    let mut answer = pin!(answer);
+    if let Ok(answer) = timeout(FIRST_PATIENCE, &mut answer).await {
+        return answer;
+    }
+    complain(&format!("waiting for the {who}: it has not answered yet\n"));
+    answer.await
 }
 
 /// Whether both clients call the same cluster. `header` is from the destination.
@@ -397,6 +413,8 @@ fn cluster_of(header: &Option<pb::ResponseHeader>) -> u64 {
 
 const BETWEEN_COUNTS: Duration = Duration::from_secs(30);
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(250);
+/// How long the first answer may take before the mirror prints that it waits.
+const FIRST_PATIENCE: Duration = Duration::from_secs(5);
 /// How long one call may take before it is repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
 
