@@ -550,6 +550,13 @@ impl<T> Stream for Queue<T> {
     }
 }
 
+/// Whether a member has refused a watch because the caller's login has ended. `reason` is the
+/// `cancel_reason` of its answer.
+#[doc(hidden)]
+pub fn has_login_ended(reason: &str) -> bool {
+    LOGIN_ENDED.iter().any(|message| reason.ends_with(message))
+}
+
 /// The text of a failed call. etcd's own messages stand alone, others get gRPC's code.
 pub fn error_text(status: &Status) -> String {
     let text = status.message();

@@ -3,6 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_cli::ctl::from_flags;
+use holdfast_client::keeper::{Keeper, Renewal};
+use holdfast_client::watches::Watches;
 use holdfast_jepsen::client;
 use holdfast_jepsen::harness::Authority;
 use pb::{KvClient, LeaseClient};
@@ -15,7 +18,7 @@ use tonic::codegen::tokio_stream;
 use crate::api::streams::{Watching, watch};
 use crate::cluster::members::requiring;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, get, has_all, http_get, put, run};
+use crate::rig::{self, Server, get, has_all, http_get, put, run};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -172,6 +175,43 @@ async fn a_quiet_watch_does_not_notice_a_new_connection() {
     relay.cut();
     server.kv().await.put(put("a", "1")).await.expect("is put");
     assert_eq!(watching.events(1).await, ["r2 put a=1"]);
+}
+
+#[tokio::test]
+async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
+    let server = Server::start("proxy-token", &["--bcrypt-cost=4"]).await;
+    let root = |args: &[&str]| rig::ctl(&server, &[args, &["--user=root:pw"]].concat());
+    let add_ann = || {
+        root(&["user", "add", "ann:pw"]);
+        root(&["user", "grant-role", "ann", "root"]);
+    };
+    root(&["user", "add", "root:pw"]);
+    root(&["auth", "enable"]);
+    add_ann();
+    let relay = Relay::to(server.layout.ports[0].0).await;
+    let mut proxy = Proxy::prepare("proxy-token-front");
+    proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
+    proxy.cluster.says(0, "started gRPC proxy").await;
+    let ann = async || {
+        let flags = [format!("--endpoints={}", proxy.address()), "--user=ann:pw".to_owned()];
+        from_flags::client(flags.map(String::into_bytes).to_vec()).await.expect("they fit")
+    };
+    let (watcher, holder) = (ann().await, ann().await);
+    let lease = pb::LeaseGrantRequest { id: 7, ttl: 600 };
+    holder.ask(&pb::LEASE_GRANT, &lease).await.expect("is granted");
+    let mut watches = Watches::new(&watcher);
+    watches.add(watch("a", 0));
+    watches.created().await.expect("it is permitted");
+
+    // A user's tokens end with the user.
+    root(&["user", "delete", "ann"]);
+    add_ann();
+    relay.cut();
+    root(&["put", "a", "1"]);
+    let message = timeout(PATIENCE, watches.next()).await.expect("in time");
+    assert_eq!((message.end, message.answer.events.len()), (None, 1));
+    let renewal = Keeper::new(&holder, 7, None).next().await;
+    assert!(matches!(renewal, Renewal::Done(_)), "{renewal:?}");
 }
 
 #[tokio::test]

@@ -19,6 +19,10 @@
 //!  4. A source without watches is closed.
 //!  5. A compaction ends only those watches of a source that lack events from before the compacted
 //!     revision.
+//!  6. If a member refuses the token of a source, the calls end whose clients know that their
+//!     watches exist. A member checks a token only when it creates a watch, so these clients do not
+//!     expect a refusal. They log in again, and continue in a new call. Other clients get the
+//!     refusal.
 //!
 //! Worked example: 100 clients watch the prefix `a` and share one source. A client comes back after
 //! a pause and wants the events since revision 70, while the source is at 90. It gets a source of
@@ -28,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_client::client::has_login_ended;
 use holdfast_client::watches::COMPACTED;
 use holdfast_net::call::StreamId;
 use holdfast_net::payload::{Payload, PayloadBuilder};
@@ -62,6 +67,8 @@ pub enum Step {
     Close(SourceId),
     /// Ask the member for the progress of a source.
     AskProgress(SourceId),
+    /// End a client's call, so that the client logs in again (law 6).
+    LogOut(StreamId),
 }
 
 struct Watch {
@@ -544,11 +551,15 @@ impl Watches {
     }
 
     /// Ends the watches of a source that a member has refused or ended, except those that a
-    /// compaction does not affect (law 5).
+    /// compaction does not affect (law 5), and those whose clients can continue (law 6).
     fn end(&mut self, id: SourceId, why: &pb::WatchResponse) {
         let watches = self.sources.get(&id).map(|source| source.watches.clone());
+        let watches = watches.unwrap_or_default();
         self.close(id);
-        for (stream, watch_id) in watches.unwrap_or_default() {
+        if has_login_ended(&why.cancel_reason) {
+            self.log_out(&watches);
+        }
+        for (stream, watch_id) in watches {
             let next = self.watches.get(&(stream, watch_id)).map_or(0, |watch| watch.next);
             if why.compact_revision != 0 && next >= why.compact_revision {
                 self.join((stream, watch_id));
@@ -568,6 +579,16 @@ impl Watches {
                 ..Default::default()
             };
             self.tell(stream, &answer);
+        }
+    }
+
+    /// Removes the clients that know that one of these watches exists, and ends their calls.
+    fn log_out(&mut self, watches: &BTreeSet<WatchId>) {
+        for id in watches {
+            if self.watches.get(id).is_some_and(|watch| watch.is_confirmed) {
+                self.leave(id.0);
+                self.steps.push_back(Step::LogOut(id.0));
+            }
         }
     }
 

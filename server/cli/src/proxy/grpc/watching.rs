@@ -6,8 +6,9 @@
 //!     revision that it has delivered.
 //!  2. If there is no leader for longer than an election takes, the watch calls of clients that
 //!     require a leader end. Other clients wait.
-//!  3. If a member refuses a source permanently, for example because of an expired token, the calls
-//!     of its watches end with the reason.
+//!  3. If the call of a source ends with a permanent error, the calls of its watches end with it.
+//!  4. A call whose token has become invalid ends with the code Unavailable. etcd's client takes
+//!     the code Unauthenticated as the end of its watches.
 //!
 //! Worked example: a member with 40 sources is killed. Each source continues at another member, and
 //! no client notices.
@@ -47,6 +48,10 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The most requests to a member that can wait to be sent.
 const ASKS_MAX: usize = 16;
+
+/// The message of a call that ends by law 4.
+const LOGGED_OUT: &str =
+    "the members no longer accept the token of this call: log in again, and continue the watches";
 
 /// The watches of clients, and the running sources.
 #[derive(Default)]
@@ -158,6 +163,9 @@ impl Proxy {
                     if let Some(source) = source {
                         source.task.abort();
                     }
+                }
+                Some(Step::LogOut(stream)) => {
+                    self.end(stream, Err(Status::unavailable(LOGGED_OUT)))
                 }
                 Some(Step::AskProgress(id)) => {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});

@@ -172,6 +172,7 @@ impl World {
                 Step::Open(id) => assert!(self.open.insert(id, Open { at: 0 }).is_none()),
                 Step::Close(id) => assert!(self.open.remove(&id).is_some()),
                 Step::AskProgress(_) => {}
+                Step::LogOut(stream) => panic!("{stream:?} has no token"),
                 Step::Tell(stream, message) => {
                     let bytes: Vec<u8> = message.pieces().flatten().copied().collect();
                     let answer = pb::WatchResponse::decode(&bytes[..]).expect("it is a response");
@@ -302,9 +303,34 @@ fn steps(watches: &mut Watches) -> (Vec<SourceId>, Vec<(u64, pb::WatchResponse)>
                 sent.push((stream.0, pb::WatchResponse::decode(&message[..]).expect("is one")));
             }
             Step::Close(_) | Step::AskProgress(_) => {}
+            Step::LogOut(stream) => panic!("{stream:?} is logged out"),
         }
     }
     (opened, sent)
+}
+
+#[test]
+fn an_invalid_token_ends_running_calls_and_refuses_new_watches() {
+    let mut watches = Watches::default();
+    for (stream, token) in [(1, "old"), (2, "other")] {
+        watches.create(StreamId(stream), Some(token.to_owned()), from(0));
+    }
+    let sources = steps(&mut watches).0;
+    sources.iter().for_each(|id| watches.hear(*id, pb::WatchResponse { created: true, ..at(10) }));
+    steps(&mut watches);
+    let cancel_reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+    let cancel_reason = cancel_reason.to_owned();
+    let refusal = pb::WatchResponse { created: true, canceled: true, cancel_reason, ..at(10) };
+    watches.hear(sources[0], refusal.clone());
+    assert!(matches!(watches.step(), Some(Step::Close(id)) if id == sources[0]));
+    assert!(matches!(watches.step(), Some(Step::LogOut(StreamId(1)))));
+    assert_eq!(watches.counts(), (1, 1), "the watch with the other token goes on");
+
+    // A client that cannot log in comes back with the same token.
+    watches.create(StreamId(3), Some("old".to_owned()), from(11));
+    let source = steps(&mut watches).0[0];
+    watches.hear(source, refusal.clone());
+    assert_eq!(steps(&mut watches).1, [(3, pb::WatchResponse { watch_id: -1, ..refusal })]);
 }
 
 #[test]
