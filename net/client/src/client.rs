@@ -272,6 +272,16 @@ impl Client {
         }
     }
 
+    /// Whether the caller can log in.
+    pub(crate) fn has_password(&self) -> bool {
+        matches!(self.options.caller, Caller::User(..))
+    }
+
+    /// Lets the next call log in again.
+    pub(crate) async fn log_out(&self) {
+        self.line.lock().await.token = None;
+    }
+
     /// Opens a stream. It belongs to one connection and is not opened again.
     ///
     /// # Errors
@@ -323,7 +333,7 @@ impl Client {
             self.leave(link).await;
         }
         if next != Next::GiveUp {
-            self.line.lock().await.token = None;
+            self.log_out().await;
         }
     }
 
@@ -460,8 +470,8 @@ impl Client {
         if let Ok(result) = timeout_at(deadline, work).await {
             return result;
         }
-        let is_user = matches!(self.options.caller, Caller::User(..));
-        let is_login = is_user && self.line.try_lock().is_ok_and(|line| line.token.is_none());
+        let is_login =
+            self.has_password() && self.line.try_lock().is_ok_and(|line| line.token.is_none());
         Err(Failure { status: Status::deadline_exceeded(DEADLINE), is_login })
     }
 }

@@ -4,7 +4,8 @@
 //! it breaks, a new one continues after the last revision that was seen, at another member if there
 //! is one, so that no change is lost or repeated; 2. if the server refuses or ends a watch, this is
 //! reported once, with the reason, and the watch is removed; 3. an error of the stream that every
-//! member would repeat ends all its watches.
+//! member would repeat ends all its watches; 4. if the server refuses a new watch because the
+//! token has expired, a user logs in again, once.
 //!
 //! Worked example: a watch from revision 5 has seen revision 7 when its member is killed. It
 //! continues at the next member with revision 8.
@@ -18,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::client::{Answers, Client, Failure, Queue, error_text};
+use crate::client::{Answers, Client, Failure, Queue, error_text, has_login_ended};
 use crate::method;
 
 /// The watches of a command.
@@ -34,6 +35,8 @@ pub struct Watches {
     told: VecDeque<WatchMessage>,
     /// Since when all members report that there is no leader.
     leaderless: Option<Instant>,
+    /// Whether the user has logged in again since the last watch was created (law 4).
+    is_login_new: bool,
 }
 
 #[derive(Debug)]
@@ -66,6 +69,7 @@ impl Watches {
             stream: None,
             told: VecDeque::new(),
             leaderless: None,
+            is_login_new: false,
         }
     }
 
@@ -145,6 +149,16 @@ impl Watches {
         let message = stream.answers.next(&self.client).await?;
         let message = message.ok_or_else(|| Status::unavailable("the stream has ended"))?;
         self.leaderless = None;
+        if message.created && !message.canceled {
+            self.is_login_new = false;
+        }
+        let is_refused = message.created && has_login_ended(&message.cancel_reason);
+        if is_refused && !self.is_login_new && self.client.has_password() {
+            self.stream = None;
+            self.client.log_out().await;
+            self.is_login_new = true;
+            return Ok(());
+        }
         self.take(message);
         Ok(())
     }

@@ -196,7 +196,8 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
         let flags = [format!("--endpoints={}", proxy.address()), "--user=ann:pw".to_owned()];
         from_flags::client(flags.map(String::into_bytes).to_vec()).await.expect("they fit")
     };
-    let (watcher, holder) = (ann().await, ann().await);
+    let (watcher, holder, latecomer) = (ann().await, ann().await, ann().await);
+    latecomer.connect().await.expect("it logs in");
     let lease = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     holder.ask(&pb::LEASE_GRANT, &lease).await.expect("is granted");
     let mut watches = Watches::new(&watcher);
@@ -210,6 +211,9 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
     root(&["put", "a", "1"]);
     let message = timeout(PATIENCE, watches.next()).await.expect("in time");
     assert_eq!((message.end, message.answer.events.len()), (None, 1));
+    let mut late = Watches::new(&latecomer);
+    late.add(watch("a", 0));
+    assert_eq!(late.created().await, Ok(()), "a new watch with an old token");
     let renewal = Keeper::new(&holder, 7, None).next().await;
     assert!(matches!(renewal, Renewal::Done(_)), "{renewal:?}");
 }
