@@ -159,6 +159,17 @@ impl Relay {
     }
 }
 
+#[tokio::test]
+async fn the_log_names_the_endpoints_that_the_members_have_told() {
+    let server = Server::start("proxy-sync", &[]).await;
+    let relay = Relay::to(server.layout.ports[0].0).await;
+    let mut proxy = Proxy::prepare("proxy-sync-front");
+    let flags = ["--endpoints", &relay.address, "--endpoints-auto-sync-interval=50ms"];
+    proxy.start("grpc-proxy", &flags, None);
+    let line = format!("by autoSync\",\"endpoints\":\"{}\"", server.layout.client_url(0));
+    proxy.cluster.says(0, &line).await;
+}
+
 /// A client of Kubernetes wants to be told if there is no leader. A broken connection that is
 /// replaced does not count as that, however quiet it was before.
 #[tokio::test]

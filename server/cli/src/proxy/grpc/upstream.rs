@@ -237,6 +237,7 @@ impl Upstream {
             let members = answer.map_err(|status| status.message().to_owned()).and_then(|answer| {
                 pb::MemberListResponse::decode(answer).map_err(|error| error.to_string())
             });
+            let before = self.urls();
             let changed = members.and_then(|list| {
                 let voters = list.members.into_iter().filter(|one| !one.name.is_empty());
                 let voters = voters.filter(|one| !one.is_learner);
@@ -245,6 +246,8 @@ impl Upstream {
             });
             if let Err(error) = changed {
                 warn!(error, "the members' endpoints could not be learnt; those from before stay");
+            } else if self.urls() != before {
+                info!(endpoints = self.urls().join(","), "set etcd endpoints by autoSync");
             }
         }
     }
