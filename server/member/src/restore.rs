@@ -43,8 +43,27 @@ pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), String> {
              add --skip-hash-check"
                 .to_owned(),
         ),
-        Err(error) => Err(format!("{}: {error}", path.display())),
+        Err(error) => Err(failed_check(&error, path)),
     }
+}
+
+/// The message for an error of [`check_sum`]. For a wrong checksum it begins as etcdutl's does,
+/// with the bytes of both sums in decimal numbers.
+#[doc(hidden)]
+pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
+    let path = path.display();
+    let holdfast_etcdfile::Error::Sum { stored, found } = error else {
+        return format!("{path}: {error}");
+    };
+    let [stored, found] = [stored, found].map(|hex| {
+        let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        let bytes = (0..hex.len()).step_by(2).filter_map(byte);
+        bytes.map(|byte| byte.to_string()).collect::<Vec<_>>().join(" ")
+    });
+    format!(
+        "expected sha256 [{stored}], got [{found}]: {path}: the snapshot is damaged: its checksum \
+         is wrong"
+    )
 }
 
 /// Imports a snapshot in either format. Returns the number of its records of keys.

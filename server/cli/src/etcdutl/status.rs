@@ -12,6 +12,7 @@ use holdfast_bolt::{Bucket, Entry};
 use holdfast_etcdfile::{Database, State, check_sum};
 use holdfast_host::go_notation;
 use holdfast_host::restore::open_snapshot;
+use holdfast_member::restore::failed_check;
 use holdfast_net::wire::STORAGE_VERSION;
 use sha2::{Digest, Sha256};
 
@@ -22,7 +23,7 @@ use super::print::{Field, Form, print};
 pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
     let file = open_snapshot(Path::new(filename))?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));
-    check_sum(&file, |_| {}).map_err(|error| damaged(error.to_string()))?;
+    check_sum(&file, |_| {}).map_err(|error| failed_check(&error, Path::new(filename)))?;
     let database = Database::open(&file).map_err(|error| damaged(error.to_string()))?;
     let found = look(&database).map_err(damaged)?;
     let field = |title, name, key, text, value| Field { title, name, key, text, value };

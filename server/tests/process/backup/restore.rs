@@ -109,7 +109,10 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let mut changed = whole.clone();
     changed[at] = b'y';
     fs::write(&file, &changed).expect("is written");
-    assert!(refused(&[]).contains("checksum"), "the sums differ");
+    let stored = format!("{:?}", &whole[whole.len() - 32..]).replace(',', "");
+    let text = refused(&[]);
+    assert!(text.starts_with(&format!("Error: expected sha256 {stored}, got [")), "{text}");
+    assert!(text.contains(&format!("{}: the snapshot is damaged", paths[0])), "{text}");
     // A byte in the key of a record.
     let at = whole.windows(9).position(|part| part == b"\0\0\0\0\0\0\0\x07_").expect("r7");
     changed[at + 8] = b'-';
