@@ -178,6 +178,15 @@ pub fn report_end(sentence: &str, message: &str, fields: &[(&str, &str)]) {
     let _ = io::stderr().write_all(&text);
 }
 
+/// Writes a line of the level info to standard error, for a tool that has no log.
+#[doc(hidden)]
+#[track_caller]
+pub fn report_step(format: Format, message: &str, fields: &[(&str, &str)]) {
+    let line = line::of_texts(format, "info", message, fields, SystemTime::now());
+    // There is nowhere to report a failure to.
+    let _ = io::stderr().write_all(&line);
+}
+
 /// How long a process that ends waits for the log's last lines.
 pub const FLUSH: Duration = Duration::from_secs(1);
 

@@ -10,6 +10,7 @@ use holdfast_core::id::Revision;
 use holdfast_host::config::Config;
 use holdfast_host::config::ids::InitialFlags;
 use holdfast_host::go_notation;
+use holdfast_host::logging::{Format, report_step};
 use holdfast_host::restore::{Order, Restored, Source, restore};
 use holdfast_member::identity::Hex;
 
@@ -24,7 +25,11 @@ pub fn run(flags: &Restore) -> Result<String, Failure> {
     let mut bar = Bar::new();
     let restored = restore(&order, &mut |done, total| bar.show(done, total));
     bar.end();
-    Ok(report(&order, &restored?))
+    let text = report(&order, &restored?);
+    // Scripts wait for this message of etcdutl.
+    let data_dir = config.data_dir.to_string_lossy();
+    report_step(Format::Console, "restored snapshot", &[("data-dir", &data_dir)]);
+    Ok(text)
 }
 
 fn source(flags: &Restore) -> Result<Source<'_>, Failure> {

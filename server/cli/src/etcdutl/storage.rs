@@ -4,13 +4,17 @@
 use std::path::Path;
 
 use holdfast_host::datadir::check_has_member;
+use holdfast_host::logging::{Format, report_step};
 
 use super::Failure;
 use super::command::Migrate;
 
-/// Explains that no defragmentation is needed.
+/// Explains that no defragmentation is needed. Also logs the message of etcdutl for which scripts
+/// wait.
 pub fn defrag(data_dir: &Path) -> Result<String, Failure> {
     check_has_member(data_dir)?;
+    let path = data_dir.to_string_lossy();
+    report_step(Format::Console, "finished defragmenting directory", &[("path", &path)]);
     let place = data_dir.display();
     Ok(format!("{place} needs no defragmentation: a running member gives back space by itself\n"))
 }

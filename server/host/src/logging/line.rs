@@ -54,6 +54,18 @@ pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
 /// to.
 #[track_caller]
 pub fn of_end(message: &str, fields: &[(&str, &str)], at: SystemTime) -> Vec<u8> {
+    of_texts(Format::Json, "error", message, fields, at)
+}
+
+/// A line whose fields are all texts.
+#[track_caller]
+pub fn of_texts(
+    format: Format,
+    level: &str,
+    message: &str,
+    fields: &[(&str, &str)],
+    at: SystemTime,
+) -> Vec<u8> {
     let from = Location::caller();
     let caller = caller(from.file(), from.line());
     let mut json = String::new();
@@ -63,7 +75,7 @@ pub fn of_end(message: &str, fields: &[(&str, &str)], at: SystemTime) -> Vec<u8>
         json.push(':');
         push_string(&mut json, clipped(&hidden(value)));
     }
-    compose(Format::Json, ["error", &timestamp(at), &caller, &hidden(message)], &json)
+    compose(format, [level, &timestamp(at), &caller, &hidden(message)], &json)
 }
 
 /// Joins the parts of a line. `head` has level, time, caller and message. Each of `fields` begins

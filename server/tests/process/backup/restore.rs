@@ -71,6 +71,9 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
 
     let (mut new, text) = restored("restore-target", &file, &[]);
     assert!(text.contains("revision 7, ") && text.contains("added member "), "{text}");
+    assert!(text.contains("\trestored snapshot\t"), "{text}");
+    let text = util(&["defrag", "--data-dir", &new.layout.data_dir(0).to_string_lossy()]);
+    assert!(text.contains("\tfinished defragmenting directory\t"), "{text}");
     new.restart().await;
     for revision in ["3", "4", "5", "6", "7"] {
         let at = ["--rev", revision];

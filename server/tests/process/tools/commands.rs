@@ -90,7 +90,18 @@ async fn ctl_looks_after_a_member() {
     let path = file.to_string_lossy().into_owned();
     let told = ctl(&server, &["snapshot", "save", &path], "");
     let line = format!("Snapshot saved at {path}\nServer version 3.7.0\n");
-    assert_eq!(told, (Some(0), line, String::new()));
+    assert_eq!((told.0, told.1), (Some(0), line));
+    let logged = told.2.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
+    let logged: Vec<_> = logged.map(|line: serde_json::Value| line["msg"].clone()).collect();
+    let of_etcdctl = [
+        "created temporary db file",
+        "opened snapshot stream; downloading",
+        "fetching snapshot",
+        "completed snapshot read; closing",
+        "fetched snapshot",
+        "saved",
+    ];
+    assert_eq!(logged, of_etcdctl);
     let saved = std::fs::read(&file).expect("is there");
     assert_eq!(saved.len() % 512, 32);
     let refusals: [(&[&str], i32, &str); 4] = [

@@ -9,6 +9,7 @@
 //! of the rest, renames it to `f` and prints `Snapshot saved at f`.
 
 use std::ffi::OsStr;
+use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
@@ -18,6 +19,7 @@ use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_host::go_notation;
+use holdfast_host::logging::{Format, report_step};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_storage::disk::rename_file;
 use pb::downgrade_request::DowngradeAction;
@@ -184,34 +186,40 @@ pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
 }
 
 /// Writes a snapshot beside its final name, checks it, and renames it. Returns the server's
-/// version.
+/// version. The steps are logged with etcdctl's messages, for which scripts wait.
 async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit> {
+    // The file has all keys and the hashes of all passwords, so only its owner may read it.
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
+    let file = file.map_err(|cause| io("open", part, &cause))?;
+    report_step(Format::Json, "created temporary db file", &[("path", &part.to_string_lossy())]);
+    let (start, endpoint) = (Instant::now(), ("endpoint", client.settings.endpoints[0].as_str()));
     let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
     let request = tokio_stream::once(pb::SnapshotRequest {});
     let stream = client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)?;
-    let version = receive(client, stream, part).await?;
+    report_step(Format::Json, "opened snapshot stream; downloading", &[]);
+    report_step(Format::Json, "fetching snapshot", &[endpoint]);
+    let (version, bytes) = receive(client, stream, file, part).await?;
+    report_step(Format::Json, "completed snapshot read; closing", &[]);
+    let (size, took) = (go_notation::size(bytes), go_notation::duration(start.elapsed()));
+    let fields = [endpoint, ("size", &size), ("took", &took), ("etcd-version", &version)];
+    report_step(Format::Json, "fetched snapshot", &fields);
     rename_file(part, path).map_err(|cause| {
         let (part, path, cause) = (part.display(), path.display(), go_notation::io_error(&cause));
         let why = format!("could not rename {part} to {path} (rename {part} {path}: {cause})");
         Exit::new(Exit::INTERRUPTED, why)
     })?;
+    report_step(Format::Json, "saved", &[("path", &path.to_string_lossy())]);
     Ok(version)
 }
 
+/// Writes a snapshot to `file`, whose path is `part`. Returns the server's version, and the number
+/// of bytes.
 async fn receive(
     client: &Client,
     mut stream: Answers<pb::SnapshotResponse>,
+    mut file: File,
     part: &Path,
-) -> Result<String, Exit> {
-    // The file has all keys and the hashes of all passwords, so only its owner may read it.
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(part)
-        .map_err(|cause| io("open", part, &cause))?;
+) -> Result<(String, u64), Exit> {
     let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
     let mut version = String::new();
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
@@ -240,7 +248,7 @@ async fn receive(
         let text = "expected sha256 differs from that of the snapshot";
         return Err(Exit::new(Exit::INTERRUPTED, text));
     }
-    Ok(version)
+    Ok((version, bytes))
 }
 
 const HASH_BYTES: usize = 32;
