@@ -94,6 +94,11 @@ fn perform(session: Session) -> Result<(), Exit> {
         }
         Action::Options => return say(command_line::options().as_bytes()),
         Action::Completion => return say(&completion(session.operands())?),
+        Action::Help => {
+            complain(&command_line::unknown_topic(session.operands()));
+            complain(&command_line::root_usage());
+            return Ok(());
+        }
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

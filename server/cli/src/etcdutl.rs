@@ -13,10 +13,12 @@ use std::ffi::{OsStr, OsString};
 use std::io::Write;
 use std::path::Path;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use holdfast_net::wire::SERVER_VERSION;
 
-use crate::ctl::command_line::completion;
+use crate::ctl::command_line::{completion, unknown_topic};
+use crate::ctl::complain;
 use command::{Command, Line, Snapshot};
 
 mod archive;
@@ -84,6 +86,9 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     let program = std::iter::once(OsString::from(NAME));
     let line = match Line::try_parse_from(program.chain(args.iter().cloned())) {
         Ok(line) => line,
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand && args[0] == "help" => {
+            return nearest_help(args);
+        }
         Err(error) => return command::refusal(&error).map(String::into_bytes),
     };
     let form = line.write_out;
@@ -112,6 +117,22 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
         Some(Command::Snapshot(Snapshot::Verify(verify))) => archive::verify(&verify)?,
     };
     Ok(text.into_bytes())
+}
+
+/// Answers `help` with an unknown command, which is no error in etcdutl. The answer is the page of
+/// the known words before that command, or a notice on the standard error.
+fn nearest_help(args: &[OsString]) -> Result<Vec<u8>, Failure> {
+    for end in (2..args.len()).rev() {
+        let words = std::iter::once(OsStr::new(NAME)).chain(args[..end].iter().map(AsRef::as_ref));
+        if let Err(error) = Line::try_parse_from(words)
+            && let Ok(page) = command::refusal(&error)
+        {
+            return Ok(page.into_bytes());
+        }
+    }
+    let topic: Vec<&[u8]> = args[1..].iter().map(|word| word.as_encoded_bytes()).collect();
+    complain(&(unknown_topic(&topic) + &command::help()));
+    Ok(Vec::new())
 }
 
 /// The only operand of a command.

@@ -50,6 +50,25 @@ fn each_command_of_etcdctl_has_its_place_and_its_page() {
     assert!(page("help endpoint status").contains("Global Flags:\n      --cluster"));
 }
 
+/// etcdctl and etcdutl 3.7.1 begin with the same lines, and exit with code 0.
+#[test]
+fn help_with_an_unknown_command_is_no_error() {
+    for tool in ["ctl", "util"] {
+        let run = |args: &[&str]| {
+            let output = Command::new(env!("CARGO_BIN_EXE_holdfast")).arg(tool).args(args).output();
+            let output = output.expect("the binary runs");
+            let [out, err] = [output.stdout, output.stderr].map(String::from_utf8);
+            (output.status.code(), out.expect("it is text"), err.expect("it is text"))
+        };
+        let (code, out, err) = run(&["help", "foo", "bar"]);
+        assert_eq!((code, out.as_str()), (Some(0), ""), "{tool}");
+        assert!(err.starts_with("Unknown help topic [`foo` `bar`]\n"), "{tool}: {err}");
+        assert!(err.contains("Usage:") && err.contains("snapshot"), "{tool}: {err}");
+        assert_eq!(run(&["help", "snapshot", "foo"]), run(&["help", "snapshot"]), "{tool}");
+        assert_eq!(run(&["foo", "--help"]).0, Some(1), "{tool}");
+    }
+}
+
 #[test]
 fn each_shell_has_a_script_that_knows_the_flags() {
     for shell in ["bash", "zsh", "fish", "powershell"] {

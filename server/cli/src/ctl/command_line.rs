@@ -18,6 +18,7 @@ use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use super::commands::auth::Verb;
 use super::flags::{Flag, FlagError, Flags, Kind, Operands};
 pub use help::options;
+pub(crate) use help::unknown_topic;
 use help::{page, usage};
 use table::ROOT;
 pub use table::watch_flags;
@@ -89,7 +90,7 @@ pub enum Action {
     Downgrade(DowngradeAction),
     /// Shows this program's version.
     Version,
-    /// Shows the page of another command.
+    /// Reports that `help` was given an unknown command. A known one gives [`Parsed::Help`].
     Help,
     /// Writes a script with which a shell completes commands and flags.
     Completion,
@@ -162,6 +163,11 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
     Ok(Parsed::Run(Invocation { action, flags, inherited, operands }))
 }
 
+/// The usage of the whole tool.
+pub(super) fn root_usage() -> String {
+    usage(&[&ROOT])
+}
+
 /// Parses one operation of a transaction: `put`, `get` or `del`, with flags and operands, but
 /// without global flags.
 pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
@@ -181,6 +187,7 @@ pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
 fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit> {
     let mut path: Vec<&'static Command> = vec![&ROOT];
     let mut rest = args.to_vec();
+    let mut help = None;
     loop {
         let here = path[path.len() - 1];
         let Some(at) = first_word(&path, &rest) else { return Ok((path, rest)) };
@@ -192,12 +199,17 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
             Some(command) if command.action == Some(Action::Help) => {
                 rest.remove(at);
                 rest.insert(0, b"--help".to_vec());
+                help = Some(command);
             }
             Some(command) => {
                 rest.remove(at);
                 path.push(command);
             }
             None if path.len() > 1 => return Ok((path, rest)),
+            None if let Some(help) = help => {
+                rest.retain(|arg| arg != b"--help");
+                return Ok((vec![&ROOT, help], rest));
+            }
             None => {
                 let text = format!(
                     "unknown command {} for \"{NAME}\"",

@@ -55,6 +55,12 @@ pub fn usage(path: &[&'static Command]) -> String {
     out + "\n"
 }
 
+/// The first line of the answer to `help` with an unknown command, in etcdctl and in etcdutl.
+pub(crate) fn unknown_topic(words: &[impl AsRef<[u8]>]) -> String {
+    let quoted = words.iter().map(|word| format!("`{}`", String::from_utf8_lossy(word.as_ref())));
+    format!("Unknown help topic [{}]\n", quoted.collect::<Vec<_>>().join(" "))
+}
+
 /// The page that lists the global flags.
 pub fn options() -> String {
     format!("The following options can be passed to any command:\n\n{}", table(GLOBAL, false))
