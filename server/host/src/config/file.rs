@@ -74,7 +74,11 @@ pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, Con
     for (flag, value) in taken.values {
         values.set(flag, &value);
     }
+    if taken.has_discovery_server_name {
+        values.given.insert("discovery-insecure-transport", "false".to_owned());
+    }
     values.client_common_names = taken.client_common_names;
+    values.discovery_auth_token = taken.discovery_auth_token;
     values.origin = Some(Origin { path: path.to_owned(), lines: taken.lines });
     Ok(values)
 }
@@ -114,6 +118,8 @@ struct FileSettings {
     values: Vec<(&'static Flag, String)>,
     lines: BTreeMap<&'static str, usize>,
     client_common_names: String,
+    discovery_auth_token: String,
+    has_discovery_server_name: bool,
     /// Values under old names, which count only if the new name is not given.
     renamed: Vec<(&'static Flag, String, usize)>,
     dead: Vec<String>,
@@ -140,6 +146,14 @@ impl FileSettings {
                 _ => self.dead.push(format!("{key} (line {line})")),
             },
             Key::ClientCommonNames => self.client_common_names = one_text(value),
+            Key::DiscoveryAuthToken => self.discovery_auth_token = one_text(value),
+            Key::DiscoveryServerName if one_text(value).is_empty() => {}
+            Key::DiscoveryServerName => {
+                self.has_discovery_server_name = true;
+                let effect = "only switches TLS on, as in etcd 3.7: the certificate must be for the \
+                              host of the endpoint";
+                self.warnings_by_line.push((*line, format!("{key} {effect}")));
+            }
             Key::Elsewhere(key) => {
                 self.warnings_by_line.push((
                     *line,

@@ -36,6 +36,8 @@ pub struct Values {
     pub origin: Option<Origin>,
     /// The common names that clients' certificates may have. Only a file can set them.
     pub client_common_names: String,
+    /// A token for the discovery service, in place of a user. Only a file can set it.
+    pub discovery_auth_token: String,
 }
 
 /// Reads the arguments and then the variables, or instead the file that they name.

@@ -108,9 +108,10 @@ fn options(flags: &DiscoveryService) -> Options {
         skip_verify: flags.skip_verify,
         report: |why| warn!("{why}"),
     });
-    let caller = match flags.user.is_empty() || flags.password.0.is_empty() {
-        true => Caller::Nobody,
-        false => Caller::User(flags.user.clone().into_bytes(), flags.password.clone()),
+    let caller = match (flags.user.as_str(), flags.password.clone()) {
+        (_, secret) if secret.0.is_empty() => Caller::Nobody,
+        ("", token) => Caller::Token(token),
+        (user, password) => Caller::User(user.into(), password),
     };
     let endpoints = flags.endpoints.iter().map(|endpoint| endpoint.trim().to_owned());
     Options {

@@ -1,13 +1,15 @@
 //! Tests of how the members of a new cluster, and clients, find each other: by SRV records, and by
 //! another cluster that members register with.
 
+use std::process::Command;
+
 use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
-use pb::{ClusterClient, KvClient};
+use pb::{AuthClient, ClusterClient, KvClient};
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, has_all, put};
+use crate::rig::{Cluster, Server, binary, ctl, has_all, put};
 
 #[tokio::test]
 async fn a_domain_names_its_clients_endpoints() {
@@ -113,4 +115,34 @@ async fn members_find_each_other_through_another_cluster() {
     service.kill();
     start(&mut cluster, 0, &flags, None);
     assert_eq!(names(&cluster, 0).await, ["m1", "m2"]);
+}
+
+#[tokio::test]
+async fn a_file_gives_a_token_for_the_other_cluster() {
+    let service = Server::start("registry-users", &["--bcrypt-cost=4"]).await;
+    ctl(&service, &["put", "/_etcd/registry/abc/_config/size", "1"]);
+    ctl(&service, &["user", "add", "root:pw"]);
+    ctl(&service, &["auth", "enable"]);
+    let login = pb::AuthenticateRequest { name: "root".into(), password: "pw".into() };
+    let answer = AuthClient::new(service.channel().await).authenticate(login).await;
+    let token = answer.expect("the password is right").into_inner().token;
+    let mut cluster = Cluster::prepare("by-token", 1);
+    let (client, peer) = (cluster.client_url(0), cluster.peer_url(0));
+    let settings = serde_json::json!({
+        "name": "m1",
+        "data-dir": cluster.layout.data_dir(0),
+        "listen-client-urls": client,
+        "advertise-client-urls": client,
+        "listen-peer-urls": peer,
+        "initial-advertise-peer-urls": peer,
+        "discovery-config": {
+            "token": "abc",
+            "client": { "endpoints": [service.layout.client_url(0)], "auth": { "token": token } },
+        },
+    });
+    let file = cluster.layout.dir.join("etcd.json");
+    std::fs::write(&file, settings.to_string()).expect("is written");
+    cluster.start_as(0, Command::new(binary()).arg("--config-file").arg(&file));
+    assert_eq!(names(&cluster, 0).await, ["m1"]);
+    assert!(!cluster.layout.log_text(0).contains(&token), "the log has no token");
 }

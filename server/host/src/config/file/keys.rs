@@ -18,6 +18,10 @@ pub enum Key {
     Renamed(&'static Flag),
     /// The common names that clients' certificates may have. There is no flag for them.
     ClientCommonNames,
+    /// A token for the discovery service, in place of a user. There is no flag for it.
+    DiscoveryAuthToken,
+    /// A name for the discovery service's certificate. In etcd 3.7 it only switches TLS on.
+    DiscoveryServerName,
     /// It has no effect, because its flag has this other key.
     Elsewhere(&'static str),
     /// It has no effect here, for this reason.
@@ -31,8 +35,11 @@ pub enum Key {
 /// The meaning of a key, in upper or lower case.
 pub fn find(key: &str) -> Key {
     let key = key.to_ascii_lowercase();
-    if key == CLIENT_COMMON_NAMES {
-        return Key::ClientCommonNames;
+    match key.as_str() {
+        CLIENT_COMMON_NAMES => return Key::ClientCommonNames,
+        "discovery-config.client.auth.token" => return Key::DiscoveryAuthToken,
+        "discovery-config.client.secure.server-name" => return Key::DiscoveryServerName,
+        _ => {}
     }
     if let Some((_, flag)) = NESTED.iter().find(|(nested, _)| *nested == key) {
         return Key::Flag(flags::find(flag).expect("a test finds them all"));
@@ -93,11 +100,6 @@ const DEAD: [&str; 2] =
 const UNSERVED: &[(&str, &str)] = &[
     ("discovery-config.client.max-request-bytes", "a member registers with small requests"),
     ("discovery-config.client.max-recv-bytes", "a list of members is short"),
-    (
-        "discovery-config.client.secure.server-name",
-        "the certificate must be for the host of the endpoint",
-    ),
-    ("discovery-config.client.auth.token", "give username and password"),
 ];
 
 /// Keys below other keys, and their flags.
@@ -171,7 +173,7 @@ mod tests {
             matches!(renamed, Key::Renamed(flag) if flag.name == "watch-progress-notify-interval")
         );
         assert!(matches!(find("data_dir"), Key::Unknown));
-        assert!(matches!(find("discovery-config.client.auth.token"), Key::Unserved(_)));
+        assert!(matches!(find("discovery-config.client.max-recv-bytes"), Key::Unserved(_)));
         assert_eq!(nearest("data_dir"), Some("data-dir"));
         assert_eq!(
             nearest("client-transport-security.certfile"),

@@ -51,7 +51,8 @@ pub struct DiscoveryService {
     pub files: [String; 3],
     /// `--discovery-user`; may be empty.
     pub user: String,
-    /// `--discovery-password`
+    /// `--discovery-password`. Without a user, it is the token in the key
+    /// `discovery-config.client.auth.token`. May be empty.
     pub password: Secret,
 }
 
@@ -108,6 +109,11 @@ fn service(
         ));
     }
     let text = |flag: &str| values.text(flag).to_owned();
+    let user = text("discovery-user");
+    let secret = match user.is_empty() {
+        true => values.discovery_auth_token.as_str(),
+        false => values.text("discovery-password"),
+    };
     Ok(DiscoveryService {
         endpoints,
         token,
@@ -118,8 +124,8 @@ fn service(
         insecure_transport: values.switch("discovery-insecure-transport"),
         skip_verify: values.switch("discovery-insecure-skip-tls-verify"),
         files: ["discovery-cert", "discovery-key", "discovery-cacert"].map(text),
-        user: text("discovery-user"),
-        password: Secret::from(values.text("discovery-password")),
+        user,
+        password: Secret::from(secret),
     })
 }
 
