@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::asn1_rs::{Any, FromDer};
 
-use crate::pem::Blocks;
+use crate::pem::{Blocks, Pem};
 use crate::{KeyFiles, TlsOptions, secrets};
 
 /// Larger than any list of revoked certificates.
@@ -135,12 +136,20 @@ impl Identity {
 /// Law 2.
 pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let blocks = Blocks::of(&bytes_of(path, flag)?);
-    let found: Vec<_> = blocks.labelled("CERTIFICATE").map(|der| der.to_vec().into()).collect();
+    let found = blocks.whole.iter().filter(|block| is_certificate(block));
+    let found: Vec<_> = found.map(|block| block.contents().to_vec().into()).collect();
     if !found.is_empty() {
         return Ok(found);
     }
     let (place, cause) = (place(path, flag), lack(&blocks, "it has no such part"));
     Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
+}
+
+/// Whether a block is a certificate and nothing else. OpenSSL's `TRUSTED CERTIFICATE` has settings
+/// behind the certificate, and these can forbid to trust it.
+fn is_certificate(block: &Pem) -> bool {
+    let is_alone = || Any::from_der(block.contents()).is_ok_and(|(rest, _)| rest.is_empty());
+    block.tag() == "CERTIFICATE" || (block.tag().ends_with(" CERTIFICATE") && is_alone())
 }
 
 /// The number of blocks that [`certificates`] skips in a file.

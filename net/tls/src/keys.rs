@@ -106,26 +106,35 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Reads a SubjectPublicKeyInfo, a certificate, or an RSA key in PKCS#1. `None` for other
-    /// bytes, and for an unsupported kind of key.
-    pub fn of(der: &[u8]) -> Option<PublicKey> {
-        if let Ok((_, certificate)) = X509Certificate::from_der(der) {
-            return PublicKey::of_info(certificate.public_key().raw);
-        }
-        let bare = || rsa_numbers(der).map(|_| PublicKey { kind: Kind::Rsa, bytes: der.to_vec() });
-        PublicKey::of_info(der).or_else(bare)
+    /// Reads a key for this scheme from a SubjectPublicKeyInfo, a certificate, or PKCS#1. The scheme
+    /// decides the kind of the key, so its algorithm may be written in any way.
+    pub fn for_scheme(der: &[u8], scheme: Scheme) -> Option<PublicKey> {
+        let (kind, _) = KINDS.into_iter().find(|(kind, _)| kind.fits(scheme))?;
+        let bytes = parts(info_in(der)).map_or(der, |(_, bytes)| bytes);
+        PublicKey::of_bytes(kind, bytes)
+    }
+
+    /// Reads a SubjectPublicKeyInfo or a certificate. `None` for other bytes, and for an
+    /// unsupported kind of key.
+    pub(crate) fn of(der: &[u8]) -> Option<PublicKey> {
+        PublicKey::of_info(info_in(der))
     }
 
     /// Reads a SubjectPublicKeyInfo.
     pub(crate) fn of_info(info: &[u8]) -> Option<PublicKey> {
-        let [algorithm, bits] = &fields(info)?[..] else { return None };
-        let (kind, _) = KINDS.into_iter().find(|(_, id)| **id == *algorithm.data)?;
-        // The first byte is the number of unused bits in the last one.
-        let bytes = bits.data.strip_prefix(&[0]).filter(|_| bits.tag() == Tag::BitString)?;
-        // AWS-LC would also take a compressed point, or a SubjectPublicKeyInfo within this one.
+        let (algorithm, bytes) = parts(info)?;
+        let (kind, _) = KINDS.into_iter().find(|(_, id)| **id == *algorithm)?;
+        PublicKey::of_bytes(kind, bytes)
+    }
+
+    fn of_bytes(kind: Kind, bytes: &[u8]) -> Option<PublicKey> {
+        // AWS-LC would also take a compressed point, or a SubjectPublicKeyInfo.
+        let is_point = |size| bytes.len() == size && bytes[0] == UNCOMPRESSED;
         let is_whole = match kind {
             Kind::Rsa => rsa_numbers(bytes).is_some(),
-            Kind::P256 | Kind::P384 | Kind::P521 => bytes.first() == Some(&UNCOMPRESSED),
+            Kind::P256 => is_point(65),
+            Kind::P384 => is_point(97),
+            Kind::P521 => is_point(133),
             Kind::Ed25519 => bytes.len() == 32,
         };
         is_whole.then(|| PublicKey { kind, bytes: bytes.to_vec() })
@@ -145,18 +154,7 @@ impl PublicKey {
 
     /// Whether the private key can sign with this scheme. Each curve has one hash for that.
     pub fn fits(&self, scheme: Scheme) -> bool {
-        match scheme {
-            Scheme::RsaPkcs1(_) | Scheme::RsaPss(_) | Scheme::RsaPssAnySalt(_) => {
-                self.kind == Kind::Rsa
-            }
-            Scheme::Ecdsa(hash) | Scheme::EcdsaFixed(hash) => matches!(
-                (self.kind, hash),
-                (Kind::P256, Hash::Sha256)
-                    | (Kind::P384, Hash::Sha384)
-                    | (Kind::P521, Hash::Sha512)
-            ),
-            Scheme::Ed25519 => self.kind == Kind::Ed25519,
-        }
+        self.kind.fits(scheme)
     }
 
     /// Whether the private key has made this signature of the message.
@@ -181,6 +179,21 @@ impl PublicKey {
     }
 }
 
+impl Kind {
+    fn fits(self, scheme: Scheme) -> bool {
+        match scheme {
+            Scheme::RsaPkcs1(_) | Scheme::RsaPss(_) | Scheme::RsaPssAnySalt(_) => self == Kind::Rsa,
+            Scheme::Ecdsa(hash) | Scheme::EcdsaFixed(hash) => matches!(
+                (self, hash),
+                (Kind::P256, Hash::Sha256)
+                    | (Kind::P384, Hash::Sha384)
+                    | (Kind::P521, Hash::Sha512)
+            ),
+            Scheme::Ed25519 => self == Kind::Ed25519,
+        }
+    }
+}
+
 impl Scheme {
     fn rsa_hash(self) -> Option<Hash> {
         match self {
@@ -190,6 +203,19 @@ impl Scheme {
             Scheme::Ecdsa(_) | Scheme::EcdsaFixed(_) | Scheme::Ed25519 => None,
         }
     }
+}
+
+/// The SubjectPublicKeyInfo of a certificate. Other bytes are returned as they are.
+fn info_in(der: &[u8]) -> &[u8] {
+    X509Certificate::from_der(der).map_or(der, |(_, read)| read.tbs_certificate.subject_pki.raw)
+}
+
+/// The algorithm and the key's bytes in a SubjectPublicKeyInfo.
+fn parts(info: &[u8]) -> Option<(&[u8], &[u8])> {
+    let [algorithm, bits] = &fields(info)?[..] else { return None };
+    // The first byte is the number of unused bits in the last one.
+    let bytes = bits.data.strip_prefix(&[0]).filter(|_| bits.tag() == Tag::BitString)?;
+    Some((algorithm.data, bytes))
 }
 
 /// The algorithm of AWS-LC that checks such signatures of such a key.

@@ -3,7 +3,8 @@
 //! The crate `pem` decodes a block. Its errors are dropped, because they can quote a part of a key.
 //!
 //! Laws: (1) text around the blocks, a byte order mark, UTF-16 and white space do not matter; (2) a
-//! damaged block does not affect the others, as in Go.
+//! damaged block does not affect the others, as in Go; (3) a block is skipped if other text precedes
+//! BEGIN on its line, so `#` takes an authority out of a bundle.
 //!
 //! Worked example: a bundle of three authorities whose second block was cut short gives two blocks,
 //! and `damaged` is 1.
@@ -13,6 +14,10 @@ use std::borrow::Cow;
 pub use pem::Pem;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
+
+/// The ends of a line and of a block, and the byte order marks.
+const BEFORE_BEGIN: [&[u8]; 6] =
+    [b"\n", b"\r", b"-----", b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
 
 /// The content of a PEM file.
 #[derive(Default)]
@@ -26,8 +31,22 @@ pub struct Blocks {
 impl Blocks {
     /// Reads the bytes of a file.
     pub fn of(file: &[u8]) -> Blocks {
+        Blocks::read(file, |before| {
+            let blanks = before.iter().rev().take_while(|byte| b" \t".contains(byte)).count();
+            let before = &before[..before.len() - blanks];
+            before.is_empty() || BEFORE_BEGIN.iter().any(|end| before.ends_with(end))
+        })
+    }
+
+    /// The same without law 3, for a file that has one key.
+    pub fn anywhere(file: &[u8]) -> Blocks {
+        Blocks::read(file, |_| true)
+    }
+
+    fn read(file: &[u8], may_follow: fn(&[u8]) -> bool) -> Blocks {
         let text = narrowed(file);
-        let mut begins = (0..text.len()).filter(|at| text[*at..].starts_with(BEGIN)).peekable();
+        let is_begin = |at: &usize| text[*at..].starts_with(BEGIN) && may_follow(&text[..*at]);
+        let mut begins = (0..text.len()).filter(is_begin).peekable();
         let mut blocks = Blocks::default();
         while let Some(begin) = begins.next() {
             match block(&text[begin..begins.peek().copied().unwrap_or(text.len())]) {

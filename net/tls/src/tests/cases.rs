@@ -355,6 +355,15 @@ fn name_constraints() -> Vec<Case> {
             cases.push(Case::new(format!("{how} {name}"), specs));
         }
     }
+    let [kv, other] = ["kv", "other"].map(|name| sequence(&[host(name)]));
+    let odd = [kv.clone(), sequence(&[value(0x0C, "odd")])].concat();
+    for (name, lists) in [
+        ("excluded before permitted names", [value(0xA1, &other), value(0xA0, &other)]),
+        ("an exclusion beside one of no known kind", [value(0xA0, &kv), value(0xA1, odd)]),
+    ] {
+        let limited = Spec::authority().with(Extension::new("2.5.29.30", sequence(&lists)));
+        cases.push(Case::new(name, [Spec::authority(), limited, Spec::holder()]));
+    }
     let only_kv = Extension::new("2.5.29.30", sequence(&[value(0xA0, sequence(&[host("kv")]))]));
     let named = Spec::authority().with(names(&[host("other")]));
     let specs = [Spec::authority().with(only_kv.clone()), named.clone(), Spec::holder()];

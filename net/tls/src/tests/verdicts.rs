@@ -15,6 +15,7 @@ use super::etcd::Etcd;
 use super::forge::{self, Extension, Spec, sequence, value};
 use super::*;
 use crate::keys::fields;
+use crate::pem::Blocks;
 use crate::suites::Version;
 use crate::verify::{Trust, Trusted};
 
@@ -96,6 +97,9 @@ fn files(trusted: &str) -> Vec<(String, [Vec<u8>; 3])> {
     }
     let [certificate, key, _] = of(Spec::holder());
     let parameters = in_pem("EC PARAMETERS", &forge::oid("1.2.840.10045.3.1.7"));
+    let authority = Blocks::of(trusted.as_bytes()).whole[0].contents().to_vec();
+    let rejected = sequence(&[value(0xA0, forge::oid("1.3.6.1.5.5.7.3.2"))]);
+    let with_settings = in_pem("TRUSTED CERTIFICATE", &[authority, rejected].concat());
     let (cut, junk) = (format!("{}\n", &trusted[..100]), trusted.replacen("MI", "M!", 1));
     for (name, texts) in [
         (
@@ -113,6 +117,8 @@ fn files(trusted: &str) -> Vec<(String, [Vec<u8>; 3])> {
         ("a cut block last in the CA file", format!("{trusted}{cut}")),
         ("a block that is not base64 in the CA file", format!("{junk}{trusted}")),
         ("a block that is no certificate in the CA file", in_pem("CERTIFICATE", b"no") + trusted),
+        ("a BEGIN line behind # in the CA file", format!("#{trusted}{certificate}")),
+        ("an authority with OpenSSL's settings in the CA file", with_settings + &certificate),
         ("the label X509 CERTIFICATE in the CA file", trusted.replace(" CERT", " X509 CERT")),
     ] {
         all.push((name.to_owned(), [certificate.clone(), key.clone(), text]));
@@ -172,6 +178,30 @@ fn a_common_name_is_read_in_each_encoding() {
         let chain = Case::new("", [Spec { common_name: encoded, ..Spec::holder() }]).chain(0);
         assert_eq!(Names::of(&chain.sent[0]).expect("is read").common_name, text);
     }
+}
+
+/// `x509-parser` would read only the first common name, and Go takes the last one.
+#[test]
+fn a_subject_with_an_empty_part_is_refused() {
+    let name = |text| value(0x31, sequence(&[forge::oid("2.5.4.3"), value(0x0C, text)]));
+    let (root, holder) = (Spec::authority(), Spec::holder());
+    let issuer = root.subject("");
+    let trusted = vec![root.sign(&issuer, &issuer, &root.key)];
+    for (middle, is_accepted) in [(vec![], true), (value(0x31, []), false)] {
+        let subject = sequence(&[name("root"), middle, name("bob")]);
+        let sent = vec![holder.sign(&subject, &issuer, &root.key)];
+        let chain = Chain { trusted: trusted.clone(), sent, key: holder.key.clone() };
+        assert_eq!(call(&chain, "m1.kv", Version::Tls13).is_ok(), is_accepted);
+    }
+}
+
+#[test]
+fn a_long_identifier_is_not_written_out() {
+    let id = format!("1.2{}", ".300".repeat(5000)).leak();
+    let holder = Spec::holder().with(Extension::new(id, value(5, [])).critical());
+    let chain = Case::new("", [Spec::authority(), holder]).chain(0);
+    let error = call(&chain, "m1.kv", Version::Tls13).expect_err("the extension is unknown");
+    assert!(error.ends_with("a long identifier is unknown or damaged"), "{error}");
 }
 
 /// Each kind of key has its own code that checks the signature in a handshake.

@@ -91,23 +91,23 @@ impl Certificate {
                 is_handled = !self.alternatives.is_empty();
             }
             ParsedExtension::NameConstraints(constraints) => {
-                match NameConstraints::of(constraints) {
+                match NameConstraints::of(constraints, extension.value) {
                     Some(constraints) => {
                         is_handled = !constraints.has_other_kinds;
                         self.constraints = Some(constraints);
                     }
-                    None => self.unhandled = Some(extension.oid.to_id_string()),
+                    None => self.unhandled = Some(dotted(&extension.oid)),
                 }
             }
             ParsedExtension::ExtendedKeyUsage(_) | ParsedExtension::CRLDistributionPoints(_) => {}
             // An extension that limits an authority must not be skipped.
             ParsedExtension::ParseError { .. } if LIMITS.contains(&extension.oid) => {
-                self.unhandled = Some(extension.oid.to_id_string());
+                self.unhandled = Some(dotted(&extension.oid));
             }
             other => is_handled = self.policies.take(other),
         }
         if extension.critical && !is_handled {
-            self.unhandled = Some(extension.oid.to_id_string());
+            self.unhandled = Some(dotted(&extension.oid));
         }
     }
 
@@ -180,6 +180,8 @@ fn flaw(read: &X509Certificate<'_>) -> Option<&'static str> {
         Some("its serial number is negative")
     } else if read.signature != read.signature_algorithm {
         Some("it names two different signature algorithms")
+    } else if [read.subject(), read.issuer()].iter().any(|name| is_cut(name.as_raw())) {
+        Some("its subject or issuer has an empty or damaged part")
     } else if attributes.any(|attribute| text_of(attribute.attr_value()).is_none()) {
         Some("its subject or issuer has a part that is not valid text")
     } else if ids.len() < extensions.len() {
@@ -191,10 +193,21 @@ fn flaw(read: &X509Certificate<'_>) -> Option<&'static str> {
     }
 }
 
+/// Whether `x509-parser` has stopped within a name. It does so without an error.
+fn is_cut(name: &[u8]) -> bool {
+    Any::from_der(name).is_err()
+}
+
+/// The numbers of an object identifier. The time for that grows with the square of its length, and
+/// the other side chooses the length.
+fn dotted(id: &Oid<'_>) -> String {
+    if id.as_bytes().len() <= 64 { id.to_id_string() } else { "a long identifier".to_owned() }
+}
+
 /// The scheme of a certificate's signature. SHA-1 and MD5 have none, because their signatures can
 /// be forged.
 fn scheme(algorithm: &AlgorithmIdentifier<'_>) -> Option<Scheme> {
-    Some(match algorithm.algorithm.to_id_string().as_str() {
+    Some(match dotted(&algorithm.algorithm).as_str() {
         "1.2.840.113549.1.1.11" => Scheme::RsaPkcs1(Hash::Sha256),
         "1.2.840.113549.1.1.12" => Scheme::RsaPkcs1(Hash::Sha384),
         "1.2.840.113549.1.1.13" => Scheme::RsaPkcs1(Hash::Sha512),
@@ -212,7 +225,7 @@ fn scheme(algorithm: &AlgorithmIdentifier<'_>) -> Option<Scheme> {
 fn pss_hash(parameters: &Any<'_>) -> Option<Hash> {
     let (_, first) = Any::from_der(parameters.data).ok()?;
     let hash = AlgorithmIdentifier::from_der(first.data).ok().filter(|_| first.tag() == Tag(0));
-    match hash?.1.algorithm.to_id_string().as_str() {
+    match dotted(&hash?.1.algorithm).as_str() {
         "2.16.840.1.101.3.4.2.1" => Some(Hash::Sha256),
         "2.16.840.1.101.3.4.2.2" => Some(Hash::Sha384),
         "2.16.840.1.101.3.4.2.3" => Some(Hash::Sha512),

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use x509_parser::extensions::{self, GeneralName, GeneralSubtree};
 
 use super::Certificate;
+use crate::keys::fields;
 
 /// An alternative name, or the subtree of names that a constraint describes.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,10 +49,15 @@ pub(super) fn check(chain: &[&Certificate]) -> Result<(), String> {
 }
 
 impl NameConstraints {
-    /// `None` if a constraint is invalid.
-    pub fn of(read: &extensions::NameConstraints<'_>) -> Option<NameConstraints> {
+    /// `None` if a constraint is invalid. `der` has the bytes from which `read` was made.
+    pub fn of(read: &extensions::NameConstraints<'_>, der: &[u8]) -> Option<NameConstraints> {
         let [permitted, excluded] = [&read.permitted_subtrees, &read.excluded_subtrees]
             .map(|subtrees| subtrees.as_deref().unwrap_or_default());
+        // `x509-parser` drops a list that it cannot read, without an error.
+        let lists = usize::from(!permitted.is_empty()) + usize::from(!excluded.is_empty());
+        if fields(der)?.iter().filter(|list| !list.data.is_empty()).count() != lists {
+            return None;
+        }
         let known = |subtrees: &[GeneralSubtree<'_>]| -> Vec<Name> {
             subtrees.iter().filter_map(|subtree| Name::of(&subtree.base)).collect()
         };

@@ -37,8 +37,7 @@ impl Key {
             Method::Es(bits) => Scheme::EcdsaFixed(hash(bits)),
             Method::EdDsa => Scheme::Ed25519,
         };
-        let given =
-            read(public, "pub-key", |der| PublicKey::of(der).filter(|key| key.fits(scheme)))?;
+        let given = read(public, "pub-key", |der| PublicKey::for_scheme(der, scheme))?;
         let private = read(private, "priv-key", |der| {
             PrivateKey::of(der).filter(|key| key.public().fits(scheme))
         })?;
@@ -89,7 +88,7 @@ fn read<K>(
     option: &str,
     of: impl Fn(&[u8]) -> Option<K>,
 ) -> Result<Option<K>, String> {
-    match Blocks::of(file).labelled("").find_map(of) {
+    match Blocks::anywhere(file).labelled("").find_map(of) {
         None if !file.is_empty() => Err(format!("{option} holds no key of this method")),
         key => Ok(key),
     }

@@ -126,7 +126,9 @@ fn an_rsa_public_key_may_lack_its_wrapping() {
 #[test]
 fn a_curve_may_be_given_by_its_parameters() {
     let private = file!("p256.explicit.pem");
-    Signer::new(&options("ES256"), file!("p256.pub.pem"), private).expect("they match");
+    for public in [&file!("p256.pub.pem")[..], file!("p256.explicit.pub.pem")] {
+        Signer::new(&options("ES256"), public, private).expect("they match");
+    }
 }
 
 /// Templates and editors change the lines of a file.
