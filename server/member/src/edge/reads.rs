@@ -257,6 +257,7 @@ impl Reads {
     /// The state was replaced, so cached lists of the old one are invalid.
     pub(super) fn restored(&mut self) {
         self.lists = self.lists.anew();
+        self.hasher.limit(self.now);
     }
 
     /// Removes the reads of cancelled calls. A read that has begun may hold much memory,

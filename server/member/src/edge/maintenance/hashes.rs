@@ -10,8 +10,8 @@
 //!  3. A call does not wait for these slices. It computes an unfinished hash itself, from the same
 //!     state.
 //!  4. A state keeps its files and its index in use. So at most [`CompactionHashes::MAX`] hashes
-//!     are unfinished. A hash is given up [`GRACE`] after a later compaction or after the alarm
-//!     NOSPACE, unless the members compare these hashes.
+//!     are unfinished. A hash is given up [`GRACE`] after a later compaction, an installed
+//!     snapshot or the alarm NOSPACE, unless the members compare these hashes.
 //!
 //! Price: each compaction is followed by a read of all records up to its revision, and the disk
 //! gets the compacted files back only after that.
@@ -116,7 +116,7 @@ impl CompactionHasher {
     }
 
     /// Limits the time of all unfinished hashes (law 4).
-    fn limit(&mut self, now: Instant) {
+    pub fn limit(&mut self, now: Instant) {
         if !self.are_compared {
             self.jobs.iter_mut().for_each(|job| job.give_up_at = job.give_up_at.min(now + GRACE));
         }

@@ -245,6 +245,16 @@ fn an_unfinished_hash_is_given_up_after_a_later_compaction() {
 }
 
 #[test]
+fn an_unfinished_hash_is_given_up_after_an_installed_snapshot() {
+    let mut rig = rewritten();
+    rig.compact(-1, 600);
+    rig.edge.calls.restored();
+    rig.now = rig.now + EVERY;
+    rig.taken();
+    assert!(!rig.keeps_state_of(600));
+}
+
+#[test]
 fn few_states_are_kept_for_hashes_and_none_while_space_is_short() {
     let mut rig = rewritten();
     (600..640).for_each(|revision| rig.compact(revision - 1, revision));
