@@ -18,13 +18,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::streams::SharedConnection;
 use crate::http2::{PageFields, PageHead, PageId, PagePart, Reason};
 
 /// The most requests of one connection. Further ones are refused, and their client may repeat them.
 pub const PAGES_MAX: usize = 1024;
+
+/// The most requests of one connection that hold a [turn](PageAnswer::turn).
+const TURNS_MAX: usize = 8;
 
 /// A request for a page.
 pub struct PageRequest {
@@ -57,6 +60,7 @@ pub struct PageAnswer {
     /// Tells the connection when the answer is dropped, also while its parts wait.
     _alive: oneshot::Sender<()>,
     _counted: Arc<()>,
+    turns: Arc<Semaphore>,
 }
 
 /// An answer whose head is sent.
@@ -67,6 +71,16 @@ impl PageAnswer {
     pub fn closed(&self) -> impl Future<Output = ()> + use<> {
         let parts = self.parts.clone();
         async move { parts.closed().await }
+    }
+
+    /// Waits until few other requests of the connection hold a turn. A server takes one before it
+    /// makes an answer whose memory no budget counts, because the client may never read.
+    pub async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+        tokio::select! {
+            biased;
+            () = self.closed() => None,
+            turn = self.turns.clone().acquire_owned() => turn.ok(),
+        }
     }
 
     /// Sends the head. The names of the fields must be in lower case.
@@ -115,11 +129,17 @@ pub(super) struct Pages {
     open: Vec<(PageId, Carrier)>,
     /// Each request at the server holds a copy.
     counted: Arc<()>,
+    turns: Arc<Semaphore>,
 }
 
 impl Pages {
     pub(super) fn new(server: PageServer) -> Pages {
-        Pages { server, open: Vec::new(), counted: Arc::default() }
+        Pages {
+            server,
+            open: Vec::new(),
+            counted: Arc::default(),
+            turns: Arc::new(Semaphore::new(TURNS_MAX)),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -148,7 +168,12 @@ impl Pages {
                 head: *head,
                 certified_user: user.cloned(),
                 body: PageBody(body),
-                answer: PageAnswer { parts, _alive, _counted: self.counted.clone() },
+                answer: PageAnswer {
+                    parts,
+                    _alive,
+                    _counted: self.counted.clone(),
+                    turns: self.turns.clone(),
+                },
             });
         }
         self.open.retain_mut(|(page, carrier)| {

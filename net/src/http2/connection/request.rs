@@ -526,7 +526,8 @@ impl Connection {
     pub(super) fn resume_streams(&mut self) {
         for slot in std::mem::take(&mut self.resumable) {
             let Some(stream) = self.slab.get(slot) else { continue };
-            if stream.full || stream.held.is_empty() {
+            // A page may have taken the slot of a stream that was reset.
+            if stream.full || stream.held.is_empty() || stream.is_page {
                 continue;
             }
             let most = if stream.packer.is_some() { RESUMED_PACKED_BYTES } else { RESUMED_BYTES };

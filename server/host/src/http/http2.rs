@@ -22,7 +22,7 @@ use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use super::{Body, HangUp, Sleep, error};
 
 /// The most bytes that the connection gets at a time.
-const PIECE_BYTES: usize = 64 << 10;
+const PIECE_BYTES: usize = 16 << 10;
 
 /// The body of a request over either version of HTTP.
 pub struct RequestBody(Source);
@@ -88,6 +88,14 @@ pub async fn serve(
 ) {
     let PageRequest { head, body, answer, .. } = page;
     let has_body = head.method != Method::HEAD.as_str();
+    // The JSON gateway has a budget of its own, and its streams can stay open for good.
+    let _turn = match head.path.starts_with(b"/v3") {
+        true => None,
+        false => match answer.turn().await {
+            None => return,
+            turn => turn,
+        },
+    };
     let response = match request(head, body) {
         Ok(request) => handler(request, HangUp::when(answer.closed())).await,
         Err(_) => error(StatusCode::BAD_REQUEST, "400 Bad Request"),

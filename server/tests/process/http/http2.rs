@@ -166,6 +166,26 @@ async fn one_connection_serves_calls_and_pages_on_every_edge() {
     }
 }
 
+/// A client that never reads must not hold the memory of many answers.
+#[tokio::test]
+async fn a_connection_gets_few_pages_at_a_time() {
+    let cluster = started("h2-turns", 1, &["--enable-pprof"]);
+    cluster.says(0, "serving client traffic securely").await;
+    let client = Client::of(&cluster, cluster.layout.ports[0].0).await;
+    let mut unfinished = Vec::new();
+    for _ in 0..8 {
+        unfinished.push(client.open((Method::POST, "/debug/pprof/symbol"), "text/plain").await);
+    }
+    let (mut version, _body) = client.open((Method::GET, "/version"), "text/plain").await;
+    assert_eq!(client.page("/v3/kv/put", r#"{"key":"YQ=="}"#).await.0, 200);
+    tokio::select! {
+        biased;
+        _ = &mut version => panic!("a ninth page is answered"),
+        () = std::future::ready(()) => unfinished.clear(),
+    }
+    assert_eq!(version.await.expect("it has its turn").status(), 200);
+}
+
 #[tokio::test]
 async fn a_member_without_a_quorum_serves_probes_and_no_call() {
     let mut cluster = started("h2-early", 2, &[]);
