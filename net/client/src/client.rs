@@ -152,7 +152,8 @@ impl Client {
         if options.endpoints.is_empty() {
             return Err(Exit::new(Exit::BAD_CONNECTION, "etcdclient: no available endpoints"));
         }
-        let targets = options.endpoints.iter().map(|endpoint| options.secure.route(endpoint));
+        let secure = options.secure.clone().for_endpoints(&options.endpoints);
+        let targets = options.endpoints.iter().map(|endpoint| secure.route(endpoint));
         let targets = targets.map(|route| route.map(Destination::Network));
         let targets = targets.collect::<Result<_, Exit>>()?;
         let (options, line) = (Arc::new(options), Arc::default());

@@ -73,6 +73,8 @@ pub struct Secure {
     /// Whether an endpoint without a scheme uses TLS (law 2).
     preferred: bool,
     report: fn(&str),
+    /// Whether no endpoint is reached through an HTTP proxy.
+    is_direct: bool,
     /// The failures that were reported.
     explained: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -104,6 +106,7 @@ impl Secure {
             trusts_all: skip_verify,
             preferred: given || !insecure_transport,
             report,
+            is_direct: false,
             explained: Arc::default(),
         }
     }
@@ -116,6 +119,16 @@ impl Secure {
     /// The same, but every server must have a certificate for `domain`.
     pub fn for_domain(self, domain: &str) -> Secure {
         Secure { domain: Some(domain.to_owned()), preferred: true, ..self }
+    }
+
+    /// The same for a client with these endpoints. If the first one is reached without an HTTP
+    /// proxy, all are, as in etcd's client. That also holds for endpoints that are learnt later.
+    #[doc(hidden)]
+    pub fn for_endpoints(self, endpoints: &[String]) -> Secure {
+        let first = endpoints.first().and_then(|endpoint| Target::of(endpoint).ok());
+        let is_direct =
+            first.is_some_and(|first| !first.is_unix && self.proxy(&first.address).is_none());
+        Secure { is_direct, ..self }
     }
 
     /// How to connect to an endpoint for a page over HTTP/1.
@@ -135,10 +148,13 @@ impl Secure {
         let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
         let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
         let tls = is_secure.unwrap_or(self.preferred).then(config).transpose()?;
-        let proxy =
-            if is_unix { Ok(None) } else { proxy_for(&address, |name| std::env::var(name).ok()) };
-        let proxy = proxy.map_err(|why| self.report_once(why)).unwrap_or_default();
+        let proxy = if is_unix || self.is_direct { None } else { self.proxy(&address) };
         Ok(Route { address, is_unix, tls, domain: self.domain.clone(), proxy })
+    }
+
+    fn proxy(&self, address: &str) -> Option<Proxy> {
+        let proxy = proxy_for(address, |name| std::env::var(name).ok());
+        proxy.map_err(|why| self.report_once(why)).unwrap_or_default()
     }
 
     /// Reports why a TLS connection or a tunnel has failed, once for each cause, because another

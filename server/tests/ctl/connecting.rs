@@ -72,6 +72,12 @@ fn a_variable_names_an_http_proxy() {
     };
     assert_eq!(put(&right, "member.test:2379", "--debug").text(), "OK\n");
     assert_eq!(put(&wrong, &cluster.members.client_url(0), "--debug").text(), "OK\n", "loopback");
+    // The system accepts connections for this listener, but nobody reads from them.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let (first, port) =
+        (silent.local_addr().expect("it is bound"), cluster.members.layout.ports[0].0);
+    let both = format!("{first},0.0.0.0:{port}");
+    assert_eq!(put(&wrong, &both, "--debug").text(), "OK\n", "the first endpoint decides");
     let said = format!(
         "member.test:2379: no connection through the proxy {proxy} (HTTPS_PROXY, NO_PROXY): it \
          refuses with status 407\nError: context deadline exceeded\n"

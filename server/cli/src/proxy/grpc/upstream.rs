@@ -96,6 +96,7 @@ impl Upstream {
     /// # Errors
     /// An endpoint is no address, or a file for TLS cannot be used.
     pub fn new(options: Options, urls: &[String]) -> Result<Rc<Upstream>, String> {
+        let options = Options { secure: options.secure.for_endpoints(urls), ..options };
         let (lines, opened) = (RefCell::default(), Rc::new(watch::Sender::new(0)));
         let upstream = Rc::new(Upstream { options, lines, turn: Cell::new(0), opened });
         upstream.set(urls)?;
