@@ -217,7 +217,11 @@ impl FileDisk {
     /// room for a checkpoint, because checkpoints free space on a full disk. Other files must leave
     /// room for the log's overwrites on file systems where overwriting needs room.
     fn fits(&self, file: &FileName, len: u64) -> io::Result<()> {
-        let DiskSpace { free, total } = space(&self.root.join(file.folder()))?;
+        let Ok(DiskSpace { free, total: total @ 1.. }) = space(&self.root.join(file.folder()))
+        else {
+            // The file system reports no size. The writes show whether the file fits.
+            return Ok(());
+        };
         let log = if self.overwrites_need_room() { LOG_ROOM } else { 0 };
         let rest = match self.log_is_apart {
             // They do not share free space.

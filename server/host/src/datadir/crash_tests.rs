@@ -317,6 +317,22 @@ fn a_mount_point_in_the_side_folder_stays_in_use() {
 }
 
 #[test]
+fn files_are_made_on_a_file_system_without_a_size() {
+    use holdfast_storage::disk::{BLOCK, Disk, DiskOp, FileName};
+    if !has_own_mounts("files_are_made_on_a_file_system_without_a_size") {
+        return;
+    }
+    let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
+    let scratch = Scratch::new("no-size");
+    succeeds(Command::new("mount").args(["-t", "ramfs", "none"]).arg(scratch.path()));
+    let disk = FileDisk::open(scratch.path()).expect("opens");
+    assert_eq!(disk.space().expect("is reported").total, 0);
+    let op = DiskOp::Create { file: FileName::new("wal", "1.seg"), len: BLOCK as u64 };
+    disk.perform(op).expect("creates");
+    succeeds(Command::new("umount").arg("--lazy").arg(scratch.path()));
+}
+
+#[test]
 fn nothing_moves_while_an_earlier_release_runs() {
     let case = Case::released(None);
     let running = FileDisk::open(&case.layout.side).expect("opens");
