@@ -328,7 +328,7 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
         initial_advertise_peer: places.initial_advertise_peer,
         listen_metrics: places.listen_metrics,
         default_host: places.default_host,
-        extensive_metrics: extensive_metrics(&values)?,
+        extensive_metrics: values.text("metrics") == "extensive",
         initial_cluster,
         initial_flaw,
         discovery,
@@ -339,7 +339,7 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
         force_new_cluster: values.switch("force-new-cluster"),
         watch_progress_interval: progress_interval(&values),
         quota_backend_bytes: values.signed("quota-backend-bytes"),
-        auto_compaction: auto_compaction(&values)?,
+        auto_compaction: auto_compaction(&values, &mut warnings)?,
         hash_checks,
         feature_gates,
         unsafe_no_fsync: values.switch("unsafe-no-fsync"),
@@ -361,7 +361,10 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
 
 /// `--auto-compaction-retention` is a number of hours or revisions, or a duration. In the mode
 /// `revision`, etcd takes the nanoseconds of a duration as a number of revisions.
-fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, ConfigError> {
+fn auto_compaction(
+    values: &Values,
+    warnings: &mut Vec<String>,
+) -> Result<Option<AutoCompaction>, ConfigError> {
     let mode = values.text("auto-compaction-mode");
     let text = match values.text("auto-compaction-retention") {
         "" => "0",
@@ -379,24 +382,16 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, ConfigErro
             ConfigError::unfit(format!("error parsing CompactionRetention: {error}"))
         })?,
     };
-    let kept = u64::try_from(kept).map_err(|_| {
-        ConfigError::unfit(format!("--auto-compaction-retention must not be negative: {text:?}"))
-    })?;
+    let Ok(kept) = u64::try_from(kept) else {
+        warnings
+            .push(format!("--auto-compaction-retention {text:?} is negative: all history is kept"));
+        return Ok(None);
+    };
     Ok(match (kept, mode) {
         (0, _) => None,
         (kept, "revision") => Some(AutoCompaction::Revisions(kept as i64)),
         (kept, _) => Some(AutoCompaction::Periodic(Duration::from_nanos(kept))),
     })
-}
-
-fn extensive_metrics(values: &Values) -> Result<bool, ConfigError> {
-    match values.text("metrics") {
-        "" | "basic" => Ok(false),
-        "extensive" => Ok(true),
-        other => {
-            Err(ConfigError::unfit(format!("--metrics {other:?} is neither basic nor extensive")))
-        }
-    }
 }
 
 fn disk_driver(values: &Values) -> Result<DiskDriver, ConfigError> {
@@ -443,20 +438,16 @@ fn data_dir(values: &Values, name: &str) -> PathBuf {
 
 fn limits(values: &Values) -> Result<Limits, ConfigError> {
     let election_timeout = Duration::from_millis(values.count("election-timeout"));
-    let compaction_batch = match values.signed("compaction-batch-limit") {
-        0 => Limits::default().compaction_batch,
-        given => usize::try_from(given).map_err(|_| {
-            ConfigError::unfit(format!(
-                "--compaction-batch-limit must not be negative (set to {given}); 0 means {}",
-                Limits::default().compaction_batch
-            ))
-        })?,
+    // In etcd a negative number means no limit. A slice always has one, and no client sees it.
+    let compaction_batch = match usize::try_from(values.signed("compaction-batch-limit")) {
+        Ok(given @ 1..) => given,
+        _ => Limits::default().compaction_batch,
     };
     let limits = Limits {
         heartbeat: Duration::from_millis(values.count("heartbeat-interval")),
         election_timeout,
         request_timeout: Duration::from_secs(5) + election_timeout * 2,
-        request_bytes_max: values.size("max-request-bytes"),
+        request_bytes_max: values.size("max-request-bytes").min(REQUEST_BYTES_CEILING),
         txn_ops_max: values.size("max-txn-ops"),
         checkpoint_entries: values.count_above_zero("snapshot-count"),
         catchup_entries: values.count_above_zero("snapshot-catchup-entries"),
@@ -471,13 +462,6 @@ fn limits(values: &Values) -> Result<Limits, ConfigError> {
         ..Limits::default()
     };
     limits.validate().map_err(ConfigError::unfit)?;
-    if limits.request_bytes_max > REQUEST_BYTES_CEILING {
-        return Err(ConfigError::unfit(format!(
-            "--max-request-bytes must be at most {REQUEST_BYTES_CEILING} (set to {}): \
-             a batch of the log and a message between members must hold a request",
-            limits.request_bytes_max
-        )));
-    }
     Ok(limits)
 }
 
@@ -535,7 +519,12 @@ fn progress_interval(values: &Values) -> Duration {
 
 /// Warns of values that are allowed, but can be a mistake.
 fn warn_of_values(values: &Values, limits: &Limits, warnings: &mut Vec<String>) {
-    if limits.request_bytes_max > REQUEST_BYTES_ADVISED {
+    if values.size("max-request-bytes") > REQUEST_BYTES_CEILING {
+        warnings.push(format!(
+            "--max-request-bytes is lowered to {REQUEST_BYTES_CEILING}: a batch of the log and a \
+             message between members must hold a request"
+        ));
+    } else if limits.request_bytes_max > REQUEST_BYTES_ADVISED {
         warnings.push(format!(
             "--max-request-bytes {} exceeds the recommended limit of {REQUEST_BYTES_ADVISED}",
             limits.request_bytes_max
@@ -544,6 +533,11 @@ fn warn_of_values(values: &Values, limits: &Limits, warnings: &mut Vec<String>) 
     let interval = values.duration_ns("watch-progress-notify-interval");
     if interval != 0 && interval < PROGRESS_MIN.as_nanos() as i64 {
         warnings.push("--watch-progress-notify-interval is raised to 100ms".to_owned());
+    }
+    let metrics = values.text("metrics");
+    if !["", "basic", "extensive"].contains(&metrics) {
+        warnings
+            .push(format!("--metrics {metrics:?} means basic, as every value but extensive does"));
     }
     if values.signed("quota-backend-bytes") < 0 {
         warnings

@@ -215,9 +215,11 @@ impl FileSettings {
 fn text_of(flag: &'static Flag, value: &Value) -> Result<Option<String>, String> {
     let text = match value {
         Value::Nothing => return Ok(None),
+        Value::List(items) if items.is_empty() => return Ok(None),
         Value::List(items) if takes_list(flag) => items.join(","),
         Value::List(_) => return Err(format!("this key takes {}", wanted(flag))),
         Value::Text(text) => match flag.kind {
+            Kind::Duration if text.is_empty() => return Ok(None),
             Kind::Switch => switch(text),
             Kind::Count | Kind::Signed => whole(text),
             Kind::Duration
@@ -281,9 +283,10 @@ fn switch(text: &str) -> String {
 }
 
 /// Brings a whole number into the form that flags take. Programs write large numbers as
-/// `8.589934592e+09`, and people put spaces around them.
+/// `8.589934592e+09`, and people put spaces around them. YAML also allows a plus sign.
 fn whole(text: &str) -> String {
     let text = text.trim();
+    let text = text.strip_prefix('+').unwrap_or(text);
     let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 9e15;
     match text.parse::<f64>().ok().filter(exact) {
         Some(number) if text.contains(['.', 'e', 'E']) && value::signed(text).is_err() => {

@@ -191,7 +191,13 @@ pub const FLAGS: &[Flag] = &[
         "5000",
         "Entries before a checkpoint that are kept for slow members.",
     ),
-    flag("max-request-bytes", Count, Served, "1572864", "Largest request of a client."),
+    flag(
+        "max-request-bytes",
+        Count,
+        Served,
+        "1572864",
+        "Largest request of a client; 32 MiB at most.",
+    ),
     flag("max-txn-ops", Count, Served, "128", "Most operations in a transaction."),
     flag(
         "max-concurrent-streams",

@@ -142,6 +142,11 @@ pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
     }
 }
 
+/// A value without its plus sign, for the one count that etcd reads as a signed number.
+fn unsigned<'a>(flag: &Flag, value: &'a str) -> &'a str {
+    value.strip_prefix('+').filter(|_| flag.name == "max-learners").unwrap_or(value)
+}
+
 /// Whether a flag without effect is empty or has its default value, so that no warning is needed.
 /// Templates leave many flags empty.
 pub(super) fn asks_for_nothing(flag: &Flag, value: &str) -> bool {
@@ -204,6 +209,7 @@ impl Values {
 
     /// Checks and sets a value from the command line.
     fn set_argument(&mut self, flag: &'static Flag, value: &str) -> Result<(), ConfigError> {
+        let value = unsigned(flag, value);
         check(flag, value).map_err(|error| usage(malformed(flag, value, &error)))?;
         self.set(flag, value);
         Ok(())
@@ -272,6 +278,7 @@ impl Values {
             }
         }
         for (flag, variable, value) in used {
+            let value = unsigned(flag, value);
             check(flag, value).map_err(|error| invalid(variable, value, &error))?;
             self.set(flag, value);
         }

@@ -1,5 +1,6 @@
 //! Tests with tables of command lines, and the configuration or the error that each gives.
 
+mod odd_values;
 pub(super) mod systems;
 
 use super::flags::{FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT};
@@ -362,11 +363,6 @@ const BAD_FLAGS: &[(Args, &str)] = &[
              URL address does not have the form \"host:port\": http://a:65536",
     ),
     (
-        &["--advertise-client-urls=http://u@a:1"],
-        "invalid value \"http://u@a:1\" for flag -advertise-client-urls: \
-             URL address does not have the form \"host:port\": http://u@a:1",
-    ),
-    (
         &["--advertise-client-urls=http://a:1/"],
         "invalid value \"http://a:1/\" for flag -advertise-client-urls: \
              URL must not contain a path: http://a:1/",
@@ -529,10 +525,6 @@ const BAD_VALUES: &[(Args, &str)] = &[
         &["--auto-compaction-mode=", "--auto-compaction-retention=1"],
         "--auto-compaction-mode is undefined",
     ),
-    (
-        &["--auto-compaction-retention=-1h"],
-        "--auto-compaction-retention must not be negative: \"-1h\"",
-    ),
     (&["--auto-compaction-retention=soon"], "error parsing CompactionRetention: parse error"),
     (&["--compact-hash-check-time=0s"], "--compact-hash-check-time must be >0 (set to 0s)"),
     (&["--corrupt-check-time=-1s"], "--corrupt-check-time must not be negative (set to -1s)"),
@@ -547,7 +539,6 @@ const BAD_VALUES: &[(Args, &str)] = &[
          InitialCorruptCheck is true",
     ),
     (&["--unsafe-no-fsync", "false"], "\"false\" is not a valid flag"),
-    (&["--metrics=all"], "--metrics \"all\" is neither basic nor extensive"),
     (
         &["--experimental-disk-driver=uring"],
         "--experimental-disk-driver \"uring\" is none of auto, io_uring, pool",
@@ -595,15 +586,6 @@ const BAD_VALUES: &[(Args, &str)] = &[
     (&["--name="], "--name must not be empty"),
     (&["--heartbeat-interval=0"], "--heartbeat-interval must be at least 1 ms"),
     (&["--max-request-bytes=0"], "--max-request-bytes must be at least 1"),
-    (
-        &["--max-request-bytes=33554433"],
-        "--max-request-bytes must be at most 33554432 (set to 33554433): \
-             a batch of the log and a message between members must hold a request",
-    ),
-    (
-        &["--compaction-batch-limit=-1"],
-        "--compaction-batch-limit must not be negative (set to -1); 0 means 1000",
-    ),
     (
         &["--log-level=loud"],
         "unknown --log-level \"loud\": use debug, info, warn, error, panic or fatal",

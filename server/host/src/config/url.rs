@@ -2,7 +2,9 @@
 //!
 //! The forms are `http://host:port`, `https://host:port`, and sockets of this machine:
 //! `unix:///run/etcd.sock`, and `unixs://` with TLS. A member id is derived from this text, so it
-//! is kept as given, except that the scheme becomes lower case.
+//! is kept as given, except that the scheme becomes lower case. Go's URLs have further forms, which
+//! etcd accepts: a user, a query and a fragment are left out, an empty port is 0, and `unix:/path`
+//! is `unix:///path`.
 //!
 //! Worked example: ` http://[::1]:2380 ` has the host `::1`, the port 2380, and the address
 //! `[::1]:2380` to listen on.
@@ -27,23 +29,23 @@ impl MemberUrl {
     /// What is wrong, with the URL.
     pub fn parse(text: &str) -> Result<MemberUrl, String> {
         let text = text.trim();
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| bad_scheme(text))?;
+        let (scheme, rest) = text.split_once(':').ok_or_else(|| bad_scheme(text))?;
         let scheme = scheme.to_ascii_lowercase();
-        match scheme.as_str() {
-            "http" | "https" => {}
-            "unix" | "unixs" if rest.is_empty() => {
-                return Err(format!("URL has no path of a socket after its scheme: {text}"));
-            }
-            "unix" | "unixs" => {
-                return Ok(MemberUrl { text: format!("{scheme}://{rest}"), port: 0 });
+        let rest = match (scheme.as_str(), rest.strip_prefix("//")) {
+            ("http" | "https", Some(rest)) => rest,
+            ("unix" | "unixs", file) => {
+                return match file.unwrap_or(rest) {
+                    "" => Err(format!("URL has no path of a socket after its scheme: {text}")),
+                    file => Ok(MemberUrl { text: format!("{scheme}://{file}"), port: 0 }),
+                };
             }
             _ => return Err(bad_scheme(text)),
-        }
-        let (address, path) = match rest.find(['/', '?', '#']) {
-            Some(at) => rest.split_at(at),
-            None => (rest, ""),
         };
-        let port = port(address)
+        let rest = rest.split(['?', '#']).next().unwrap_or(rest);
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let address = authority.rsplit('@').next().unwrap_or(authority);
+        let address = format!("{address}{}", if address.ends_with(':') { "0" } else { "" });
+        let port = port(&address)
             .ok_or_else(|| format!("URL address does not have the form \"host:port\": {text}"))?;
         if !path.is_empty() {
             return Err(format!("URL must not contain a path: {text}"));

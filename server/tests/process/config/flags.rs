@@ -45,6 +45,12 @@ async fn requests_and_transactions_have_the_bounds_that_are_set() {
 }
 
 #[tokio::test]
+async fn a_bound_of_0_operations_leaves_only_empty_transactions() {
+    let server = Server::start("no-ops", &["--max-request-bytes=1000", "--max-txn-ops=0"]).await;
+    bounds(&server, 1000, 0).await;
+}
+
+#[tokio::test]
 async fn one_dash_or_two_an_equals_sign_or_a_space_and_the_last_value_wins() {
     let given = ["-max-request-bytes", "10", "--max-txn-ops=9", "-max-txn-ops=3"];
     let server =
@@ -121,7 +127,7 @@ const REFUSALS: &[Refusal] = &[
         2,
         "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"",
     ),
-    (&["--cert-file=x"], &[], 1, "KeyFile and CertFile must both be present[key: , cert: x]"),
+    (&["--peer-cert-file=x"], &[], 1, "KeyFile and CertFile must both be present[key: , cert: x]"),
     (&["--max-txn-ops=many"], &[], 2, "invalid value \"many\" for flag -max-txn-ops"),
     (&["--proxy=on"], &[], 2, "flag -proxy was removed from etcd in 3.6"),
     (&["--initial-cluster-state=old"], &[], 2, "invalid value, use new or existing"),

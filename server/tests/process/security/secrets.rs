@@ -251,7 +251,7 @@ fn no_error_shows_a_password_or_a_token() {
         ("--auth-token=§", "auth options"),
         ("--auth-token=jwt,sign-method=HS256,§", "auth options"),
         ("--auth-token=jwt,sign-method=HS256,priv-key=§==", "auth options"),
-        (&format!("--advertise-client-urls=http://ann:§@{address}"), "host:port"),
+        (&format!("--advertise-client-urls=http://ann:§@{address}/a"), "a path"),
         (&format!("--initial-cluster=a=http://ann:a/§@{address}"), "host:port"),
         (&format!("ETCD_LISTEN_METRICS_URLS=ann:§@{address}"), "scheme"),
         ("--experimental-archive-url=gs://ann:§@bucket", "not a valid archive URL"),

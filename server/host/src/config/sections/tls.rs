@@ -45,9 +45,10 @@ pub(in crate::config) fn read(
         |flag: &str| Some(values.text(flag)).filter(|text| !text.is_empty()).map(PathBuf::from);
     let allowed =
         Allowed::parse(&values.client_common_names, values.text("client-cert-allowed-hostname"));
+    let [own, own_of_peers, outgoing] = all_key_files(values, warnings)?;
     let clients = TlsOptions {
         side: Side::Clients,
-        own: key_files(values, "cert-file", "key-file")?,
+        own,
         // A member never connects to clients.
         outgoing: None,
         trusted_ca: path("trusted-ca-file"),
@@ -63,8 +64,8 @@ pub(in crate::config) fn read(
     let allowed = Allowed::parse(common_names, values.text("peer-cert-allowed-hostname"));
     let peers = TlsOptions {
         side: Side::Peers,
-        own: key_files(values, "peer-cert-file", "peer-key-file")?,
-        outgoing: key_files(values, "peer-client-cert-file", "peer-client-key-file")?,
+        own: own_of_peers,
+        outgoing,
         trusted_ca: path("peer-trusted-ca-file"),
         revoked: path("peer-crl-file"),
         cert_auth: values.switch("peer-client-cert-auth"),
@@ -87,6 +88,27 @@ pub(in crate::config) fn read(
     check(&clients, &[grpc, http, metrics].concat(), warnings)?;
     check(&peers, &values.urls("listen-peer-urls"), warnings)?;
     Ok(TlsFlags { clients, peers })
+}
+
+/// The files for clients, for peers that dial this member, and for dialling peers. Half a pair only
+/// causes a warning where etcd does not read it.
+fn all_key_files(
+    values: &Values,
+    warnings: &mut Vec<String>,
+) -> Result<[Option<KeyFiles>; 3], ConfigError> {
+    let mut pair = |cert, key, is_read: bool| match key_files(values, cert, key) {
+        Err(_) if !is_read => {
+            warnings.push(format!("--{cert} and --{key} have no effect: only one of them is set"));
+            Ok(None)
+        }
+        files => files,
+    };
+    let has_tls = |flag| values.urls(flag).iter().any(MemberUrl::is_secure);
+    let listeners = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"];
+    let clients = pair("cert-file", "key-file", listeners.into_iter().any(has_tls))?;
+    let peers = pair("peer-cert-file", "peer-key-file", true)?;
+    let outgoing = pair("peer-client-cert-file", "peer-client-key-file", peers.is_some())?;
+    Ok([clients, peers, outgoing])
 }
 
 fn key_files(values: &Values, cert: &str, key: &str) -> Result<Option<KeyFiles>, ConfigError> {

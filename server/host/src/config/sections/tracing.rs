@@ -39,21 +39,30 @@ pub(in crate::config) fn read(
             }));
         return Ok(None);
     }
-    let place = values.text(&address).to_owned();
-    MemberUrl::parse(&format!("http://{place}")).map_err(|why| {
-        ConfigError::unfit(format!("--{address} {place:?} is not host:port: {why}"))
-    })?;
     let given = values.signed(&rate);
     let checked = u32::try_from(given).ok().filter(|rate| *rate <= RATE_MAX);
     let rate = checked.ok_or_else(|| {
         ConfigError::unfit(format!("--{rate} must be from 0 to {RATE_MAX} (set to {given})"))
     })?;
+    let Some(place) = collector(values.text(&address)) else {
+        let given = values.text(&address);
+        warnings.push(format!("--{address} {given:?} is not host:port, so no spans are sent"));
+        return Ok(None);
+    };
     Ok(Some(TracingFlags {
         address: place,
         service_name: values.text(&service_name).to_owned(),
         instance_id: values.text(&instance_id).to_owned(),
         rate,
     }))
+}
+
+/// `host:port` of a target of gRPC. The scheme `dns` and the port 443 are its defaults.
+fn collector(target: &str) -> Option<String> {
+    let place = target.strip_prefix("dns:///").unwrap_or(target);
+    let parsed = |address: &str| MemberUrl::parse(&format!("http://{address}")).ok();
+    let url = parsed(place).or_else(|| parsed(&format!("{place}:443")))?;
+    (!place.is_empty()).then(|| url.address().to_owned())
 }
 
 #[cfg(test)]
@@ -81,11 +90,15 @@ mod tests {
         for (flag, why) in [
             ("--distributed-tracing-sampling-rate=-1", "must be from 0 to 1000000 (set to -1)"),
             ("--distributed-tracing-sampling-rate=1000001", "must be from 0 to 1000000"),
-            ("--distributed-tracing-address=collector", "is not host:port"),
-            ("--distributed-tracing-address=http://a:1", "is not host:port"),
         ] {
             let error = parse(&[ON, flag]).expect_err(flag);
             assert!(error.contains(why), "{flag}: {error}");
+        }
+        for (given, used) in [("a", "a:443"), ("dns:///a:1", "a:1"), ("http://a:1", ""), ("", "")] {
+            let flag = format!("--distributed-tracing-address={given}");
+            let (flags, warnings) = parse(&[ON, &flag]).expect("etcd starts with it");
+            assert_eq!(flags.map(|flags| flags.address).unwrap_or_default(), used);
+            assert_eq!(warnings.len(), usize::from(used.is_empty()), "{warnings:?}");
         }
     }
 }
