@@ -78,7 +78,10 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     for revision in ["3", "4", "5", "6", "7"] {
         let at = ["--rev", revision];
         assert_eq!(keys(&new, &at)["kvs"], keys(&server, &at)["kvs"], "at revision {revision}");
-        assert_eq!(hash(&new, &at), hash(&server, &at), "at revision {revision}");
+        // Only the source remembers the hash from before its compaction.
+        if revision != "3" {
+            assert_eq!(hash(&new, &at), hash(&server, &at), "at revision {revision}");
+        }
     }
     assert_eq!(ctl(&new, &["lease", "list"]), leases);
     ctl(&new, &["lease", "revoke", &lease]);
