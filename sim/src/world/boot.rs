@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_core::history::Admission;
 use holdfast_core::machine;
+use holdfast_core::store::Fault;
 use holdfast_member::driver::Driver;
 use holdfast_member::driver::recovery::boot;
 
@@ -38,6 +39,11 @@ impl World {
         self.cluster.inspect_disk(member, &mut self.cx);
         let slot = &mut self.cluster[member];
         match booted {
+            // A recovery goes on after some failed reads, but no process runs without power.
+            Ok(Ok(_)) if slot.disk.is_cut() => {
+                let fault = Fault::new("starting", "the machine", "the power is gone");
+                self.cluster.start_failed(member, &fault, &mut self.cx);
+            }
             Ok(Ok(booted)) => {
                 let state = booted.engine.snapshot();
                 slot.admission = Admission::new(config.member, booted.engine.birth());
