@@ -102,11 +102,13 @@ fn configs() -> &'static (Arc<ClientConfig>, Arc<ServerConfig>) {
         let certificate = params.self_signed(&key).expect("the key can sign").der().clone();
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).expect("the certificate is valid");
-        let client = ClientConfig::builder_with_provider(provider())
+        let mut client = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
+        // A remembered key exchange would change the first message of later runs in this process.
+        client.resumption = rustls::client::Resumption::disabled();
         let secret = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
