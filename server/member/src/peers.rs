@@ -498,6 +498,12 @@ impl Peers {
                     continue;
                 }
             };
+            if let Some(error) =
+                read.as_ref().err().filter(|e| e.kind() == std::io::ErrorKind::InvalidData)
+            {
+                // In TLS 1.3, the refusal of this member's certificate follows the handshake.
+                self.complain(peer, &format!("no TLS: {error}"));
+            }
             let Ok(read @ 1..) = read else { return };
             asked = None;
             queue.tally.received_bytes.add(read as u64);

@@ -130,7 +130,8 @@ async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
     cluster.start(0, &[&flags[..], &["--peer-cert-allowed-cn=other".to_owned()]].concat());
     cluster.start(1, &flags);
     cluster.members.says(0, "client certificate authentication failed").await;
-    cluster.members.says(1, "remote error: tls: bad certificate").await;
+    cluster.members.says(1, r#""error":"remote error: tls: bad certificate""#).await;
+    cluster.members.says(1, "no TLS: remote error: tls: bad certificate").await;
 }
 
 #[tokio::test]
