@@ -8,9 +8,9 @@ macro_rules! file {
     };
 }
 
-/// Lines with a method and its token. etcd 3.7.1 made them with the keys beside this file, for the
+/// Lines with a method and its token. etcd 3.7.1 made them with the keys in `testdata`, for the
 /// user root at auth revision 3. They are valid for a century.
-const TOKENS: &str = include_str!("testdata/tokens.txt");
+const TOKENS: &str = include_str!("testdata/tokens/of-etcd.txt");
 
 fn options(method: &str) -> JwtOptions {
     JwtOptions { sign_method: method.to_owned(), ..JwtOptions::default() }
@@ -65,7 +65,7 @@ fn etcds_tokens_are_believed() {
 /// OpenSSL has signed the token with the longest salt that fits, as some libraries do.
 #[test]
 fn a_salt_may_have_any_length() {
-    let token = include_str!("testdata/long-salt.txt").trim_end();
+    let token = include_str!("testdata/tokens/long-salt.txt").trim_end();
     assert_eq!(signer("PS256").verify(token, NOW).map(|claims| claims.revision), Some(3));
     assert_eq!(signer("PS256").verify(&token.replace(".eyJ1", ".eyJ2"), NOW), None);
 }
