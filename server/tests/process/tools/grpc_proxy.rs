@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::codegen::tokio_stream;
+use tonic::transport::Endpoint;
 
 use crate::api::streams::{Watching, watch};
 use crate::cluster::members::requiring;
@@ -259,8 +260,10 @@ async fn clients_that_do_not_read_hold_nobody_up() {
 async fn many_renewals_at_once_are_all_answered() {
     let server = Server::start("proxy-renewals", &[]).await;
     let proxy = started("proxy-renewals-front", &server, &[]).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
-    let mut leases = LeaseClient::new(channel);
+    let endpoint = Endpoint::from_shared(proxy.cluster.layout.client_url(0)).expect("is a URL");
+    // The crate h2 allows unread small frames in proportion to the connection's window.
+    let channel = endpoint.initial_connection_window_size(1 << 30).connect().await;
+    let mut leases = LeaseClient::new(channel.expect("it listens"));
     leases.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("is granted");
     let asked = vec![pb::LeaseKeepAliveRequest { id: 7 }; 20_000];
     let answers = leases.lease_keep_alive(tokio_stream::iter(asked.clone())).await;
