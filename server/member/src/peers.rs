@@ -453,17 +453,7 @@ impl Peers {
         let (mut asked, mut pinged) = (Some(runtime.now()), false);
         let mut tick = pin!(runtime.sleep(PING_EVERY));
         loop {
-            for message in queue.messages.borrow_mut().drain(..) {
-                match link.send(&message) {
-                    // `TooOld`: the peer knows no comparison of hashes, or no repair. It is treated like
-                    // one that is not connected.
-                    Ok(()) | Err(SendError::TooOld) => {}
-                    Err(SendError::TooLarge | SendError::NotOpen) => {
-                        self.complain(peer, "a message larger than a frame may be was dropped");
-                    }
-                }
-            }
-            queue.bytes.set(0);
+            self.encode_queued(peer, queue, &mut link);
             let output = link.take_output();
             let written = write(runtime, &mut writer, &output).await;
             queue.tally.sent_failures.add(u64::from(!written));
@@ -515,6 +505,21 @@ impl Peers {
                 return;
             }
         }
+    }
+
+    /// Moves the queued messages into the output of a dialled connection.
+    fn encode_queued(&self, peer: MemberId, queue: &Queue, link: &mut Link) {
+        for message in queue.messages.borrow_mut().drain(..) {
+            match link.send(&message) {
+                // `TooOld`: the peer knows no comparison of hashes, or no repair. It is treated like
+                // one that is not connected.
+                Ok(()) | Err(SendError::TooOld) => {}
+                Err(SendError::TooLarge | SendError::NotOpen) => {
+                    self.complain(peer, "a message larger than a frame may be was dropped");
+                }
+            }
+        }
+        queue.bytes.set(0);
     }
 
     /// Handles the other end's answers on a dialled connection.
