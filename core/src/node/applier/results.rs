@@ -95,7 +95,10 @@ impl Node {
         };
         loop {
             let progress = entry.advance(&mut self.machine, context.store, budget)?;
-            self.set_blocked(context.now, entry.at(), matches!(progress, Progress::Blocked));
+            // A new attempt may take several slices until it reaches the damaged value again.
+            if !matches!(progress, Progress::Paused) {
+                self.set_blocked(context.now, entry.at(), matches!(progress, Progress::Blocked));
+            }
             match progress {
                 Progress::Command(applied) => self.command_applied(&applied, entry, context),
                 Progress::Paused | Progress::Blocked => return Ok(false),

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::request::Op;
+use holdfast_core::api::request::{
+    Compare, CompareResult, CompareTarget, KeyRange, Op, Txn, TxnOp,
+};
 use holdfast_core::api::status::Role;
 use holdfast_core::support::rng::Rng;
 
@@ -110,6 +112,40 @@ fn a_damaged_leader_tries_another_heir_if_the_first_one_refuses() {
     scenario.damage_all(leader, ".values", Damage::Bit);
     let has_taken_over = |scenario: &Scenario| scenario.status(followers[0]).role == Role::Leader;
     scenario.wait(PATIENCE, "the healthy follower to lead", has_taken_over).expect("it leads");
+}
+
+/// Each attempt compares the undamaged keys again, which takes several turns.
+#[test]
+fn a_long_compare_that_needs_a_reclaimed_value_gives_way_to_a_snapshot() {
+    let mut config = SeedConfig { archives: false, ..quiet(12, MEMBERS, 0) };
+    (config.limits.apply_slice_keys, config.limits.checkpoint_entries) = (1, 20);
+    (config.limits.catchup_entries, config.limits.garbage_bytes) = (10_000, 1);
+    let (mut scenario, leader) = Scenario::led_with(config);
+    let member = (leader + 1) % MEMBERS;
+    let propose = |scenario: &mut Scenario, op| {
+        scenario.ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+        scenario.run_for(SECOND / 20);
+    };
+    propose(&mut scenario, put("k/old"));
+    (0..60).for_each(|_| propose(&mut scenario, put("filler")));
+    scenario.world.faults().crash(member, false, SECOND * 30);
+    scenario.damage_all(member, ".values", Damage::Bit);
+
+    (0..5).for_each(|nth| propose(&mut scenario, put(&format!("k/{nth}"))));
+    let keys = KeyRange::from_wire("k/".into(), "k0".into());
+    let (result, target) = (CompareResult::NotEqual, CompareTarget::Value("other".into()));
+    let compares = vec![Compare { keys, result, target }];
+    let Op::Put(write) = put("compared") else { unreachable!("it is a put") };
+    let success = vec![TxnOp::Put(write)];
+    propose(&mut scenario, Op::Txn(Txn { compares, success, failure: Vec::new() }));
+    propose(&mut scenario, put("k/old"));
+    let revision = scenario.world.cx.model().revision();
+    propose(&mut scenario, Op::Compact { revision });
+    (0..200).for_each(|_| propose(&mut scenario, put("filler")));
+
+    scenario.run_for(SECOND * 20);
+    scenario.must_heal().expect("a snapshot replaces the state");
+    assert_eq!(scenario.world.cx.counts.snapshots, 1, "no peer has the value any more");
 }
 
 #[test]
