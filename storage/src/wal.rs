@@ -205,6 +205,8 @@ struct Flight {
     sequence: u64,
     /// The number of the first batch of its segment.
     first_number: u64,
+    /// The write that completes the directory of the segment before, once this batch is durable.
+    describe: Option<DiskOp>,
     done: bool,
 }
 

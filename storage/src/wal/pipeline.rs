@@ -10,6 +10,8 @@
 //!     [`witness`](super::witness) names a batch of its segment and has its term and vote.
 //!  3. A header's watermark is the newest batch that had settled when this one was issued. So batch
 //!     `n` is issued only after `n - depth` has settled.
+//!  4. The directory of a full segment is completed only when the first batch of the next segment is
+//!     durable. Without a witness, recovery takes a complete directory for proof of a further file.
 //!
 //! Worked example: the depth is 2, and batches 5 and 6 are in flight. 6 completes, and nothing
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7
@@ -52,15 +54,16 @@ impl Wal {
         while self.flights.len() < self.options.depth && !self.must_write_first() {
             let Some(pending) = self.queue.front() else { break };
             let bytes = extent(pending.buffer.len());
+            let mut describe = None;
             if !self.tail.as_ref().is_some_and(|tail| tail.has_room(bytes)) {
                 let Some(spare) = self.spares.take(bytes) else {
                     self.make(bytes, ops);
                     break;
                 };
-                self.enter(spare, ops);
+                describe = self.enter(spare);
             }
             let pending = self.queue.pop_front().expect("it was there");
-            self.issue(pending, ops);
+            self.issue(pending, describe, ops);
         }
         self.keep_room(ops);
     }
@@ -73,28 +76,29 @@ impl Wal {
         is_only_file || self.tail.as_ref().is_some_and(Tail::is_half_full)
     }
 
-    /// Continues in another segment, and writes the missing directory blocks of the full one.
-    fn enter(&mut self, spare: Spare, ops: &mut Vec<(Token, DiskOp)>) {
+    /// Continues in another segment. Returns the write of the full one's missing directory blocks.
+    fn enter(&mut self, spare: Spare) -> Option<DiskOp> {
         let full = self.tail.replace(Tail::new(spare.geometry)).zip(self.segments.back().copied());
-        if let Some((full, segment)) = full {
-            let parts: Vec<_> =
-                full.end().map(|(offset, block)| (offset, self.block(block))).collect();
-            if !parts.is_empty() {
-                let file = self.name_of(segment.sequence);
-                self.order(Purpose::Describe, DiskOp::Write { file, parts, sync: true }, ops);
-            }
-        }
         self.segments.push_back(Segment {
             sequence: spare.sequence,
             geometry: spare.geometry,
             uuid: segment::life(self.identity.incarnation, self.next_number),
             first_number: self.next_number,
         });
+        let (full, segment) = full?;
+        let parts: Vec<_> = full.end().map(|(offset, block)| (offset, self.block(block))).collect();
+        let file = self.name_of(segment.sequence);
+        (!parts.is_empty()).then_some(DiskOp::Write { file, parts, sync: true })
     }
 
     /// Issues a batch in one operation: header and records, the segment's header if this is its
     /// first batch, and the directory block that this batch fills, if there is one.
-    fn issue(&mut self, pending: Pending, ops: &mut Vec<(Token, DiskOp)>) {
+    fn issue(
+        &mut self,
+        pending: Pending,
+        describe: Option<DiskOp>,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
         let segment = *self.segments.back().expect("there is a tail");
         let mut tail = self.tail.take().expect("the caller made sure of room");
         let mut buffer = pending.buffer;
@@ -138,7 +142,8 @@ impl Wal {
         let file = self.name_of(segment.sequence);
         let order = self.order(Purpose::Batch, DiskOp::Write { file, parts, sync: true }, ops);
         let Segment { sequence, first_number, .. } = segment;
-        self.flights.push_back(Flight { order, header, sequence, first_number, done: false });
+        let flight = Flight { order, header, sequence, first_number, describe, done: false };
+        self.flights.push_back(flight);
     }
 
     fn name_of(&mut self, sequence: u64) -> FileName {
@@ -206,9 +211,13 @@ impl Wal {
 
     /// Settles the batches that can settle (law 2).
     pub(super) fn settle_flights(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
-        while let Some(flight) = self.flights.front().filter(|flight| flight.done) {
-            let batch = Reached::of(&flight.header, flight.sequence);
-            if !self.witness.allows(&batch, flight.first_number) {
+        while let Some(flight) = self.flights.front_mut().filter(|flight| flight.done) {
+            let (batch, first) =
+                (Reached::of(&flight.header, flight.sequence), flight.first_number);
+            if let Some(describe) = flight.describe.take() {
+                self.order(Purpose::Describe, describe, ops);
+            }
+            if !self.witness.allows(&batch, first) {
                 return self.name(batch, ops);
             }
             let flight = self.flights.pop_front().expect("there is one");

@@ -338,8 +338,7 @@ impl<'a> Recovery<'a> {
         Fault::new("recover the log", place, cause)
     }
 
-    /// Refuses a log that has lost its witness and may have gone on in a further file. The last
-    /// batch of a segment gets its descriptor when the next segment begins.
+    /// Refuses a log that has lost its witness and may have gone on in a further file.
     fn check_unwitnessed(&self) -> Result<(), Fault> {
         let Some(scan) = self.live.last().filter(|_| self.witnessed.is_none()) else {
             return Ok(());
@@ -348,7 +347,7 @@ impl<'a> Recovery<'a> {
             return Ok(());
         };
         let had_witness = head.has_witness && last.header.watermark >= head.first_number;
-        if !had_witness || last.descriptor == Descriptor::Absent {
+        if !had_witness || !scan.may_have_ended() {
             return Ok(());
         }
         let cause = format!(

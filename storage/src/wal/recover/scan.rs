@@ -312,6 +312,18 @@ impl Scan {
         self.found.contains_key(&(first + last))
     }
 
+    /// Whether the directory looks like that of a full segment. Only then do the last batch and the
+    /// newest batch that fills no directory block both have a descriptor. If the last batch ends a
+    /// group of descriptors, a running segment looks the same.
+    pub fn may_have_ended(&self) -> bool {
+        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
+        let mut newest = self.found.iter().rev();
+        let telling = [newest.clone().next(), newest.find(|(number, _)| !fills_block(**number))];
+        let is_described = |(_, found): (_, &Found)| found.descriptor != Descriptor::Absent;
+        telling.into_iter().flatten().all(is_described)
+    }
+
     /// The number of batches of the current life, and the offset where they end.
     pub fn extent(&self) -> (u64, u64) {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);

@@ -84,6 +84,43 @@ fn the_loss_of_the_witness_together_with_the_newest_file_is_refused() {
     assert!(fault.cause.contains("the file after wal/0000000000000001.seg"), "{fault}");
 }
 
+/// The long segments have more batches than a group of descriptors.
+#[test]
+fn a_power_failure_without_a_witness_does_not_look_like_a_lost_file() {
+    let mut rng = Rng::new(3);
+    for (segment_bytes, appends) in [(SMALL, 40), (1 << 20, 126)] {
+        let mut world = World::new(segment_bytes, 2);
+        for index in 1..=appends {
+            append(&mut world, index);
+            while !world.waiting.is_empty() {
+                for _ in 0..3 {
+                    let mut image = world.torn_image(&mut rng);
+                    image.remove(&Witness::file());
+                    let log = reopen(&world, image).expect("only the witness is lost");
+                    assert!(log.last_seq >= world.wal.synced());
+                }
+                world.perform(0);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_ends_among_its_last_descriptors_shows_the_loss_of_the_next_file() {
+    for batches in 122..=130 {
+        let mut world = World::new(1 << 20, 2);
+        for index in 1..batches {
+            append(&mut world, index);
+            world.settle();
+        }
+        world.append(vec![entry(batches, 1, 800_000)], hard_state(1, 1, 0));
+        world.settle();
+        let mut image = world.disk.image();
+        image.retain(|file, _| ![file_name(2), Witness::file()].contains(file));
+        reopen(&world, image).expect_err("the last entry is lost");
+    }
+}
+
 #[test]
 fn a_log_without_any_file_is_refused_although_there_is_no_checkpoint() {
     let fault = reopen(&with_entries(3), Image::new()).expect_err("it is gone");

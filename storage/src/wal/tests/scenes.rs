@@ -73,24 +73,25 @@ fn a_block_of_the_directory_is_written_when_it_is_full_or_the_segment_is() {
     // The log's own first batch is batch 0 of the segment.
     for nth in 1..300u64 {
         world.append(entries(nth..=nth, 1), hard_state(1, 0, 0));
-        for (_, op) in &world.waiting {
-            let DiskOp::Write { file, parts, .. } = op else { continue };
-            let front = parts.iter().filter(|(offset, _)| *offset < geometry.data);
-            described.extend(front.filter(|_| file.name().ends_with(".seg")).map(
-                |(offset, block)| {
+        while let Some((_, op)) = world.waiting.first() {
+            if let DiskOp::Write { file, parts, .. } = op
+                && file.name().ends_with(".seg")
+            {
+                let front = parts.iter().filter(|(offset, _)| *offset < geometry.data);
+                described.extend(front.map(|(offset, block)| {
                     let last = Header::decode(&block[BLOCK - HEADER..]);
                     (offset / BLOCK as u64, last.map(|header| header.number - 1))
-                },
-            ));
+                }));
+            }
+            world.perform(0);
         }
-        world.settle();
     }
     let full = |group: u64, lane: u64| (2 + 4 * group + lane, Some(128 * group + 124 + lane));
     let placed = geometry.room() / BLOCK as u64;
     assert!((128..256).contains(&placed), "the second group is not full when the segment is");
     let rest = (0..4).map(|lane| (6 + lane, None));
     let next = [(0, None), (1, None)];
-    let expected: Vec<_> = (0..4).map(|lane| full(0, lane)).chain(rest).chain(next).collect();
+    let expected: Vec<_> = (0..4).map(|lane| full(0, lane)).chain(next).chain(rest).collect();
     assert_eq!(described, expected);
     assert!(world.restart_checked(world.disk.image()).notes.is_empty(), "nothing was lost");
 }
