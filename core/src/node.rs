@@ -206,7 +206,7 @@ impl Node {
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
-        let appends = Appends::new(last_seq, boot.last());
+        let appends = Appends::new(last_seq, boot.last(), boot.hard_state.commit);
         let (boot, forced) =
             boot.forced(config.member, config.incarnation, config.started.is_some());
         let disputes = Disputes::load(&config, &boot, store);

@@ -29,6 +29,9 @@
 //!     could need the votes of members that have left.
 //!  3. Messages from removed members are dropped. The only voter also drops messages from members
 //!     that it does not know, because nobody else can have decided anything.
+//!  4. If one of two voters is removed, the other applies that entry only when its commit index is
+//!     durable. Before that, a restart would leave it in need of the removed member's vote. The
+//!     removed member waits for its refusal for minutes, because the other's machine may be rebooting.
 //!
 //! Price: if one of two voters is lost for good just as a third one gets its vote, the other two
 //! may elect no leader. One of them may not know that the change is committed, and then needs a
@@ -43,12 +46,12 @@ use std::time::Duration;
 
 use super::proposer::{IfLost, Proposer};
 use super::requests::Requests;
-use super::{NodeConfig, NodeContext};
+use super::{Node, NodeConfig, NodeContext};
 use crate::api::membership::{MemberChange, Membership, Started};
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::command::Command;
-use crate::entry::{Entry, codec};
+use crate::entry::{Entry, EntryKind, codec};
 use crate::id::{Index, MemberId, Position, RequestId, Term, WalSeq};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
@@ -73,6 +76,9 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// removal is committed waits up to two of them before it asks for votes. Then its entry must be
 /// acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
+
+/// The same for one of two voters (law 4).
+const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 
 /// Time for which a member that has applied its removal answers its clients, although no other
 /// member needs it any more. etcd has the same.
@@ -130,6 +136,8 @@ pub(super) struct Members {
     removed: BTreeSet<MemberId>,
     /// All known members, if this one is the only voter.
     members_if_only_voter: Option<BTreeSet<MemberId>>,
+    /// The other voter, if this member is one of two.
+    only_other_voter: Option<MemberId>,
     /// The entry of `--force-new-cluster`, until it is applied. Until then messages from all others
     /// are dropped.
     force_new_entry: Option<Index>,
@@ -185,8 +193,10 @@ impl Members {
     }
 
     fn learn(&mut self, own: MemberId, known: Membership) {
-        let alone = known.voters().map(|voter| voter.id).eq([own]);
-        self.members_if_only_voter = alone.then(|| known.members.into_keys().collect());
+        let voters: Vec<MemberId> = known.voters().map(|voter| voter.id).collect();
+        let is_one_of_two = voters.len() == 2 && voters.contains(&own);
+        self.only_other_voter = voters.iter().copied().find(|id| is_one_of_two && *id != own);
+        self.members_if_only_voter = (voters == [own]).then(|| known.members.into_keys().collect());
         self.removed = known.removed;
     }
 
@@ -414,6 +424,10 @@ impl Members {
         assert_eq!(counted, (ids(false), ids(true)), "law 1 of the members");
         if known.removed.contains(&node.member) {
             self.removed_at.get_or_insert(node.now);
+            if self.only_other_voter.is_some() {
+                let linger = node.limits.election_timeout * LINGER_TIMEOUTS_OF_TWO;
+                self.leaving.get_or_insert(node.now + linger);
+            }
             self.leave(node);
             if raft.role() == Role::Leader {
                 raft.resign(at.index);
@@ -507,6 +521,17 @@ impl Members {
     /// Whether this member was removed, and halts now.
     pub(super) fn has_left(&self, now: Instant) -> bool {
         self.leaving.is_some_and(|until| until <= now)
+    }
+}
+
+impl Node {
+    /// The index of the next committed entry, if that entry must wait because of law 4.
+    pub(super) fn unsaved_removal(&self) -> Option<Index> {
+        let removal = Op::Member(MemberChange::Remove { id: self.members.only_other_voter? });
+        let entry = self.applier.first().filter(|entry| entry.kind != EntryKind::Normal)?;
+        let is_unsaved = entry.at.index > self.appends.durable_commit();
+        (is_unsaved && codec::decode_change(&entry.data).ok()?.op == removal)
+            .then_some(entry.at.index)
     }
 }
 

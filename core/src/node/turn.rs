@@ -263,6 +263,9 @@ impl Node {
         if self.members.take_changed() {
             out.effects.push(Effect::Membership(machine::membership(store)));
         }
+        if self.unsaved_removal().is_some_and(|index| index > self.appends.ordered_commit()) {
+            self.members.save_commit();
+        }
         if let Some(entries) = self.members.take_batch(self.raft.is_installing()) {
             let append = self.appends.order(now, self.raft.hard_state(), entries);
             out.effects.push(Effect::Append(append));

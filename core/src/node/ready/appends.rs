@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use crate::entry::{Append, Entry, HardState};
-use crate::id::{Position, WalSeq};
+use crate::id::{Index, Position, WalSeq};
 use crate::time::Instant;
 
 /// A batch on its way to the disk.
@@ -21,6 +21,8 @@ pub(in crate::node) struct Appended {
     seq: WalSeq,
     /// The end of the log after this batch.
     pub last: Position,
+    /// The commit index that it saves.
+    commit: Index,
     /// When it was ordered.
     pub since: Instant,
 }
@@ -31,13 +33,15 @@ pub(in crate::node) struct Appends {
     next: WalSeq,
     synced: WalSeq,
     durable: Position,
+    durable_commit: Index,
     under_way: VecDeque<Appended>,
 }
 
 impl Appends {
-    /// For a start: the last batch in the log, and the end of the log.
-    pub fn new(last: WalSeq, durable: Position) -> Appends {
-        Appends { next: last.next(), synced: last, durable, under_way: VecDeque::new() }
+    /// For a start: the last batch in the log, the end of the log, and its commit index.
+    pub fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
+        let under_way = VecDeque::new();
+        Appends { next: last.next(), synced: last, durable, durable_commit, under_way }
     }
 
     /// Makes the next batch.
@@ -45,7 +49,7 @@ impl Appends {
         let seq = self.next;
         let before = self.under_way.back().map_or(self.durable, |appended| appended.last);
         let last = entries.last().map_or(before, |entry| entry.at);
-        self.under_way.push_back(Appended { seq, last, since: now });
+        self.under_way.push_back(Appended { seq, last, commit: hard_state.commit, since: now });
         self.next = seq.next();
         Append { seq, hard_state, entries }
     }
@@ -54,7 +58,7 @@ impl Appends {
     pub fn synced(&mut self, seq: WalSeq) {
         self.synced = seq;
         while let Some(appended) = self.under_way.pop_front_if(|appended| appended.seq <= seq) {
-            self.durable = appended.last;
+            (self.durable, self.durable_commit) = (appended.last, appended.commit);
         }
     }
 
@@ -82,6 +86,16 @@ impl Appends {
     /// The oldest batch that is not durable yet.
     pub fn oldest(&self) -> Option<&Appended> {
         self.under_way.front()
+    }
+
+    /// The commit index in the durable log.
+    pub fn durable_commit(&self) -> Index {
+        self.durable_commit
+    }
+
+    /// The commit index in the last batch that was ordered.
+    pub fn ordered_commit(&self) -> Index {
+        self.under_way.back().map_or(self.durable_commit, |appended| appended.commit)
     }
 
     /// The end of the durable log.

@@ -87,10 +87,12 @@ impl Health {
 }
 
 impl Node {
-    /// Whether the next committed entry must wait, for a checkpoint or for a repair.
+    /// Whether the next committed entry must wait, for the disk or for a repair.
     pub(in crate::node) fn must_not_apply(&self) -> bool {
         match self.repairs.health {
-            Health::Usable | Health::Blocked { is_due: true, .. } => self.waits_for_checkpoint(),
+            Health::Usable | Health::Blocked { is_due: true, .. } => {
+                self.waits_for_checkpoint() || self.unsaved_removal().is_some()
+            }
             Health::Blocked { .. } | Health::Lost { .. } | Health::Replacing { .. } => true,
         }
     }

@@ -100,7 +100,7 @@ impl World {
             }
             "install" => self.proposer.state_replaced(),
             "show" => {
-                let appends = Appends::new(WalSeq(0), Position::default());
+                let appends = Appends::new(WalSeq(0), Position::default(), Index(0));
                 let state = self.proposer.state(&appends, &self.raft, &limits);
                 let all = [
                     (state.are_waiting, "commands wait"),
