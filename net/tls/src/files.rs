@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_parser::asn1_rs::{Any, FromDer};
+use x509_parser::asn1_rs::{Any, FromDer, Sequence};
 
 use crate::pem::{Blocks, Pem};
 use crate::{KeyFiles, TlsOptions, secrets};
@@ -113,13 +113,14 @@ impl Identity {
     pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
         let chain = certificates(&files.certificate, cert_flag)?;
         let place = format!("{key_flag} {}", secrets::file(&files.key));
-        let blocks = Blocks::of(&bytes_at(&files.key, &place)?);
+        let bytes = bytes_at(&files.key, &place)?;
+        let blocks = Blocks::of(&bytes);
         let first = blocks.labelled("PRIVATE KEY").next();
         let key = first.and_then(|der| PrivateKeyDer::try_from(der.to_vec()).ok());
         let key = key.ok_or_else(|| {
             let cause = match first {
                 Some(_) => "the key is encrypted or damaged",
-                None => lack(&blocks, "no items found"),
+                None => lack(&bytes, &blocks, "no items found"),
             };
             format!(
                 "{place}: no private key is in it: {cause}; it must be PEM with PRIVATE KEY, RSA \
@@ -135,13 +136,14 @@ impl Identity {
 /// # Errors
 /// Law 2.
 pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let blocks = Blocks::of(&bytes_of(path, flag)?);
+    let bytes = bytes_of(path, flag)?;
+    let blocks = Blocks::of(&bytes);
     let found = blocks.whole.iter().filter(|block| is_certificate(block));
     let found: Vec<_> = found.map(|block| block.contents().to_vec().into()).collect();
     if !found.is_empty() {
         return Ok(found);
     }
-    let (place, cause) = (place(path, flag), lack(&blocks, "it has no such part"));
+    let (place, cause) = (place(path, flag), lack(&bytes, &blocks, "it has no such part"));
     Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
 }
 
@@ -170,8 +172,12 @@ fn lists(path: &Path, flag: &str) -> Result<Vec<Vec<u8>>, String> {
 }
 
 /// Why a PEM file lacks the wanted block.
-fn lack(blocks: &Blocks, otherwise: &'static str) -> &'static str {
-    if blocks.damaged > 0 { DAMAGED } else { otherwise }
+fn lack(file: &[u8], blocks: &Blocks, otherwise: &'static str) -> &'static str {
+    match Sequence::from_der(file) {
+        Ok(([], _)) => "the file is binary DER or PKCS #12, which `openssl` can convert",
+        _ if blocks.damaged > 0 => DAMAGED,
+        _ => otherwise,
+    }
 }
 
 const DAMAGED: &str = "a BEGIN or END line is damaged or missing, or a part is not base64";

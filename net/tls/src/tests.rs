@@ -143,6 +143,12 @@ fn what_files_hold_is_checked_at_the_start() {
         let error = folder.open(options).err().unwrap_or_default();
         assert!(error.contains(why), "{name}: {error}");
     }
+    for (name, text) in good {
+        folder.write(name, ::pem::parse(text).expect("is PEM").contents());
+        let error = folder.open(folder.options()).err().unwrap_or_default();
+        assert!(error.contains(name) && error.contains("is binary DER"), "{name}: {error}");
+        folder.write(name, text);
+    }
     let missing = TlsOptions { trusted_ca: Some("/nowhere/ca".into()), ..folder.options() };
     let error = folder.open(missing).err().unwrap_or_default();
     assert!(error.contains("--trusted-ca-file /nowhere/ca: cannot be read"), "{error}");

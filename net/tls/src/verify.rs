@@ -263,6 +263,8 @@ fn unusable(options: &TlsOptions, error: &Error) -> String {
                 "{shown}: the key is not that of the certificate: give two that belong together"
             )
         }
+        // rustls would call this an "unexpected error".
+        Error::General(cause) => format!("{shown}: cannot be used: {cause}"),
         error => format!("{shown}: cannot be used: {error}"),
     }
 }
