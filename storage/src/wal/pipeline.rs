@@ -130,8 +130,8 @@ impl Wal {
             parts.extend([(0, self.block(&head)), (BLOCK as u64, self.block(&head))]);
         }
         let described = tail.place(header.extent(), &bytes);
-        // Without its witness, a log whose last batch has a descriptor seems to have gone on in another
-        // file. So an idle log ends with a batch that has none.
+        // Without its witness, a log whose last batch has a descriptor can seem to have gone on in
+        // another file. So an idle log ends with a batch that has none.
         let is_seal = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
         self.sealed = is_seal && described.is_none();
         parts.extend(described.map(|(slot, descriptors)| (slot, self.block(descriptors))));

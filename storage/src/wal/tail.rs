@@ -4,7 +4,7 @@
 //!
 //! Laws:
 //!  1. A block is written once, in the data area and in the directory. A directory block is written
-//!     with the batch whose descriptor fills it, or when the segment is full. So most batches are
+//!     with the batch whose descriptor fills it, or after the segment is full. So most batches are
 //!     one write. A descriptor written beside its own batch would prove nothing more about it, and
 //!     would cost a fifth more CPU time for a put of a single client.
 //!

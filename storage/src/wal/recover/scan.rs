@@ -312,9 +312,9 @@ impl Scan {
         self.found.contains_key(&(first + last))
     }
 
-    /// Whether the directory looks like that of a full segment. Only then do the last batch and the
-    /// newest batch that fills no directory block both have a descriptor. If the last batch ends a
-    /// group of descriptors, a running segment looks the same.
+    /// Whether the directory looks like that of a full segment: the last batch and the newest batch
+    /// that fills no directory block both have a descriptor. A running segment looks the same at the
+    /// last batch of a group, and at the three before it if a recovery has just described the others.
     pub fn may_have_ended(&self) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
