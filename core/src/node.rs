@@ -381,9 +381,10 @@ impl Node {
 
     /// The node's public state.
     pub fn status(&self) -> Status {
+        let leader = self.raft.leader().or(self.leadership.leader_in_replacement());
         Status {
             term: self.raft.term(),
-            leader: self.raft.leader().or(self.leadership.leader_in_replacement()),
+            leader: leader.filter(|_| !self.members.only_votes()),
             // Raft counts a removed member as a learner. It reports Follower, because clients of a
             // learner get errors that do not apply to it.
             role: if self.members.is_leaving() { Role::Follower } else { self.raft.role() },
@@ -415,6 +416,7 @@ impl Node {
             Some(Verdict::Leave) => self.members.leave(&node),
             None => {}
         }
+        self.members.linger(&node);
         if self.members.is_leaving() && self.disputes.is_removal_known_to_all(&node) {
             self.members.leave_early(now);
         }

@@ -29,13 +29,15 @@
 //!     could need the votes of members that have left.
 //!  3. Messages from removed members are dropped. The only voter also drops messages from members
 //!     that it does not know, because nobody else can have decided anything.
-//!  4. If one of two voters is removed, the other applies that entry only when its commit index is
-//!     durable. Before that, a restart would leave it in need of the removed member's vote. The
-//!     removed member waits for its refusal for minutes, because the other's machine may be rebooting.
+//!  4. If one of two voters is removed, the remaining voter applies that entry only when its own log
+//!     has saved the commit index. After an earlier restart it needs the removed member's vote.
+//!  5. That removed member runs until the remaining voter has refused it, or for 300 election
+//!     timeouts. The remaining voter's machine may be rebooting.
 //!
 //! Price: if one of two voters is lost for good just as a third one gets its vote, the other two
 //! may elect no leader. One of them may not know that the change is committed, and then needs a
 //! majority of the former voters. No write is lost, and `--force-new-cluster` ends that state.
+//! The same holds if the removed member of law 5 is stopped while the remaining voter needs its vote.
 //!
 //! Worked example: a client asks n2 to promote n4. n2 sends `Propose [promote n4]` to the leader
 //! n1. n4 has 95 of n1's 100 entries, so n1 proposes the change. If n4 had only 80, n2 would get
@@ -77,7 +79,7 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
 
-/// The same for one of two voters (law 4).
+/// Election timeouts for which a removed member runs on if it was one of two voters (law 5).
 const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 
 /// Time for which a member that has applied its removal answers its clients, although no other
@@ -151,6 +153,8 @@ pub(super) struct Members {
     leaving: Option<Instant>,
     /// When this member has applied its removal.
     removed_at: Option<Instant>,
+    /// This member was removed, and runs beyond the usual time only to vote (law 5).
+    only_votes: bool,
     /// The replicated table has this member's current birth and version.
     is_start_published: bool,
     next_publication: Instant,
@@ -445,6 +449,17 @@ impl Members {
     pub(super) fn leave(&mut self, node: &NodeContext<'_>) {
         let linger = node.limits.election_timeout * LINGER_TIMEOUTS;
         self.leaving.get_or_insert(node.now + linger);
+    }
+
+    /// Notes whether a removed member has run for the usual time.
+    pub(super) fn linger(&mut self, node: &NodeContext<'_>) {
+        let usual = node.limits.election_timeout * LINGER_TIMEOUTS;
+        self.only_votes = self.removed_at.is_some_and(|at| node.now.since(at) >= usual);
+    }
+
+    /// Whether this member must name no leader, so that its clients move to another member.
+    pub(super) fn only_votes(&self) -> bool {
+        self.only_votes
     }
 
     /// All voters know that this member was removed, so none of them needs its vote.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Op, Put};
 use holdfast_core::api::response::{Body, Response};
@@ -177,6 +178,18 @@ fn a_message_in_anothers_name_is_ignored() {
     cluster.0.give(follower, Input::Message { from: follower, message: Message::Raft(forged) });
     cluster.0.run(Duration::from_secs(1));
     assert_eq!(cluster.status(leader).term, term);
+}
+
+/// Streams that require a leader end then, so their clients move to the remaining member.
+#[test]
+fn a_removed_member_that_only_waits_to_vote_names_no_leader() {
+    let mut cluster = Cluster::new(2);
+    cluster.0.run(Duration::from_secs(6));
+    let (leader, id) = (cluster.leader(), cluster.follower());
+    cluster.ask(leader, Ask::Propose(Op::Member(MemberChange::Remove { id }))).expect("it leaves");
+    assert_eq!(cluster.status(id).leader, Some(leader));
+    cluster.0.run(Duration::from_secs(4));
+    assert_eq!(cluster.status(id).leader, None);
 }
 
 /// Puts a message from a peer into the receiver's inbox.

@@ -11,7 +11,7 @@
 //!     restored and this member was not, it stops, too.
 //!  3. A member stops as removed if so many voters say so that the rest is no majority. It believes
 //!     fewer peers only if they share its past, and only after three election timeouts without a
-//!     leader.
+//!     leader. One of two voters doubts a learner much longer, because the other voter may need it.
 //!  4. A member that began without data stops at once if a peer knows it by another birth, unless
 //!     its own log has its present birth. It must not vote before a majority has answered.
 //!  5. The only voter stops at once if a peer has a later configuration of its own history. That
@@ -340,10 +340,24 @@ impl Disputes {
         {
             return Some(Verdict::Leave);
         }
-        let is_doubted = disputes.values().any(|said| *said == TRUSTED);
-        self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(node.now));
-        let has_waited = node.now.since(self.doubted_since?) >= timeout * DOUBT_TIMEOUTS;
+        let accusers = disputes.iter().filter(|(_, said)| **said == TRUSTED);
+        let patience = accusers.filter_map(|(peer, _)| self.doubt_timeouts(*peer)).min();
+        self.doubted_since = patience.map(|_| self.doubted_since.unwrap_or(node.now));
+        let has_waited = node.now.since(self.doubted_since?) >= timeout * patience?;
         has_waited.then(|| Verdict::Halt(super::removed(node.member)))
+    }
+
+    /// The election timeouts after which this member believes a single peer that it was removed.
+    /// `None` if it has applied its removal, because that entry has fixed the time of its end.
+    fn doubt_timeouts(&self, peer: MemberId) -> Option<u32> {
+        let (known, own) = (&self.own.known, self.own.member);
+        let is_one_of_two = known.voters().count() == 2 && known.voters().any(|one| one.id == own);
+        let is_learner = known.members.get(&peer).is_some_and(|peer| peer.is_learner);
+        match is_one_of_two && is_learner {
+            _ if known.removed.contains(&own) => None,
+            true => Some(super::LINGER_TIMEOUTS_OF_TWO),
+            false => Some(DOUBT_TIMEOUTS),
+        }
     }
 
     /// Whether all other voters have lately refused this member as removed.
