@@ -237,7 +237,7 @@ impl Log {
     }
 
     fn term_of(&self, index: u64) -> Option<u64> {
-        if index + 1 < self.first || index >= self.cached + self.entries.len() as u64 {
+        if index >= self.cached + self.entries.len() as u64 || index + 1 < self.first {
             return None;
         }
         let place = self.terms.partition_point(|(from, _)| *from <= index);
@@ -370,6 +370,12 @@ mod tests {
         assert_eq!(log.last(), Position::new(2, 2));
         assert_eq!(log.term(1).expect("entry 1 is there"), 1);
         assert!(log.term(3).is_err());
+    }
+
+    /// A peer's greeting can name any index.
+    #[test]
+    fn the_highest_index_has_no_term() {
+        assert_eq!(log_of(&[(1, 1)]).term_at(Index(u64::MAX)), None);
     }
 
     #[test]
