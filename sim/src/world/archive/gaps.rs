@@ -4,7 +4,7 @@
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
 //!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log,
-//!    or by the small limit that some seeds set.
+//!    or by the small limit that some seeds set. A snapshot that arrives after a later one does not count.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
 //!    gap. A follower that writes the archive may notice it before the leader.
 //!
@@ -116,8 +116,15 @@ impl SimArchive {
             members.filter(|slot| cx.model().members().contains_key(&member_id(slot.number)));
         let kept_after = members.map(|slot| self.losses.kept_after.get(&slot.number).copied());
         let kept_after = kept_after.map(Option::unwrap_or_default).min();
-        let is_excused =
-            |pair: &[Stretch]| kept_after.is_none_or(|kept| kept >= pair[0].first.at.index);
+        let late = &self.store.borrow().late_bases;
+        let is_late = |stretch: &Stretch| {
+            late.iter().any(|name| name.timeline == self.timeline && name.end() == stretch.first)
+        };
+        // A late snapshot divides the gap before it, which must have an excuse of its own.
+        let divides = |stretch: &Stretch| is_late(stretch) && stretch.first != stretches[0].first;
+        let is_excused = |pair: &[Stretch]| {
+            divides(&pair[0]) || kept_after.is_none_or(|kept| kept >= pair[0].first.at.index)
+        };
         stretches.len() > 1 && stretches.windows(2).all(is_excused)
     }
 

@@ -32,6 +32,8 @@ pub(super) struct ObjectStore {
     pub clocks: WallClocks,
     /// The true time at which each timeline of this run got its first snapshot.
     pub begun: BTreeMap<Timeline, Time>,
+    /// The snapshots that arrived after a later one of their timeline.
+    pub late_bases: Vec<Name>,
     pub now: Moment,
     pub rng: Rng,
     /// Whether no request fails.
@@ -58,6 +60,7 @@ impl ObjectStore {
             owners: Vec::new(),
             clocks,
             begun: BTreeMap::new(),
+            late_bases: Vec::new(),
             now: Moment(0),
             rng,
             is_calm: false,
@@ -171,6 +174,14 @@ impl ObjectStore {
             self.objects.insert(name.to_string(), (object, content));
             if let Content::Base(_) = name.content {
                 self.begun.entry(name.timeline).or_insert(object.written);
+                let is_later = |other: Name| {
+                    matches!(other.content, Content::Base(_))
+                        && other.timeline == name.timeline
+                        && other.end().at > name.end().at
+                };
+                if self.objects.values().any(|(other, _)| is_later(other.name)) {
+                    self.late_bases.push(name);
+                }
             }
         }
         if fails { Err(()) } else { Ok(bytes) }
