@@ -398,10 +398,14 @@ impl Driver {
 
     /// Installs a staged snapshot once the restart mark in the log is durable. The order matters:
     /// recovery undoes a restart mark without its snapshot, but could not repair a checkpoint
-    /// beyond the end of the log.
+    /// beyond the end of the log. The witness must name the mark, too. If the disk loses the mark
+    /// after all, recovery then sees damage, and not an older copy of the log.
     fn install(&mut self) {
-        let durable = self.wal.durable();
-        if let Some((meta, _)) = self.installing.take_if(|(_, number)| *number <= durable) {
+        if self.installing.as_ref().is_some_and(|(_, number)| *number <= self.wal.durable()) {
+            self.wal.witness(&mut self.ops);
+        }
+        let wal = &self.wal;
+        if let Some((meta, _)) = self.installing.take_if(|(_, number)| wal.is_witnessed(*number)) {
             self.engine.install(&meta, &mut self.ops);
         }
     }

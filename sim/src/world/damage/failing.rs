@@ -50,6 +50,30 @@ impl Scenario {
     }
 }
 
+/// The log's last flush before the installation is that of the batch that restarts the log.
+#[test]
+fn a_member_starts_if_its_disk_has_faked_a_flush_of_the_log_for_a_snapshot() {
+    let mut config = SeedConfig { archives: false, ..quiet(2, MEMBERS, 0) };
+    (config.limits.checkpoint_entries, config.limits.catchup_entries) = (20, 5);
+    let (mut scenario, leader) = Scenario::led_with(config);
+    let member = (leader + 1) % MEMBERS;
+    scenario.world.faults().crash(member, false, Duration::from_secs(5));
+    scenario.write_some(150, &mut Rng::new(2)).expect("no law is broken");
+    let is_installing = |scenario: &Scenario| {
+        let process = scenario.world.cluster[member].process.as_ref();
+        process.is_some_and(|process| process.driver.node().is_installing())
+    };
+    scenario.run_until(is_installing);
+    scenario.world.cluster[member].disk.set_failure(Some(Failure::FakedFlush));
+    scenario.run_until(|scenario| scenario.world.cx.counts.snapshots > 0);
+
+    assert!(scenario.world.cluster[member].disk.has_faked_flush());
+    scenario.world.cluster[member].disk.admit_faked_flush();
+    scenario.world.faults().crash(member, true, Duration::from_millis(50));
+    scenario.must_heal().expect("the member starts");
+    assert_eq!(scenario.world.cluster[member].failures, 0);
+}
+
 #[test]
 fn a_leader_whose_disk_fails_hands_over_before_it_stops() {
     for failure in [Failure::Flush, Failure::AllWrites, Failure::AllWritesOfState] {
