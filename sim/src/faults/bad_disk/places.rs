@@ -14,6 +14,7 @@ use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_storage::disk::{BLOCK, FileName};
 use holdfast_storage::engine::{Engine, EngineOptions};
+use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::RecoveryNote;
 
 use crate::faults::schedule::{Damage, Files};
@@ -156,6 +157,13 @@ pub fn values_with_good_copies(
     let mut attempt = |_| {
         let draw = |disk: &&SimDisk| Place::draw((disk, None), ".values", damage, rng);
         let places: Vec<Place> = disks.iter().map(draw).collect::<Option<_>>()?;
+        // The copies show only the durable checkpoint. The files of the next one have further records,
+        // and replace files that count as good copies here.
+        let is_saved = |(disk, place): (&&SimDisk, &Place)| {
+            let view = checkpoint(Arc::new(disk.copied(Rng::new(0))));
+            view.is_some_and(|view| view.value_files().any(|file| *file == place.file))
+        };
+        disks.iter().zip(&places).all(is_saved).then_some(())?;
         let left = disks.iter().zip(&places).map(|(disk, one)| readable(disk, Some(one), model));
         let left: BTreeSet<RevSub> =
             left.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
@@ -165,12 +173,17 @@ pub fn values_with_good_copies(
     (0..3).find_map(&mut attempt).unwrap_or_default()
 }
 
+/// The state that a start from this disk finds.
+fn checkpoint(disk: Arc<SimDisk>) -> Option<Snapshot> {
+    let whose = Engine::identity(&*disk).ok()?;
+    Some(Engine::open(disk, whose, EngineOptions::default()).ok()?.snapshot())
+}
+
 /// The records that can be read from the checkpoint on a copy of a disk, after a damage.
 fn readable(disk: &SimDisk, place: Option<&Place>, model: &Model) -> Option<BTreeSet<RevSub>> {
     let copy = Arc::new(disk.copied(Rng::new(0)));
     place.into_iter().for_each(|place| place.inflict(&copy));
-    let whose = Engine::identity(&*copy).ok()?;
-    let view = Engine::open(copy, whose, EngineOptions::default()).ok()?.snapshot();
+    let view = checkpoint(copy)?;
     let changes = model.changes().iter().map(|change| change.at);
     let saved = changes.take_while(|at| at.main <= view.mark().revision);
     Some(saved.filter(|at| view.record(*at).is_ok()).collect())
