@@ -115,7 +115,7 @@ pub fn append_command(command: &Command, out: &mut Vec<u8>) -> Option<usize> {
 }
 
 /// Makes an entry of `count` commands that [`append_command`] has written behind [`HEAD_BYTES_MAX`]
-/// placeholder bytes. Copies no command.
+/// bytes reserved for the header. Copies no command.
 pub fn finish_entry(count: usize, mut encoded: Vec<u8>) -> Bytes {
     let mut head = encode::Writer::appending(Vec::with_capacity(HEAD_BYTES_MAX));
     head.byte(VERSION);

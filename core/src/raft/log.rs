@@ -372,7 +372,7 @@ mod tests {
         assert!(log.term(3).is_err());
     }
 
-    /// A peer's greeting can name any index.
+    /// A connecting peer reports its last index, and that number is not checked.
     #[test]
     fn the_highest_index_has_no_term() {
         assert_eq!(log_of(&[(1, 1)]).term_at(Index(u64::MAX)), None);

@@ -398,8 +398,8 @@ impl Driver {
 
     /// Installs a staged snapshot once the restart mark in the log is durable. The order matters:
     /// recovery undoes a restart mark without its snapshot, but could not repair a checkpoint
-    /// beyond the end of the log. The witness must name the mark, too. If the disk loses the mark
-    /// after all, recovery then sees damage, and not an older copy of the log.
+    /// beyond the end of the log. The witness (`wal/end`) must also record that the mark was durable.
+    /// Otherwise a faked flush of the mark looks like an older copy of the log, which recovery refuses.
     fn install(&mut self) {
         if self.installing.as_ref().is_some_and(|(_, number)| *number <= self.wal.durable()) {
             self.wal.witness(&mut self.ops);

@@ -40,8 +40,8 @@ pub fn with_time(data: &Bytes, time: u64) -> Bytes {
     finish_in_room(count, Some(time), encoded)
 }
 
-/// Makes an entry of `count` commands that follow [`ROOM_BYTES`] placeholder bytes. Copies no
-/// command.
+/// Makes an entry of `count` commands that follow [`ROOM_BYTES`] bytes reserved for the header.
+/// Copies no command.
 pub(crate) fn finish_in_room(count: u64, time: Option<u64>, mut encoded: Vec<u8>) -> Bytes {
     let count = count.saturating_add(u64::from(time.is_some()));
     let mut head = Vec::with_capacity(1 + varint_len(count) + DATE_BYTES);

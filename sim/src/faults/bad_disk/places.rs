@@ -157,8 +157,8 @@ pub fn values_with_good_copies(
     let mut attempt = |_| {
         let draw = |disk: &&SimDisk| Place::draw((disk, None), ".values", damage, rng);
         let places: Vec<Place> = disks.iter().map(draw).collect::<Option<_>>()?;
-        // The copies show only the durable checkpoint. The files of the next one have further records,
-        // and replace files that count as good copies here.
+        // `readable` sees only the durable checkpoint. It would miss the records that damage destroys
+        // in a file of an unfinished checkpoint.
         let is_saved = |(disk, place): (&&SimDisk, &Place)| {
             let view = checkpoint(Arc::new(disk.copied(Rng::new(0))));
             view.is_some_and(|view| view.value_files().any(|file| *file == place.file))
@@ -173,7 +173,7 @@ pub fn values_with_good_copies(
     (0..3).find_map(&mut attempt).unwrap_or_default()
 }
 
-/// The state that a start from this disk finds.
+/// Opens the durable checkpoint on this disk.
 fn checkpoint(disk: Arc<SimDisk>) -> Option<Snapshot> {
     let whose = Engine::identity(&*disk).ok()?;
     Some(Engine::open(disk, whose, EngineOptions::default()).ok()?.snapshot())

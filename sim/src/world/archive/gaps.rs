@@ -4,7 +4,9 @@
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
 //!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log,
-//!    or by the small limit that some seeds set. A snapshot that arrives after a later one does not count.
+//!    or by the small limit that some seeds set.
+//!    A snapshot is *late* if the archive already had one of a higher index. The gap after a late
+//!    snapshot counts as part of the gap before it.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
 //!    gap. A follower that writes the archive may notice it before the leader.
 //!
@@ -120,7 +122,7 @@ impl SimArchive {
         let is_late = |stretch: &Stretch| {
             late.iter().any(|name| name.timeline == self.timeline && name.end() == stretch.first)
         };
-        // A late snapshot divides the gap before it, which must have an excuse of its own.
+        // A late snapshot splits one gap in two. The first part decides whether both are excused.
         let divides = |stretch: &Stretch| is_late(stretch) && stretch.first != stretches[0].first;
         let is_excused = |pair: &[Stretch]| {
             divides(&pair[0]) || kept_after.is_none_or(|kept| kept >= pair[0].first.at.index)

@@ -32,7 +32,7 @@ pub(super) struct ObjectStore {
     pub clocks: WallClocks,
     /// The true time at which each timeline of this run got its first snapshot.
     pub begun: BTreeMap<Timeline, Time>,
-    /// The snapshots that arrived after a later one of their timeline.
+    /// The snapshots that were stored when their timeline already had one of a higher index.
     pub late_bases: Vec<Name>,
     pub now: Moment,
     pub rng: Rng,
