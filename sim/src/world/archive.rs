@@ -153,7 +153,8 @@ impl SimArchive {
         cx: &Context,
     ) -> Option<Archive> {
         cx.config.archives.then(|| {
-            let depot = StoreClient { member, store: self.store.clone(), orders: Vec::new() };
+            let store = self.store.clone();
+            let depot = StoreClient { member, store, orders: Vec::new(), shown: Vec::new() };
             let retention = Retention { age: Some(KEPT_MS), bytes: None };
             let pace = Pace { waiting_bytes: self.losses.waiting_bytes, ..PACE };
             let config = ArchiveConfig { depot: Box::new(depot), retention, pace };

@@ -43,8 +43,8 @@ pub(super) struct ObjectStore {
     pub due: Moment,
     /// An object that was removed too early.
     pub missed: Option<Name>,
-    /// A timeline that a cluster has begun although the archive named its members as owners of an
-    /// earlier one.
+    /// A timeline that a member has begun although its last search showed a member of its cluster
+    /// as the owner of an earlier one.
     pub needless: Option<Timeline>,
     /// The first snapshot whose values its member could not read from its own disk.
     pub unreadable: Option<Name>,
@@ -95,12 +95,14 @@ impl ObjectStore {
         }
     }
 
-    /// Notes the timeline if a member begins it that has already written an earlier one.
-    fn check_owners(&mut self, signed: &[Owner]) {
+    /// Notes the timeline if a member begins it although its cluster owns an earlier one. Only the
+    /// owners that the member was `shown` count, because an object store cannot list and write in
+    /// one step.
+    fn check_owners(&mut self, signed: &[Owner], shown: &[Owner]) {
         let Some(timeline) = signed.first().map(|owner| owner.timeline) else { return };
         let is_new = self.owners.iter().all(|known| known.timeline < timeline);
-        let is_known = |owner: &Owner| self.owners.iter().any(|known| known.birth == owner.birth);
-        if is_new && signed.iter().any(is_known) {
+        let mut known = shown.iter().filter(|owner| self.owners.contains(owner));
+        if is_new && known.any(|known| signed.iter().any(|owner| owner.birth == known.birth)) {
             self.needless.get_or_insert(timeline);
         }
     }
@@ -116,7 +118,7 @@ impl ObjectStore {
         self.now < self.away_until || self.rng.chance(5)
     }
 
-    fn carry_out(&mut self, order: Order, state: Option<Snapshot>) -> Done {
+    fn carry_out(&mut self, order: Order, state: Option<Snapshot>, shown: &mut Vec<Owner>) -> Done {
         let fails = self.fails();
         match order {
             Order::List(_) if fails => Done::Listed(Err(())),
@@ -126,6 +128,9 @@ impl ObjectStore {
             }
             Order::Survey(_) if fails => Done::Surveyed(Err(())),
             Order::Survey(scope) => {
+                if scope.is_none() {
+                    shown.clone_from(&self.owners);
+                }
                 let all = Listing { objects: self.list(None), owners: self.owners.clone() };
                 Done::Surveyed(Ok(all.surveyed(scope)))
             }
@@ -138,7 +143,7 @@ impl ObjectStore {
             }
             Order::Sign(_) if fails => Done::Signed(Err(())),
             Order::Sign(owners) => {
-                self.check_owners(&owners);
+                self.check_owners(&owners, shown);
                 self.owners.extend(owners);
                 Done::Signed(Ok(()))
             }
@@ -213,6 +218,8 @@ pub(super) struct StoreClient {
     pub member: usize,
     pub store: Rc<RefCell<ObjectStore>>,
     pub orders: Vec<(Moment, Order, Option<Snapshot>)>,
+    /// The owners in the member's last survey of all timelines.
+    pub shown: Vec<Owner>,
 }
 
 impl ArchiveStore for StoreClient {
@@ -242,7 +249,7 @@ impl ArchiveStore for StoreClient {
         let mut store = self.store.borrow_mut();
         let now = store.now;
         for (_, order, state) in self.orders.extract_if(.., |(due, ..)| *due <= now) {
-            done.push(store.carry_out(order, state));
+            done.push(store.carry_out(order, state, &mut self.shown));
         }
         if let Some(next) = self.orders.iter().map(|(due, ..)| *due).min() {
             store.due = store.due.min(next);
@@ -256,8 +263,34 @@ impl Drop for StoreClient {
         let mut store = self.store.borrow_mut();
         for (_, order, _) in self.orders.drain(..) {
             if !matches!(order, Order::Save(_)) && store.rng.chance(50) {
-                store.carry_out(order, None);
+                store.carry_out(order, None, &mut self.shown);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The needless timeline after these orders, each with the member that gives it.
+    fn needless_after(orders: Vec<(usize, Order)>) -> Option<Timeline> {
+        let clocks = WallClocks::new(Rng::new(1), Duration::from_secs(1));
+        let mut store = ObjectStore { is_calm: true, ..ObjectStore::new(Rng::new(2), clocks) };
+        let mut shown = [Vec::new(), Vec::new()];
+        for (member, order) in orders {
+            store.carry_out(order, None, &mut shown[member]);
+        }
+        store.needless
+    }
+
+    #[test]
+    fn a_timeline_is_needless_only_if_the_search_before_it_showed_an_owner_of_the_cluster() {
+        let sign = |timeline| Order::Sign(vec![Owner { timeline, birth: 7 }]);
+        let (first, second) = (Timeline::FIRST, Timeline::FIRST.next());
+        let shown = vec![(0, sign(first)), (1, Order::Survey(None)), (1, sign(second))];
+        assert_eq!(needless_after(shown), Some(second));
+        let raced = vec![(1, Order::Survey(None)), (0, sign(first)), (1, sign(second))];
+        assert_eq!(needless_after(raced), None);
     }
 }
