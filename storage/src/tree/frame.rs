@@ -15,6 +15,8 @@
 //!  3. A retired frame cannot be reached from any root published later. The tree guarantees this
 //!     (its `check` counts every frame). The other laws are enforced here.
 //!  4. Maps are never moved, and never unmapped while a pin or the writer exists.
+//!  5. The memory of free frames returns to the system while they outnumber the writer's frames by
+//!     more than [`SPARE_FRAMES`]. A checkpoint frees fewer, and the next one needs them again.
 //!
 //! Readers on other threads rely on a consequence of these laws: while a pin of epoch `p` exists,
 //! no byte of a frame reachable from its root is written. Such a frame was handed out at or before
@@ -29,7 +31,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use memmap2::{Advice, MmapMut, MmapRaw};
+use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
 
 use super::Top;
 use super::page::{Image, SIZE};
@@ -114,6 +116,8 @@ pub(super) struct Frames {
     chunks: Arc<Chunks>,
     births: Vec<u64>,
     free: Vec<Frame>,
+    /// The number of frames at the beginning of `free` whose memory was returned to the system.
+    returned: usize,
     epoch: u64,
     sealed: u64,
     pins: VecDeque<Pin>,
@@ -127,6 +131,7 @@ impl Frames {
             chunks: Arc::new(Chunks { bases: Vec::new(), maps: Vec::new() }),
             births: Vec::new(),
             free: Vec::new(),
+            returned: 0,
             epoch: 1,
             sealed: 0,
             pins: VecDeque::new(),
@@ -155,9 +160,10 @@ impl Frames {
         View { chunks: &self.chunks }
     }
 
-    /// Hands out a frame. It still has its old content.
+    /// Hands out a frame. Its content is arbitrary.
     pub(super) fn take(&mut self) -> Frame {
         if let Some(frame) = self.free.pop() {
+            self.returned = self.returned.min(self.free.len());
             self.births[frame.0 as usize] = self.epoch;
             return frame;
         }
@@ -223,11 +229,44 @@ impl Frames {
     /// Pins the current version of the writer.
     pub(super) fn publish(&mut self, top: Top) -> Arc<Pinned> {
         self.sweep();
+        self.return_memory();
         let root = Arc::new(Pinned { epoch: self.epoch, chunks: self.chunks.clone(), top });
         self.pins.push_back(Pin { root: root.clone(), dead: Vec::new() });
         self.sealed = self.epoch;
         self.epoch += 1;
         root
+    }
+
+    /// Returns the memory of some free frames (law 5). It takes less than a millisecond.
+    fn return_memory(&mut self) {
+        let surplus =
+            (self.free.len() - self.returned).saturating_sub(self.current() + SPARE_FRAMES);
+        // A larger page of the system would include frames that are in use.
+        if surplus < RETURNED_FRAMES || rustix::param::page_size() != SIZE {
+            return;
+        }
+        let mut frames = self.free[self.returned..][..RETURNED_FRAMES].to_vec();
+        self.returned += RETURNED_FRAMES;
+        frames.sort_unstable();
+        let place =
+            |frame: &Frame| (frame.0 as usize / CHUNK_FRAMES, frame.0 as usize % CHUNK_FRAMES);
+        for run in frames.chunk_by(|a, b| a.0 + 1 == b.0 && place(a).0 == place(b).0) {
+            let (chunk, first) = place(&run[0]);
+            let map = &self.chunks.maps[chunk];
+            // The kernel would fill the gaps again to make huge pages. After an error here or below,
+            // the memory only stays resident.
+            let _ = map.advise(Advice::NoHugePage);
+            // SAFETY: the range consists of whole pages of the system, which are exactly the frames of
+            // `run`. They are free, so no reference into them exists (laws 2 and 3). They stay mapped,
+            // and read as zeros afterwards.
+            let _ = unsafe {
+                map.unchecked_advise_range(
+                    UncheckedAdvice::DontNeed,
+                    first * SIZE,
+                    run.len() * SIZE,
+                )
+            };
+        }
     }
 
     /// Releases the pins that nobody else holds. Costs one check for each pin, and one step for
@@ -311,5 +350,43 @@ const CHUNK_FRAMES: usize = 4096;
 /// Frames that are made resident at once: 64 KiB, or one huge page where the kernel has them.
 const TOUCH_FRAMES: usize = 16;
 
+/// Free frames that always keep their memory: 16 MiB.
+const SPARE_FRAMES: usize = 4096;
+
+/// Frames whose memory one publication returns.
+const RETURNED_FRAMES: usize = 128;
+
 /// The part of the first map that uses small pages, in bytes.
 const HUGE_BYTES: usize = 2 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::super::Tree;
+    use super::*;
+
+    #[test]
+    fn the_memory_of_deleted_keys_is_returned_and_the_others_stay() {
+        let (mut tree, value) = (Tree::new(), [7; 200]);
+        let insert = |tree: &mut Tree| {
+            (0..200_000_u32).for_each(|key| tree.insert(&key.to_be_bytes(), &value, true));
+        };
+        insert(&mut tree);
+        let (before, frames) = (tree.publish(), tree.frames.current());
+        for key in (0..200_000_u32).filter(|key| key % 1_000 != 0) {
+            tree.remove(&key.to_be_bytes());
+        }
+        (0..200).for_each(|_| drop(tree.publish()));
+        assert_eq!(before.count_live(&[], None), 200_000, "a root keeps its frames");
+        assert!(before.get(&77_u32.to_be_bytes()).is_some_and(|found| *found == value));
+        drop(before);
+        (0..200).for_each(|_| drop(tree.publish()));
+        assert_eq!((tree.check(), tree.count_live(&[], None)), (Ok(()), 200));
+        let view = tree.frames.view();
+        let blank = tree.frames.free.iter().filter(|frame| *view.image(**frame) == [0; SIZE]);
+        if rustix::param::page_size() == SIZE {
+            assert!(blank.count() > frames - SPARE_FRAMES - 1_000, "the system has them");
+        }
+        insert(&mut tree);
+        assert_eq!((tree.check(), tree.count_live(&[], None)), (Ok(()), 200_000));
+    }
+}
