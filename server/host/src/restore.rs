@@ -163,7 +163,8 @@ fn make(
     let new_state = NewState { at, members: &members, removed: &[], bump: order.bump_revision };
     let importer = Importer { config, new_state, store: &mut store, progress };
     let Imported { records, timeline, raised, time, is_next_undated } = match source {
-        OpenSource::Snapshot(file) => importer.snapshot(file)?,
+        OpenSource::Snapshot(file, None) => importer.snapshot(file)?,
+        OpenSource::Snapshot(file, Some(path)) => importer.unchecked_snapshot(file, path)?,
         OpenSource::Etcd(etcd) => importer.etcd(etcd)?,
         OpenSource::Holdfast(stopped) => importer.holdfast(stopped)?,
         OpenSource::Archive(moment) => importer.archive(moment, directory)?,

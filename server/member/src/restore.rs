@@ -119,7 +119,7 @@ pub fn begin(
         seed,
         ..EngineOptions::default()
     };
-    engine::Import::new(disk, identity, options).map_err(text)
+    engine::Import::new(disk, identity, options).map(engine::Import::with_threads).map_err(text)
 }
 
 /// Makes the state durable. After that the member can start.

@@ -7,14 +7,17 @@
 //! Laws:
 //!  1. The superblock comes last. Until it exists, the folder has no state, and the next import
 //!     removes the files.
-//!  2. After a failed write nothing more is written, and [`Import::finish`] returns the fault.
+//!  2. After a failed write no further file is begun, and [`Import::finish`] returns the fault.
+//!  3. Records leave memory only when their file is complete. With threads, up to [`THREADS`]
+//!     files are written while the records of the next one arrive.
 //!
 //! Worked example: 1 GB of records arrive in batches. Each time 64 MiB of them wait in memory, they
 //! become a value file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use holdfast_core::api::key_range::KeyRange;
@@ -32,9 +35,14 @@ use super::{Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Writing, write_values};
 use crate::data_files::{FOLDER, Files};
 use crate::disk::Disk;
+use crate::values::active::SealedRun;
+use crate::values::sealed::Sealed;
 
 /// Records in memory are moved to a file when they have this many bytes.
 const FILE_BYTES: u64 = 64 << 20;
+
+/// A thread that encodes a piece or waits for a flush leaves the disk idle. A second one fills the gaps.
+const THREADS: usize = 2;
 
 /// A [`Store`] that writes a member's first state from the batches that it absorbs.
 pub struct Import {
@@ -45,6 +53,25 @@ pub struct Import {
     state: State,
     files: Files,
     fault: Option<Fault>,
+    has_threads: bool,
+    /// The files that are being written, oldest first, each with the end of its records.
+    writing: VecDeque<(SealedRun, Writer)>,
+}
+
+/// A thread that writes a value file. Dropping it waits, so that no file appears afterwards.
+struct Writer(Option<JoinHandle<Result<Sealed, Fault>>>);
+
+impl Writer {
+    fn join(&mut self) -> Option<Result<Sealed, Fault>> {
+        let panicked = |_| Err(Fault::new(CREATING, FOLDER, "the thread that writes has panicked"));
+        self.0.take().map(|thread| thread.join().unwrap_or_else(panicked))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.join();
+    }
 }
 
 impl Import {
@@ -64,12 +91,29 @@ impl Import {
         remove_leftovers(&*disk, &BTreeSet::new())?;
         let files = Files::new(name_rng(&options, identity, 0), BTreeSet::new());
         let state = State::empty(source(&disk, &options));
-        Ok(Import { disk, identity, options, file_bytes: FILE_BYTES, state, files, fault: None })
+        Ok(Import {
+            disk,
+            identity,
+            options,
+            file_bytes: FILE_BYTES,
+            state,
+            files,
+            fault: None,
+            has_threads: false,
+            writing: VecDeque::new(),
+        })
     }
 
     /// Writes files of other sizes, for tests.
     pub fn with_files_of(self, file_bytes: u64) -> Import {
         Import { file_bytes, ..self }
+    }
+
+    /// Lets threads write the value files (law 3). A failed write is then noticed some files later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_threads(self) -> Import {
+        Import { has_threads: true, ..self }
     }
 
     /// Makes the state durable. The log must be there already, and begin behind `meta.at`.
@@ -80,6 +124,7 @@ impl Import {
         if let Some(fault) = self.fault.take() {
             return Err(fault);
         }
+        self.await_files(0)?;
         assert_eq!(
             meta.at,
             self.state.mark().applied,
@@ -94,17 +139,43 @@ impl Import {
         first_superblock(&*self.disk, self.identity, written, birth, log_restart).map(drop)
     }
 
-    /// Moves the records in memory to a file.
+    /// Moves the records in memory to a file, or begins to.
     fn write(&mut self) -> Result<(), Fault> {
-        let values = &self.state.values;
-        let (id, sealed) = (self.files.fresh_id(), values.active.sealed());
-        let mut order = |op| perform(&*self.disk, op, CREATING);
-        let value_file = write_values(id, values, self.options.sizes, &mut order)?;
+        self.await_files(THREADS - 1)?;
+        let (disk, mut values) = (self.disk.clone(), self.state.values.clone());
+        if let Some((run, _)) = self.writing.back() {
+            values.active.trim(*run);
+        }
+        let (id, run, sizes) = (self.files.fresh_id(), values.active.sealed(), self.options.sizes);
+        let write =
+            move || write_values(id, &values, sizes, &mut |op| perform(&*disk, op, CREATING));
+        if self.has_threads {
+            let thread = std::thread::Builder::new().name("import".into()).spawn(write);
+            let thread = thread.map_err(|error| Fault::new(CREATING, FOLDER, error))?;
+            self.writing.push_back((run, Writer(Some(thread))));
+        } else {
+            let value_file = write()?;
+            self.seal(value_file, run);
+        }
+        Ok(())
+    }
+
+    /// Waits until at most this many files are being written.
+    fn await_files(&mut self, most: usize) -> Result<(), Fault> {
+        while self.writing.len() > most
+            && let Some((run, mut writer)) = self.writing.pop_front()
+            && let Some(value_file) = writer.join()
+        {
+            self.seal(value_file?, run);
+        }
+        Ok(())
+    }
+
+    fn seal(&mut self, value_file: Sealed, run: SealedRun) {
         let mut value_files = self.state.values.sealed.to_vec();
         value_files.push(Arc::new(value_file));
-        self.state.seal(Arc::new(value_files), sealed);
-        self.state.free_stale(usize::MAX);
-        Ok(())
+        self.state.seal(Arc::new(value_files), run);
+        self.state.free_unheld();
     }
 }
 
@@ -113,7 +184,12 @@ impl Store for Import {
         self.state.absorb(batch);
         // The first checkpoint writes all pages, so it needs no changes.
         self.state.journal.publish(0);
-        if self.fault.is_none() && self.state.values.active.kept_bytes() >= self.file_bytes {
+        let active = &self.state.values.active;
+        let new_bytes = match self.writing.back() {
+            Some((run, _)) => active.bytes_after(run),
+            None => active.kept_bytes(),
+        };
+        if self.fault.is_none() && new_bytes >= self.file_bytes {
             self.fault = self.write().err();
         }
     }

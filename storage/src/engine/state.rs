@@ -92,6 +92,11 @@ impl State {
         }
     }
 
+    /// Frees all chunks of records that are in files, except those that a reader holds.
+    pub(super) fn free_unheld(&mut self) {
+        self.free_stale(self.stale.len());
+    }
+
     /// Applies the changes of a batch, in order.
     pub(super) fn absorb(&mut self, batch: &mut Batch) {
         let mark = batch.mark();

@@ -124,6 +124,11 @@ impl Run {
         self.counted - self.dropped
     }
 
+    /// The logical bytes of the records that were added after an earlier state of this run.
+    pub(crate) fn bytes_after(&self, earlier: &SealedRun) -> u64 {
+        self.counted - earlier.counted
+    }
+
     /// Its end, for [`Run::trim`].
     pub(crate) fn sealed(&self) -> SealedRun {
         SealedRun { end: self.end, counted: self.counted }

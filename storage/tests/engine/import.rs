@@ -16,6 +16,9 @@ use super::twin::Twin;
 fn import(disk: &Arc<CrashDisk>, batches: u64, rng: &mut Rng) -> (Import, Twin) {
     let import = Import::new(disk.clone(), identity(1), options(rng.next()));
     let mut import = import.expect("there is no state").with_files_of(5_000 + rng.below(50_000));
+    if rng.chance(50) {
+        import = import.with_threads();
+    }
     let mut twin = Twin::new();
     for _ in 0..batches {
         import.absorb(&mut twin.batch(rng));
@@ -53,7 +56,8 @@ fn an_imported_state_is_opened_like_any_other() {
 #[test]
 fn a_full_disk_ends_an_import() {
     let disk = Arc::new(CrashDisk::default());
-    let (mut import, mut twin) = import(&disk, 10, &mut Rng::new(1));
+    let (import, mut twin) = import(&disk, 10, &mut Rng::new(1));
+    let mut import = import.with_threads();
     disk.set_full(true);
     let rng = &mut Rng::new(2);
     while import.fault().is_none() {

@@ -5,13 +5,14 @@
 //! into the new member's store, and its revision is raised by a billion.
 
 use std::fs::{self, File};
+use std::path::Path;
 
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::store::View;
 use holdfast_member::restore::replay::ReplayError;
 use holdfast_member::restore::{
-    NewState, Progress, bump_revision, copy, database, import_snapshot,
+    NewState, Progress, bump_revision, check, copy, database, import_snapshot,
 };
 use holdfast_storage::engine::Import;
 
@@ -50,6 +51,19 @@ impl Importer<'_> {
     pub(super) fn snapshot(self, file: &File) -> Result<Imported, String> {
         let records = import_snapshot(file, &self.new_state, self.store, self.progress)?;
         Ok(Imported::new(records, &self.new_state))
+    }
+
+    /// Imports a snapshot while another thread verifies its checksum. A wrong checksum explains any
+    /// error of the import, so it is reported first.
+    pub(super) fn unchecked_snapshot(self, file: &File, path: &Path) -> Result<Imported, String> {
+        std::thread::scope(|scope| {
+            let checking = std::thread::Builder::new().spawn_scoped(scope, || check(file, path));
+            let imported = self.snapshot(file);
+            match checking.ok().and_then(|thread| thread.join().ok()) {
+                Some(checked) => checked.and(imported),
+                None => check(file, path).and(imported),
+            }
+        })
     }
 
     /// Imports etcd's database, and applies the entries of etcd's log that the database lacks.

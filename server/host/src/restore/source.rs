@@ -4,10 +4,11 @@
 //! the source is the data of a stopped etcd.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_archive::history::{Plan, Target};
 use holdfast_archive::name::Timeline;
+use holdfast_etcdfile::database_bytes;
 use holdfast_member::restore::check;
 use holdfast_member::restore::replay::Until;
 
@@ -17,9 +18,13 @@ use super::{Order, Source};
 use crate::datadir::etcd_dir::EtcdDir;
 use crate::go_notation;
 
+/// The checksum of a longer snapshot is verified while the snapshot is imported.
+const CHECKED_FIRST_BYTES: u64 = 8 << 20;
+
 /// A source that is ready to be read.
 pub(super) enum OpenSource {
-    Snapshot(File),
+    /// A snapshot, with its path if its checksum must still be verified.
+    Snapshot(File, Option<PathBuf>),
     /// The data of a stopped etcd, with the entries that its database may lack.
     Etcd(Box<EtcdDir>),
     /// The state of a stopped Holdfast.
@@ -49,10 +54,14 @@ impl OpenSource {
             return Ok(OpenSource::Etcd(Box::new(etcd.ok_or_else(no_data)?)));
         }
         let file = open_file(path)?;
-        if !skip_hash_check {
-            check(&file, path)?;
+        let bytes = file.metadata().map_or(0, |file| file.len());
+        let is_checked_later = bytes > CHECKED_FIRST_BYTES && database_bytes(bytes) < bytes;
+        let unchecked = (!skip_hash_check).then(|| path.to_owned());
+        if is_checked_later {
+            return Ok(OpenSource::Snapshot(file, unchecked));
         }
-        Ok(OpenSource::Snapshot(file))
+        unchecked.map_or(Ok(()), |path| check(&file, &path))?;
+        Ok(OpenSource::Snapshot(file, None))
     }
 }
 

@@ -119,6 +119,10 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let text = refused(&[]);
     assert!(text.starts_with(&format!("Error: expected sha256 {stored}, got [")), "{text}");
     assert!(text.contains(&format!("{}: the snapshot is damaged", paths[0])), "{text}");
+    // The checksum of a long file is verified beside the import, which succeeds here.
+    let (database, sum) = whole.split_at(whole.len() - 32);
+    fs::write(&file, [database, &vec![0; 9 << 20], sum].concat()).expect("is written");
+    assert!(refused(&[]).starts_with(&format!("Error: expected sha256 {stored}, got [")));
     // A byte in the key of a record.
     let at = whole.windows(9).position(|part| part == b"\0\0\0\0\0\0\0\x07_").expect("r7");
     changed[at + 8] = b'-';
