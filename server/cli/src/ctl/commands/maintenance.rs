@@ -15,6 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
@@ -23,7 +24,9 @@ use holdfast_host::logging::{Format, report_step};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_storage::disk::rename_file;
 use pb::downgrade_request::DowngradeAction;
+use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::codegen::tokio_stream;
 
@@ -217,28 +220,30 @@ async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit>
 async fn receive(
     client: &Client,
     mut stream: Answers<pb::SnapshotResponse>,
-    mut file: File,
+    file: File,
     part: &Path,
 ) -> Result<(String, u64), Exit> {
     let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
     let mut version = String::new();
+    let ((to_writer, pieces), path) = (mpsc::channel(WAITING_PIECES), part.to_owned());
+    let writer = tokio::task::spawn_blocking(move || write_pieces(pieces, file, &path));
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
         failure.exit(Exit::INTERRUPTED, |why| format!("could not write snapshot: {why}"))
     })? {
         version = piece.version;
-        let steps = bytes / FLUSHED_BYTES;
         bytes += piece.blob.len() as u64;
-        file.write_all(&piece.blob).map_err(|cause| io("write", part, &cause))?;
-        if bytes / FLUSHED_BYTES > steps {
-            file.sync_data().map_err(|cause| io("fsync", part, &cause))?;
-        }
         // The last 32 bytes are the hash of all bytes before them.
-        held.extend_from_slice(&piece.blob);
-        let known = held.len().saturating_sub(HASH_BYTES);
-        hash.update(&held[..known]);
-        held.drain(..known);
+        let (early, last) = piece.blob.split_at(piece.blob.len().saturating_sub(HASH_BYTES));
+        hash.update(held.drain(..(held.len() + last.len()).saturating_sub(HASH_BYTES)));
+        hash.update(early);
+        held.extend_from_slice(last);
+        if to_writer.send(piece.blob).await.is_err() {
+            // The writer has failed, and says why below.
+            break;
+        }
     }
-    file.sync_all().map_err(|cause| io("fsync", part, &cause))?;
+    drop(to_writer);
+    writer.await.map_err(|cause| io("write", part, &cause.into()))??;
     if bytes % 512 != HASH_BYTES as u64 {
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
         return Err(Exit::new(Exit::INTERRUPTED, text));
@@ -251,7 +256,30 @@ async fn receive(
     Ok((version, bytes))
 }
 
+/// Writes the pieces of a snapshot to a file, and makes it durable.
+fn write_pieces(
+    mut pieces: mpsc::Receiver<Bytes>,
+    mut file: File,
+    part: &Path,
+) -> Result<(), Exit> {
+    let mut unflushed = 0;
+    while let Some(piece) = pieces.blocking_recv() {
+        file.write_all(&piece).map_err(|cause| io("write", part, &cause))?;
+        unflushed += piece.len() as u64;
+        if unflushed >= FLUSHED_BYTES {
+            unflushed = 0;
+            file.sync_data().map_err(|cause| io("fsync", part, &cause))?;
+            // The file would push the data of a member on this machine out of the page cache.
+            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        }
+    }
+    file.sync_all().map_err(|cause| io("fsync", part, &cause))
+}
+
 const HASH_BYTES: usize = 32;
+
+/// The pieces that are received while the file is being flushed. Each has 32 KiB.
+const WAITING_PIECES: usize = 256;
 
 /// The file is flushed each time that this many bytes were written. A member whose log is on the
 /// same disk waits for each flush, so none should be long.
