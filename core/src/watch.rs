@@ -18,6 +18,7 @@ pub mod hub;
 mod index;
 mod interval;
 mod log;
+mod ready;
 mod send;
 mod stream;
 mod watcher;

@@ -33,6 +33,9 @@ pub(super) struct Bounds {
     pub changes: usize,
     /// Bytes read, and counted again for each watcher that gets them.
     pub bytes: usize,
+    /// The same for the first revision. A stream must keep the parts of a revision that it has not read
+    /// completely, so a small budget should not divide one.
+    pub first_bytes: usize,
     /// Watchers that get events.
     pub watchers: usize,
 }
@@ -130,7 +133,7 @@ impl Pass {
                 self.drop_revision(at.main);
                 return false;
             }
-            self.stopped = spent;
+            self.stopped = page.changes >= bounds.changes || page.bytes >= bounds.first_bytes;
             self.page.resume_at = self.stopped.then_some(at);
             return !self.stopped;
         }

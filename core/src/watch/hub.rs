@@ -25,13 +25,14 @@
 //! r7, `next_ready` names only stream 1, and polling it gives one response with header r7. Nothing
 //! was done for stream 2, but if it is asked for progress, it answers r7.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::history::History;
 use super::index::KeyIndex;
 use super::log::EventLog;
+use super::ready::ReadyStreams;
 use super::stream::{PollContext, Stream};
 use super::{WatchRequest, WatchResponse, WatchStreamId};
 use crate::api::kv::KeyValue;
@@ -141,7 +142,7 @@ pub struct Hub {
     routes: KeyIndex<Target>,
     /// Streams that have something to send, each once. Closed ones are skipped when their turn
     /// comes.
-    ready: VecDeque<WatchStreamId>,
+    ready: ReadyStreams,
     ticks: BTreeSet<(Instant, WatchStreamId)>,
     /// The changes that events of the last publication have replaced, if a watcher wants them.
     previous: Vec<RevSub>,
@@ -175,7 +176,7 @@ impl Hub {
             arrived: 0,
             streams: BTreeMap::new(),
             routes: KeyIndex::new(rng.fork(1)),
-            ready: VecDeque::new(),
+            ready: ReadyStreams::default(),
             ticks: BTreeSet::new(),
             previous: Vec::new(),
             loading: BTreeSet::new(),
@@ -429,10 +430,10 @@ impl Hub {
     /// The next stream that has something to send, since an event or a request has come, or since
     /// its last poll has left something. Each stream is named once. If its transport can take
     /// nothing now, call [`Hub::resume`] later. A stream that still has more after a poll comes
-    /// again behind all others. So with a limited number of polls every stream gets its turn.
+    /// again behind others (`ready.rs`). So with a limited number of polls every stream gets its turn.
     pub fn next_ready(&mut self) -> Option<WatchStreamId> {
         loop {
-            let next = self.ready.pop_front()?;
+            let next = self.ready.pop()?;
             if self.streams.get_mut(&next).is_some_and(Stream::dequeue) {
                 return Some(next);
             }

@@ -27,6 +27,7 @@ use super::history::History;
 use super::hub::{HubOptions, Target};
 use super::index::KeyIndex;
 use super::log::EventLog;
+use super::ready::ReadyStreams;
 use super::watcher::{Phase, Watcher};
 use super::watchers::Watchers;
 use super::{WatchCreate, WatchEvent, WatchResponse, WatchStreamId, send};
@@ -147,9 +148,9 @@ impl Stream {
     }
 
     /// Adds the stream to the hub's queue of streams that have something to send, at most once.
-    pub fn enqueue(&mut self, ready: &mut VecDeque<WatchStreamId>) {
+    pub fn enqueue(&mut self, ready: &mut ReadyStreams) {
         if !std::mem::replace(&mut self.is_ready, true) {
-            ready.push_back(self.id);
+            ready.push(self.id, !self.unsynced.is_empty());
         }
     }
 

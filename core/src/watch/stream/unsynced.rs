@@ -176,6 +176,7 @@ impl Unsynced {
             revisions: turn.options.catchup_revisions,
             changes: half.keys(),
             bytes: turn.options.catchup_bytes.min(half.bytes()),
+            first_bytes: turn.options.catchup_bytes,
             watchers: turn.room().div_ceil(2),
         };
         let (from, to) = match self.large.resume_at() {
