@@ -15,6 +15,11 @@
 //!     served while no other is in progress.
 //!  4. Dropping a hold or a part of it returns its memory.
 //!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it.
+//!  6. Answers that are [expected](Hold::expect) to exceed [`LARGE_BYTES`] have a *lane* of their own.
+//!     Laws 1 to 3 hold for each lane, in this one with half of max. So a page of a list never waits
+//!     for a huge answer. A large answer takes its expected size at once, and holds nothing while it
+//!     waits. Large answers begin in the order of their tickets. The other lane stays near max/2,
+//!     because its answers are small.
 //!
 //! Buffers of sent answers are kept for other answers, up to max/64 in addition to the budget. A
 //! large list takes thousands of buffers. The sending thread would free them while the reading
@@ -45,7 +50,8 @@ pub struct AnswerMemory(Arc<Account>);
 #[derive(Debug)]
 struct Account {
     max: usize,
-    books: Mutex<Books>,
+    /// The books of the lane for small answers, and of that for large ones.
+    books: [Mutex<Books>; 2],
     /// Empty buffers for reuse, each of [`BUFFER_BYTES`].
     buffers: Mutex<Vec<Vec<u8>>>,
 }
@@ -56,6 +62,13 @@ pub const BUFFER_BYTES: usize = 64 << 10;
 
 /// The longest message that gRPC clients accept.
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+
+/// The size of an answer from which on it uses the lane for large ones.
+const LARGE_BYTES: usize = 4 << 20;
+
+/// This bit is set in the tickets of large answers.
+#[doc(hidden)]
+pub const LARGE_TICKETS: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
 struct Books {
@@ -73,19 +86,34 @@ impl AnswerMemory {
     /// A budget of `max` bytes
     /// ([`Limits::answer_bytes_max`](crate::limits::Limits::answer_bytes_max)).
     pub fn new(max: usize) -> AnswerMemory {
-        AnswerMemory(Arc::new(Account { max, books: Mutex::default(), buffers: Mutex::default() }))
+        AnswerMemory(Arc::new(Account {
+            max,
+            books: Default::default(),
+            buffers: Mutex::default(),
+        }))
     }
 
     /// A hold for one answer. It has taken nothing yet.
     pub fn hold(&self) -> Hold {
         let memory = self.clone();
-        Hold { memory, ticket: None, taken: 0, kept: 0, starved: false, is_too_long: false }
+        Hold {
+            memory,
+            ticket: None,
+            expected: None,
+            taken: 0,
+            kept: 0,
+            starved: false,
+            is_too_long: false,
+        }
     }
 
     /// Bytes taken from the budget.
     pub fn used(&self) -> usize {
-        let books = self.books();
-        books.growing + books.complete
+        let used = |is_large| {
+            let books = self.books(is_large);
+            books.growing + books.complete
+        };
+        used(false) + used(true)
     }
 
     /// An empty buffer that another answer no longer needs.
@@ -116,8 +144,8 @@ impl AnswerMemory {
     }
 
     /// The books stay correct if another thread panics, since additions to them cannot fail.
-    fn books(&self) -> MutexGuard<'_, Books> {
-        self.0.books.lock().unwrap_or_else(PoisonError::into_inner)
+    fn books(&self, is_large: bool) -> MutexGuard<'_, Books> {
+        self.0.books[usize::from(is_large)].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,6 +161,8 @@ pub struct Hold {
     memory: AnswerMemory,
     /// Drawn when the hold first asks for memory.
     ticket: Option<u64>,
+    /// The size that the answer is expected to have, if that was estimated.
+    expected: Option<usize>,
     taken: usize,
     /// Bytes of the answer's parts that are complete.
     kept: usize,
@@ -149,11 +179,25 @@ impl Hold {
         self.starved = used > self.taken
             && used > self.memory.allowance()
             && !{
-                let debt = used - self.taken;
+                let wanted = self.expected.filter(|_| self.is_large()).unwrap_or(0).max(used);
+                let debt = wanted - self.taken;
                 let step = STEP_BYTES.min(self.memory.0.max / 16);
                 !self.is_too_long && ((step > debt && self.grow(step)) || self.grow(debt))
             };
         !self.starved
+    }
+
+    /// Chooses the lane by an estimate of the answer's size (law 6). Call it before [`Hold::cover`].
+    /// `estimate` is called once, and only if the answer needs memory from the budget.
+    pub(crate) fn expect(&mut self, used: usize, estimate: impl FnOnce() -> usize) {
+        let is_new = self.ticket.is_none() && self.expected.is_none();
+        if is_new && self.kept.saturating_add(used) > self.memory.allowance() {
+            self.expected = Some(self.kept.saturating_add(estimate()).min(ANSWER_BYTES_MAX));
+        }
+    }
+
+    fn is_large(&self) -> bool {
+        self.expected.is_some_and(|bytes| bytes > LARGE_BYTES)
     }
 
     /// Whether waiting for memory can help.
@@ -182,27 +226,32 @@ impl Hold {
     /// Ends the growth of a complete answer.
     pub fn seal(mut self) -> Sealed {
         if let Some(ticket) = self.ticket.take() {
-            let mut books = self.memory.books();
+            let mut books = self.memory.books(self.is_large());
             books.open.remove(&ticket);
             books.growing -= self.taken;
             books.complete += self.taken;
         }
-        Sealed { memory: self.memory.clone(), bytes: std::mem::take(&mut self.taken) }
+        let bytes = std::mem::take(&mut self.taken);
+        Sealed { memory: self.memory.clone(), bytes, is_large: self.is_large() }
     }
 
     /// Takes more memory, if law 1 or law 2 allows it.
     fn grow(&mut self, bytes: usize) -> bool {
-        let half = self.memory.0.max / 2;
-        let books = &mut *self.memory.books();
+        let is_large = self.is_large();
+        let half = self.memory.0.max / if is_large { 4 } else { 2 };
+        let books = &mut *self.memory.books(is_large);
         let ticket = *self.ticket.get_or_insert_with(|| {
             books.ticket += 1;
-            books.open.insert(books.ticket, 0);
-            books.ticket
+            let ticket = books.ticket | if is_large { LARGE_TICKETS } else { 0 };
+            books.open.insert(ticket, 0);
+            ticket
         });
         let fits = |held: usize| held.saturating_add(bytes) <= half;
         let oldest = books.open.first_key_value().is_some_and(|(first, _)| *first == ticket);
         let alone = oldest && (books.complete == 0 || fits(books.complete + self.taken));
-        let grows = alone || fits(books.growing + books.complete);
+        let would_pass =
+            is_large && self.taken == 0 && books.open.range(..ticket).any(|(_, held)| *held == 0);
+        let grows = alone || (!would_pass && fits(books.growing + books.complete));
         if grows {
             self.taken += bytes;
             books.growing += bytes;
@@ -215,7 +264,7 @@ impl Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            let mut books = self.memory.books();
+            let mut books = self.memory.books(self.is_large());
             books.open.remove(&ticket);
             books.growing -= self.taken;
         }
@@ -227,6 +276,7 @@ impl Drop for Hold {
 pub struct Sealed {
     memory: AnswerMemory,
     bytes: usize,
+    is_large: bool,
 }
 
 impl Sealed {
@@ -244,14 +294,14 @@ impl Sealed {
     pub fn split(&mut self, bytes: usize) -> Sealed {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Sealed { memory: self.memory.clone(), bytes }
+        Sealed { memory: self.memory.clone(), bytes, is_large: self.is_large }
     }
 }
 
 impl Drop for Sealed {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.memory.books().complete -= self.bytes;
+            self.memory.books(self.is_large).complete -= self.bytes;
         }
     }
 }
@@ -286,6 +336,39 @@ mod tests {
         assert_eq!(huge.check(), Err(Rejection::NoAnswerMemory));
         drop(huge);
         assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn a_page_does_not_wait_for_large_answers_and_those_hold_nothing_while_they_wait() {
+        let memory = AnswerMemory::new(128 << 20);
+        let begin = |expected: usize| {
+            let mut hold = memory.hold();
+            hold.expect(100 << 10, || expected);
+            (hold.cover(100 << 10), hold)
+        };
+        let [(has_memory, first), (second_has_memory, mut second)] = [200 << 20; 2].map(begin);
+        assert!(has_memory && !second_has_memory && memory.used() == 200 << 20);
+        assert!(second.starved().is_some_and(|ticket| ticket >= LARGE_TICKETS));
+        let unsent = first.seal();
+        let (has_memory, mut page) = begin(2 << 20);
+        assert!(has_memory && page.cover(2 << 20) && !second.cover(100 << 10));
+        drop(unsent);
+        assert!(second.cover(100 << 10), "the page does not delay it either");
+        drop((second, page));
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn a_huge_answer_is_not_passed_by_large_ones() {
+        let memory = AnswerMemory::new(128 << 20);
+        let [mut first, mut huge, mut later] = [5 << 20, 200 << 20, 5 << 20].map(|expected| {
+            let mut hold = memory.hold();
+            hold.expect(100 << 10, || expected);
+            hold
+        });
+        assert!(first.cover(100 << 10) && !huge.cover(100 << 10) && !later.cover(100 << 10));
+        drop(first);
+        assert!(!later.cover(100 << 10) && huge.cover(100 << 10));
     }
 
     #[test]
@@ -396,7 +479,7 @@ mod tests {
             }
             drop((holds, sealed));
             prop_assert_eq!(memory.used(), 0);
-            prop_assert!(memory.books().open.is_empty());
+            prop_assert!(memory.books(false).open.is_empty());
         }
     }
 }

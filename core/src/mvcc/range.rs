@@ -26,6 +26,7 @@
 //! an order the read takes a and b (limit + 1), sorts them to b, a, and answers b with more = true
 //! and count = 3. In ascending order it answers b as well, but has considered c.
 
+mod estimate;
 mod sorted;
 
 use std::collections::VecDeque;
@@ -266,12 +267,13 @@ impl RangeScan {
     }
 
     /// Whether there is memory for what the answer uses.
-    fn cover(&mut self) -> bool {
+    fn cover(&mut self, view: &dyn View) -> bool {
         let Some(hold) = &mut self.hold else { return true };
         let found = self.found.capacity() * size_of::<Found>();
-        hold.cover(
-            found + self.sorted.kept() + self.loose + self.fetch.kept() + self.pairs.encoded_len(),
-        )
+        let used =
+            found + self.sorted.kept() + self.loose + self.fetch.kept() + self.pairs.encoded_len();
+        hold.expect(used, || estimate::answer_bytes(view, &self.range));
+        hold.cover(used)
     }
 
     /// Continues until the budget is spent or memory is missing. Returns true when the answer is
@@ -282,7 +284,7 @@ impl RangeScan {
             return Err(Rejection::Compacted.into());
         }
         self.batch_keys = budget.keys().saturating_mul(2).min(BATCH_KEYS);
-        while self.cover() && self.phase != Phase::Done {
+        while self.cover(view) && self.phase != Phase::Done {
             match self.phase {
                 Phase::Point => self.point(view, budget),
                 Phase::Scan => self.scan(view, budget)?,
@@ -298,7 +300,7 @@ impl RangeScan {
                 break;
             }
         }
-        let done = self.phase == Phase::Done && self.cover();
+        let done = self.phase == Phase::Done && self.cover(view);
         self.hold.as_ref().map_or(Ok(()), Hold::check)?;
         Ok(done)
     }
@@ -462,15 +464,8 @@ impl RangeScan {
         Ok(())
     }
 
-    /// etcd's four filters. 0 switches one off, and a negative bound does filter.
     fn passes(&self, found: &Found) -> bool {
-        let Range { mod_min, mod_max, create_min, create_max, .. } = self.range;
-        let modified = found.at.main.0;
-        let created = found.created.0;
-        (mod_max == 0 || modified <= mod_max)
-            && (mod_min == 0 || modified >= mod_min)
-            && (create_max == 0 || created <= create_max)
-            && (create_min == 0 || created >= create_min)
+        passes_filters(&self.range, found.at.main, found.created)
     }
 
     /// All keys were found, or in key order as many as are answered together.
@@ -739,6 +734,15 @@ fn index_kv(key: &[u8], row: &Row) -> Bytes {
         lease: LeaseId::NONE,
     }
     .encode()
+}
+
+/// etcd's four filters. 0 switches one off, and a negative bound does filter.
+fn passes_filters(range: &Range, modified: Revision, created: Revision) -> bool {
+    let Range { mod_min, mod_max, create_min, create_max, .. } = *range;
+    (mod_max == 0 || modified.0 <= mod_max)
+        && (mod_min == 0 || modified.0 >= mod_min)
+        && (create_max == 0 || created.0 <= create_max)
+        && (create_min == 0 || created.0 >= create_min)
 }
 
 fn limit_of(range: &Range) -> Option<usize> {

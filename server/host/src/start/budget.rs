@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::limits::Limits;
+use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_net::runtime::thread::PeriodicThread;
 use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};
@@ -90,20 +91,25 @@ impl Budget {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn adjusted_cache(self) -> std::io::Result<(Arc<ValueCache>, PeriodicThread)> {
+    pub fn adjusted_cache(
+        self,
+        answers: AnswerMemory,
+    ) -> std::io::Result<(Arc<ValueCache>, PeriodicThread)> {
         let cache = Arc::new(ValueCache::new(self.0 / 2));
         let (adjusted, mut exceeded) = (cache.clone(), 0);
-        self.adjust(&cache, &mut exceeded);
-        let adjust = move || self.adjust(&adjusted, &mut exceeded);
+        self.adjust(&cache, 0, &mut exceeded);
+        let adjust = move || self.adjust(&adjusted, answers.used(), &mut exceeded);
         Ok((cache, PeriodicThread::spawn("holdfast-memory", PERIOD, adjust)?))
     }
 
-    /// `exceeded` counts the periods in a row in which the budget was exceeded.
-    fn adjust(self, cache: &ValueCache, exceeded: &mut u32) {
+    /// `answers` is the memory that answers have taken. `exceeded` counts the periods in a row in which
+    /// the budget was exceeded.
+    fn adjust(self, cache: &ValueCache, answers: usize, exceeded: &mut u32) {
         // The reading fails while the process has no file descriptor left.
         let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
         if resident > 0 {
-            cache.set_limit(self.cache_limit(resident, cache.counts().bytes));
+            let limit = self.cache_limit(resident, cache.counts().bytes);
+            cache.set_limit(limit.min(self.beside(answers)));
         }
         *exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };
         if *exceeded == WARNING_PERIODS {
@@ -114,6 +120,13 @@ impl Budget {
                  --experimental-memory-bytes"
             );
         }
+    }
+
+    /// The most that the cache may have beside these answers. A large answer takes its memory from the
+    /// budget before it is resident, so the cache can make room in time.
+    fn beside(self, answers: usize) -> usize {
+        let sixteenth = self.0 / 16;
+        (14 * sixteenth).saturating_sub(answers).max(sixteenth)
     }
 
     /// The next limit of a cache that has `cached` bytes. It shrinks by a part of the excess only,
@@ -147,5 +160,6 @@ mod tests {
         assert_eq!(limit(1450, 1000), 1001, "near the budget it grows slowly");
         assert_eq!(limit(1580, 1000), 990);
         assert_eq!(limit(9000, 100), 100, "law 2");
+        assert_eq!([0, 1000, 2000].map(|answers| Budget(1600).beside(answers)), [1400, 400, 100]);
     }
 }

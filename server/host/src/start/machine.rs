@@ -169,7 +169,7 @@ impl RealMachine {
         let mut _budget_thread = None;
         if hosting.owns_process {
             let refused = |error| Fault::new("starting a thread", "the memory budget", error);
-            let (cache, thread) = budget.adjusted_cache().map_err(refused)?;
+            let (cache, thread) = budget.adjusted_cache(member.answers.clone()).map_err(refused)?;
             (member.boot.engine.cache, _budget_thread) = (cache, Some(thread));
         }
         member.boot.wal = hosting.wal;

@@ -14,7 +14,8 @@
 //!     waits in a separate queue. The queue is ordered by the tickets that the reads have drawn for
 //!     memory. Its first read is tried in every turn and every [`RETRY_PERIOD`], and the others
 //!     wait behind it. So the oldest read of the member continues as soon as it may, without busy
-//!     waiting. Reads that need little memory never enter this queue.
+//!     waiting. Reads that need little memory never enter this queue. Large answers have a queue of
+//!     their own, because they have their own part of the memory.
 //!  5. A read that has waited there for the time of a request is refused, and its memory is
 //!     returned. The answer of a write that was applied before is a timeout, not a refusal: its
 //!     caller must not take the write for undone.
@@ -29,6 +30,7 @@
 //! that arrives meanwhile is answered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -41,7 +43,7 @@ use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, KeyReader};
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::mvcc::answer_memory::{AnswerMemory, LARGE_TICKETS};
 use holdfast_core::mvcc::hash::{HashAll, HashKv};
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::preload::Preload;
@@ -304,7 +306,7 @@ impl Reads {
         self.back = back;
     }
 
-    /// Continues the reads that wait for memory, in order, up to the first that still gets none.
+    /// Continues the reads that wait for memory or for a repair.
     fn retry_starved(&mut self, answers: &mut Answers) {
         if !self.has_waiting() {
             return;
@@ -314,8 +316,15 @@ impl Reads {
             self.expire_starved(answers);
             self.retry_damaged(answers);
         }
+        self.retry_lane(0..=LARGE_TICKETS - 1, answers);
+        self.retry_lane(LARGE_TICKETS..=u64::MAX, answers);
+    }
+
+    /// Continues the reads with these tickets, in order, up to the first that still gets no memory.
+    fn retry_lane(&mut self, tickets: RangeInclusive<u64>, answers: &mut Answers) {
         while !self.slice.reads().is_spent()
-            && let Some((ticket, reading)) = self.waiting_for_memory.pop_first()
+            && let Some((ticket, reading)) =
+                self.waiting_for_memory.extract_if(tickets.clone(), |_, _| true).next()
         {
             match reading.is_unwanted() {
                 true => self.discard(reading),
