@@ -2,6 +2,8 @@
 
 pub mod arena;
 pub mod ascending;
+#[doc(hidden)]
+pub mod fair_queue;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 pub mod rng;

@@ -4,6 +4,7 @@
 //! methods. So either can be replaced. Messages are encoded bytes. A [`StreamId`] identifies a call
 //! until the call ends.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,16 @@ use crate::trace::TraceParent;
 /// One call on one connection, unique within the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
+
+/// A client's connection, unique within its worker. The default stands for the member itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub struct ConnectionId {
+    /// Counts the worker's connections from 1 on.
+    pub number: u64,
+    /// The client's address, if it is known.
+    pub client: Option<IpAddr>,
+}
 
 /// The methods that are served. A transport answers any other path with Unimplemented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -18,6 +18,7 @@
 
 mod connection;
 mod loop_timer;
+mod memory;
 #[doc(hidden)]
 pub mod pages;
 mod streams;
@@ -44,6 +45,8 @@ use pages::{PageRequest, PageServer, Pages};
 
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
 pub use loop_timer::LoopTimer;
+#[doc(hidden)]
+pub use memory::TransportDelays;
 pub use streams::{EndListener, Streams};
 
 /// Answers calls. All connections of a worker thread share one implementation.

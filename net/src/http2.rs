@@ -51,7 +51,7 @@ mod slab;
 #[doc(hidden)]
 pub use connection::FirstRequest;
 pub use connection::{Broken, Connection, End, Names, Taken};
-pub(crate) use connection::{PageId, PagePart};
+pub(crate) use connection::{LargeRequest, MemoryUse, PageId, PagePart};
 pub use field::timeout;
 pub use frame::Reason;
 pub use fuzz::fuzz_http2;

@@ -6,5 +6,6 @@
 
 mod calls;
 mod hostile;
+mod sharing;
 mod twin;
 mod world;

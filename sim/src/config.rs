@@ -319,6 +319,12 @@ impl SeedConfig {
         }
     }
 
+    /// The pool for unsent messages in the half of the seeds whose connections share their memory.
+    /// With the smallest one, a watch gets only what can leave at once.
+    pub(crate) fn unsent_pool_bytes(&self) -> Option<usize> {
+        *pick(&mut RngPurpose::Memory.rng(self.seed).fork(1), &[None, None, Some(0), Some(8 << 10)])
+    }
+
     /// Whether disks damage durable data and fail, as in half of the seeds.
     pub fn has_bad_disks(&self) -> bool {
         RngPurpose::BadDisks.rng(self.seed).chance(50)

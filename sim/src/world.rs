@@ -37,6 +37,7 @@ mod boot;
 mod committed_log;
 #[cfg(test)]
 mod damage;
+mod flood;
 mod liveness;
 mod lost_disk;
 mod replacement;
@@ -75,12 +76,14 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             prepare();
             let world = World::new(options.clone());
             // The main run cannot break these laws.
-            let mut scripted = two_histories::LAWS.iter().chain(&replacement::LAWS);
+            let mut scripted =
+                two_histories::LAWS.iter().chain(&replacement::LAWS).chain([&flood::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
             lost_disk::follow(&options, &mut report);
             replacement::follow(&options, &mut report);
+            flood::follow(&options, &mut report);
             report
         });
         thread

@@ -157,6 +157,9 @@ pub enum Bug {
     PeerDialledOnce = 273,
     EdgesShareRequestIds = 274,
     FurtherSessionsSilent = 275,
+    WriteWindowIgnored = 280,
+    FlowsIgnorePrefixes = 281,
+    WritesWaitInOrder = 282,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -139,6 +139,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
     /// Handles bytes that were read before the task existed.
     pub(super) fn receive(&mut self, bytes: &[u8]) {
         let mut naming = Naming { streams: &self.streams, shared: &self.shared };
+        self.streams.share_memory(&self.shared, &*self.timer);
         let now = self.look_at_clock();
         self.shared.connection.borrow_mut().receive(now, bytes, &mut naming);
     }
@@ -190,6 +191,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
             shared.connection.borrow_mut().drain(self.timer.now());
         }
         self.write(cx)?;
+        self.streams.share_memory(&shared, &*self.timer);
         let asked = shared.connection.borrow().wants_input();
         let read = asked && self.read(cx)?;
         let mut naming = Naming { streams: &self.streams, shared: &shared };
@@ -201,6 +203,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         }
         let written = self.written;
         self.write(cx)?;
+        self.streams.share_memory(&shared, &*self.timer);
         // A write may have made room for the next part of a page.
         let has_pages = self.pages.as_ref().is_some_and(|pages| !pages.is_empty());
         let more = more || has_pages && self.written > written;
@@ -248,7 +251,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let left = self.share - self.written;
             let count = connection.output_slices(&mut slices, left);
-            match Pin::new(&mut self.io).poll_write_vectored(cx, &slices[..count]) {
+            let polled = Pin::new(&mut self.io).poll_write_vectored(cx, &slices[..count]);
+            connection.set_blocked(polled.is_pending());
+            match polled {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(result) => {

@@ -18,7 +18,10 @@
 //! Worked example: the driver answers 16 puts of a connection. The first reply wakes the task, each
 //! reply writes its frames into the output, and the task writes the output to the socket once.
 
+mod sharing;
+
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,9 +31,10 @@ use bytes::Bytes;
 use holdfast_core::support::arena::Arena;
 use holdfast_core::time::Instant;
 
+use super::memory::Pools;
 use super::tally::CallStatistics;
 use crate::call::{Code, FromClient, GrpcStatus, Method, Reply, StreamId};
-use crate::http2::{Connection, Http2Options, Names, Taken};
+use crate::http2::{Connection, Http2Options, MemoryUse, Names, Taken};
 
 const ENTRY_BITS: u32 = 20;
 const USE_BITS: u32 = 36;
@@ -45,6 +49,9 @@ pub(super) struct SharedConnection {
     pub(super) draining: Cell<bool>,
     /// The client's address, if it is known.
     remote: Option<SocketAddr>,
+    number: u64,
+    /// The connection's use of memory as the pools know it, and whether it was held back then.
+    counted: Cell<(MemoryUse, bool)>,
     rung: Cell<bool>,
     awake: Cell<bool>,
     task: RefCell<Option<Waker>>,
@@ -126,6 +133,8 @@ pub struct Streams {
     now: Cell<Instant>,
     /// The client's address of the call that was cancelled last.
     left: Cell<Option<SocketAddr>>,
+    /// `None` if the connections do not share their memory.
+    pools: Option<RefCell<Pools>>,
 }
 
 #[derive(Default)]
@@ -134,7 +143,8 @@ struct Table {
     free: Vec<u32>,
     uses: u64,
     open: usize,
-    connections: Vec<Rc<SharedConnection>>,
+    connections: BTreeMap<u64, Rc<SharedConnection>>,
+    last_connection: u64,
     draining: bool,
 }
 
@@ -178,6 +188,7 @@ impl Streams {
             tallies: Arc::default(),
             now: Cell::new(Instant(0)),
             left: Cell::default(),
+            pools: None,
         }
     }
 
@@ -355,7 +366,7 @@ impl Streams {
             table.draining = true;
             table.connections.clone()
         };
-        for shared in connections {
+        for shared in connections.into_values() {
             shared.draining.set(true);
             shared.ring();
         }
@@ -370,22 +381,30 @@ impl Streams {
     ) -> Rc<SharedConnection> {
         options.stream_bytes_max = self.stream_bytes_max;
         let mut table = self.table.borrow_mut();
+        let connection = match self.pools {
+            Some(_) => Connection::share_memory(options, now),
+            None => Connection::new(options, now),
+        };
+        table.last_connection += 1;
         let shared = Rc::new(SharedConnection {
-            connection: RefCell::new(Connection::new(options, now)),
+            connection: RefCell::new(connection),
+            number: table.last_connection,
+            counted: Cell::default(),
             draining: Cell::new(table.draining),
             remote,
             rung: Cell::new(false),
             awake: Cell::new(false),
             task: RefCell::new(None),
         });
-        table.connections.push(shared.clone());
+        table.connections.insert(shared.number, shared.clone());
         shared
     }
 
     /// Removes a connection that has ended. All its calls were cancelled before
     /// ([`Streams::accept_event`]).
     pub(super) fn leave(&self, shared: &Rc<SharedConnection>) {
-        self.table.borrow_mut().connections.retain(|other| !Rc::ptr_eq(other, shared));
+        self.table.borrow_mut().connections.remove(&shared.number);
+        self.return_memory(shared);
     }
 
     /// Adds a new call in a connection's slot. `None` if the table is full.

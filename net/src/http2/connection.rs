@@ -32,6 +32,7 @@ mod clock;
 mod control;
 mod page;
 mod request;
+mod sharing;
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -53,6 +54,9 @@ use clock::Clock;
 pub use page::FirstRequest;
 pub(crate) use page::{PageId, PagePart};
 use request::Block;
+use sharing::Sharing;
+pub(super) use sharing::{Grant, Parking};
+pub(crate) use sharing::{LargeRequest, MemoryUse};
 
 /// After this many decompressed bytes the services get the messages before more frames are handled.
 const UNPACKED_MAX: usize = 1 << 20;
@@ -144,7 +148,7 @@ pub struct Connection {
     /// The first bytes of an incomplete frame.
     tail: Vec<u8>,
     /// Received frames that wait until the output has room, or until the services have got their
-    /// messages.
+    /// messages, or have answered some writes.
     rest: Vec<u8>,
     block: Block,
     decoder: Decoder,
@@ -175,6 +179,7 @@ pub struct Connection {
     events: Vec<FromClient>,
     /// Requests for pages that were not taken yet.
     new_pages: VecDeque<PageId>,
+    sharing: Sharing,
     end: Option<End>,
 }
 
@@ -213,6 +218,7 @@ impl Connection {
             clock: Clock::new(&options, now),
             events: Vec::new(),
             new_pages: VecDeque::new(),
+            sharing: Sharing::default(),
             end: None,
             options,
         };
@@ -264,10 +270,11 @@ impl Connection {
     /// Continues with frames that waited for room, with streams that were full, and with the
     /// compression of long answers. True if there is more to do at once.
     pub fn resume(&mut self, names: &mut dyn Names) -> bool {
-        if !self.rest.is_empty() && self.end.is_none() && self.out.has_room() {
+        if self.can_handle_rest() {
             let rest = std::mem::take(&mut self.rest);
             self.handle_received(&rest, names);
         }
+        self.unpark();
         self.resume_streams();
         self.pack();
         self.settle();
@@ -276,8 +283,15 @@ impl Connection {
 
     /// Whether [`Connection::resume`] would do something.
     pub fn is_resumable(&self) -> bool {
-        let rest = !self.rest.is_empty() && self.end.is_none() && self.out.has_room();
-        rest || !self.resumable.is_empty() || !self.packing.is_empty()
+        let streams = !self.resumable.is_empty() || !self.packing.is_empty() || self.can_unpark();
+        self.can_handle_rest() || streams
+    }
+
+    fn can_handle_rest(&self) -> bool {
+        !self.rest.is_empty()
+            && self.end.is_none()
+            && self.out.has_room()
+            && !self.is_backlog_full()
     }
 
     /// The events for the services, in order.
@@ -317,6 +331,7 @@ impl Connection {
             self.clock.heard(self.now);
         }
         self.out.advance(count);
+        self.sharing.earn(count);
         self.pump();
         self.settle();
     }
@@ -358,7 +373,7 @@ impl Connection {
             bytes = self.complete_tail(bytes, names)?;
         }
         while let Some(head) = bytes.first_chunk::<HEAD>().map(Head::read) {
-            if !self.out.has_room() || self.unpacked >= UNPACKED_MAX {
+            if !self.out.has_room() || self.unpacked >= UNPACKED_MAX || self.is_backlog_full() {
                 return Ok(bytes);
             }
             check_length(&head)?;
@@ -463,6 +478,7 @@ impl Connection {
 
     /// Frees the slot and everything that was counted for it.
     fn close(&mut self, slot: u32, by_us: bool) {
+        self.uncount_call(slot);
         let Some(stream) = self.slab.get(slot) else { return };
         self.unfinished -= stream.counted + stream.kept;
         self.unsent -= stream.unsent();

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::piece::{PACKED, PREFIX};
 use crate::call::{Code, GrpcStatus};
 
-/// The memory that is reserved for a message, as a multiple of its first part.
+/// The memory that is reserved for a message, as a multiple of its bytes that have arrived.
 const RESERVE_FACTOR: usize = 4;
 
 /// Copies a message that has arrived in one piece.
@@ -52,6 +52,12 @@ impl Inbox {
         self.body.len()
     }
 
+    /// The number of bytes that the incomplete message lacks. 0 until its prefix has arrived.
+    #[inline]
+    pub(super) fn missing(&self) -> usize {
+        if self.prefix_len == PREFIX { self.length() - self.body.len() } else { 0 }
+    }
+
     /// Takes the next message from `chunk`. `None` if `chunk` is used up before a message is
     /// complete. `keep` copies messages that lie completely in `chunk`.
     #[inline]
@@ -78,9 +84,10 @@ impl Inbox {
             self.prefix_len = 0;
             return Ok(Some(keep(part)));
         }
-        if self.body.is_empty() && !part.is_empty() {
-            // The first part is probably one of several frames. A prefix alone reserves nothing.
-            self.body.reserve_exact(wanted.min(RESERVE_FACTOR * part.len()));
+        if self.body.capacity() - self.body.len() < part.len() {
+            // More frames will probably follow. A prefix alone reserves nothing.
+            let expected = RESERVE_FACTOR * (self.body.len() + part.len()) - self.body.len();
+            self.body.reserve_exact(wanted.min(expected));
         }
         self.body.extend_from_slice(part);
         *chunk = rest;

@@ -68,7 +68,13 @@ impl Outbox {
 
     #[inline]
     pub(super) fn has_room(&self) -> bool {
-        self.bytes.len() - self.sent + self.shared_bytes < self.room
+        self.len() < self.room
+    }
+
+    /// The number of bytes that wait.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len() - self.sent + self.shared_bytes
     }
 
     /// Appends a part of a message. Small parts are copied.

@@ -14,6 +14,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
+use super::connection::{Grant, Parking};
 use super::gzip::Compressor;
 use super::head::{Head, NotGrpc, PageHead};
 use super::inbox::Inbox;
@@ -28,7 +29,7 @@ const SLOTS_KEPT: usize = 256;
 
 /// The memory of an open stream without its contents: its slot, and its entries in the index and
 /// the lists.
-pub(super) const STREAM_BYTES: usize = 400;
+pub(super) const STREAM_BYTES: usize = 424;
 
 /// One call.
 #[derive(Debug, Default)]
@@ -72,6 +73,14 @@ pub(super) struct Stream {
     pub(super) counted: usize,
     /// Bytes of the head and the slot in the same sum, until the stream ends.
     pub(super) kept: usize,
+    /// Whether the request is large, and has its grant.
+    pub(super) grant: Grant,
+    /// Bytes of the call in the connection's backlog.
+    pub(super) backlog: usize,
+    /// Whether the stream is parked.
+    pub(super) parking: Parking,
+    /// Whether the stream's messages use up the connection's credit.
+    pub(super) uses_credit: bool,
 
     /// Bytes that the client allows us to send.
     pub(super) send_window: i64,
@@ -129,6 +138,8 @@ impl Stream {
         }
         self.queued = 0;
         self.full = false;
+        self.parking = Parking::No;
+        self.uses_credit = false;
         self.ending = None;
         // `listed` stays: the list still has the slot.
     }

@@ -20,6 +20,7 @@ use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeSeed, EdgeWorker
 use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
 use holdfast_member::services::SessionCounts;
+use holdfast_member::telemetry::delays::Delays;
 use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Detached, Socket};
@@ -54,6 +55,7 @@ pub fn cores() -> usize {
 enum Order {
     Serve(Accepted<Detached>, Counted),
     Count(oneshot::Sender<SessionCounts>),
+    Delays(oneshot::Sender<Delays>),
 }
 
 struct Thread {
@@ -139,18 +141,30 @@ impl EdgeThreads {
     /// Adds the counters of the threads, for metrics. A thread that does not answer in time is left
     /// out.
     pub async fn add_counts(&self, mut counts: SessionCounts) -> SessionCounts {
-        for thread in &self.threads {
-            let (sender, receiver) = oneshot::channel();
-            let Some(orders) = &thread.orders else { continue };
-            if orders.try_send(Order::Count(sender)).is_err() {
-                continue;
-            }
-            if let Ok(Ok(own)) = tokio::time::timeout(PATIENCE, receiver).await {
-                counts.edge = counts.edge.with(own.edge);
-                counts.heat.extend(own.heat);
-            }
+        for own in self.ask(Order::Count).await {
+            counts.edge = counts.edge.with(own.edge);
+            counts.heat.extend(own.heat);
         }
         counts
+    }
+
+    /// The same for the delays of clients.
+    pub(crate) async fn add_delays(&self, delays: Delays) -> Delays {
+        self.ask(Order::Delays).await.into_iter().fold(delays, Delays::with)
+    }
+
+    /// The answers of the threads that answer in time.
+    async fn ask<T>(&self, order: fn(oneshot::Sender<T>) -> Order) -> Vec<T> {
+        let mut answers = Vec::new();
+        for orders in self.threads.iter().filter_map(|thread| thread.orders.as_ref()) {
+            let (sender, receiver) = oneshot::channel();
+            if orders.try_send(order(sender)).is_ok()
+                && let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, receiver).await
+            {
+                answers.push(answer);
+            }
+        }
+        answers
     }
 
     /// Waits until a thread panics, and returns the fault.
@@ -183,7 +197,7 @@ impl Spread<Socket> for EdgeThreads {
                 Order::Serve(Accepted { io, tls, first, place }, _) => {
                     Some(Accepted { io: io.attach().ok()?, tls, first, place })
                 }
-                Order::Count(_) => None,
+                Order::Count(_) | Order::Delays(_) => None,
             },
         }
     }
@@ -222,6 +236,7 @@ async fn obey(
             }
             // Sending fails if the scraper has gone.
             Order::Count(asker) => drop(asker.send(worker.counts())),
+            Order::Delays(asker) => drop(asker.send(worker.sessions().borrow().delays())),
         }
     }
 }

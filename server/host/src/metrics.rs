@@ -33,6 +33,7 @@
 //! | `holdfast_damage*`, `holdfast_scrub_*` | [`Metrics::observe`] |
 //! | `holdfast_replacements_*` | the leader's events of replacements |
 //! | `holdfast_watch_lag_*` | [`Metrics::set_edges`] |
+//! | `holdfast_delays_total`, `_waiting_writes` and others of that kind | `Metrics::set_delays` |
 //! | `holdfast_prefix_*` | [`Metrics::set_edges`], [`Metrics::set_parts`] |
 //! | `holdfast_tls_*` | certificates and handshakes, when rendered |
 //! | `holdfast_memory_*`, `holdfast_cache_*` | [`Metrics::set_store`], [`MemorySources`] |
@@ -88,6 +89,7 @@ mod replacements;
 mod tls;
 mod work;
 
+use holdfast_member::telemetry::delays::Delays;
 use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
 use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
@@ -181,6 +183,7 @@ pub struct Metrics {
     now: Cell<Instant>,
     edges: Cell<EdgeCounts>,
     prefix_usage: RefCell<Vec<PrefixUsage>>,
+    delays: RefCell<Delays>,
     parts: RefCell<Vec<Part>>,
     /// Number of pages that were requested.
     scrapes: Counter,
@@ -232,6 +235,7 @@ impl Metrics {
             now: Cell::default(),
             edges: Cell::default(),
             prefix_usage: RefCell::default(),
+            delays: RefCell::default(),
             parts: RefCell::default(),
             scrapes: Counter::default(),
             cluster_version: RefCell::default(),
@@ -390,6 +394,11 @@ impl Metrics {
         *self.prefix_usage.borrow_mut() = prefix_usage;
     }
 
+    /// Sets the delays of clients on all edges.
+    pub(crate) fn set_delays(&self, delays: Delays) {
+        *self.delays.borrow_mut() = delays;
+    }
+
     /// Sets the largest prefixes of the store.
     pub fn set_parts(&self, parts: Vec<Part>) {
         *self.parts.borrow_mut() = parts;
@@ -423,6 +432,7 @@ impl Metrics {
         let mut page = Page::new(out);
         self.render_server(&mut page);
         self.render_store(&mut page);
+        self.delays.borrow().render(&mut page);
         if let Some(sources) = &self.memory {
             memory::render(&mut page, sources, &self.store.get());
         }
@@ -445,6 +455,7 @@ impl Metrics {
         let mut page = Page::new(out);
         prefixes::render(&mut page, &self.parts.borrow());
         prefix_usage::render(&mut page, &self.prefix_usage.borrow());
+        self.delays.borrow().render_flows(&mut page);
     }
 
     /// The rest of the page, which takes longer and can be written on any thread.

@@ -102,7 +102,7 @@ impl Default for AuthOptions {
         AuthOptions {
             bcrypt_cost: BCRYPT_COST,
             tokens: TokenOptions::Simple { ttl: SIMPLE_TTL },
-            hashes_max: 256,
+            hashes_max: 10_000,
             tokens_max: 100_000,
             waiting_max: 256,
         }

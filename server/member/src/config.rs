@@ -27,6 +27,9 @@ use crate::telemetry::spans::Sink;
 #[doc(hidden)]
 pub const STREAM_BYTES_MAX: usize = 4 << 20;
 
+/// A smaller pool would not keep the window of writes in flight filled.
+const POOL_BYTES_MIN: usize = 4 << 20;
+
 /// The settings of a member.
 #[derive(Clone)]
 pub struct MemberConfig {
@@ -104,6 +107,16 @@ pub(crate) fn edge_config(config: &MemberConfig, number: usize) -> EdgeConfig {
         answers: config.answers.clone(),
         member_id: identity::added_member_id,
     }
+}
+
+/// The table of calls for edge `number`. Each pool of its connections has the edge's part of a
+/// sixteenth of the memory budget.
+pub(crate) fn streams(config: &MemberConfig, number: u8) -> Streams {
+    let limits = &config.boot.limits;
+    let all = usize::try_from(limits.unsaved_bytes_max / 4).unwrap_or(usize::MAX);
+    let own =
+        (all.min(limits.queued_bytes_max / 2) / (1 + config.further_edges)).max(POOL_BYTES_MIN);
+    Streams::new(number, STREAM_BYTES_MAX).sharing_memory(own, own)
 }
 
 pub(crate) fn sessions_config<R: Runtime>(

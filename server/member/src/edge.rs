@@ -71,11 +71,12 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{Hub, HubCounts, WatchRequest, WatchResponse, WatchStreamId};
-use holdfast_net::call::StreamId;
+use holdfast_net::call::{ConnectionId, StreamId};
 use holdfast_storage::snapshot::Snapshot;
 
 use crate::auth::Credential;
 use crate::driver::{DriverInput, Publication};
+use crate::telemetry::delays::Delays;
 use access::Access;
 pub use calls::IndexCounts;
 use calls::{Calls, Continuation, Intake, RequestPurpose};
@@ -132,8 +133,21 @@ impl Edge {
     /// Takes a query. Requests for the driver are added to `inbox`. Linearizable reads are gathered
     /// until [`Edge::flush`].
     pub fn ask(&mut self, now: Instant, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+        self.ask_over(ConnectionId::default(), now, asked, inbox);
+    }
+
+    /// As [`Edge::ask`], for a query that came over this connection. Connections share the capacity
+    /// for writes equally.
+    #[doc(hidden)]
+    pub fn ask_over(
+        &mut self,
+        connection: ConnectionId,
+        now: Instant,
+        asked: CallQuery,
+        inbox: &mut Vec<DriverInput>,
+    ) {
         self.tick(now);
-        self.intake().ask(asked, inbox);
+        Intake { connection, ..self.intake() }.ask(asked, inbox);
     }
 
     /// Proposes an operation on behalf of the member itself.
@@ -192,6 +206,7 @@ impl Edge {
     /// Ends the driver's turn.
     pub fn turned(&mut self, status: Status, facts: &[Fact]) {
         self.state.turned(status, facts);
+        self.calls.observe(self.state.now(), &status);
         for fact in facts {
             if let Fact::Compacted { revision, before } = fact {
                 self.calls.compacted(*revision, *before, self.state.source());
@@ -227,12 +242,13 @@ impl Edge {
 
     fn intake(&mut self) -> Intake<'_> {
         let Edge { config, state, access, calls, .. } = self;
-        Intake { config, state, access, calls }
+        Intake { config, state, access, calls, connection: ConnectionId::default() }
     }
 
     fn continuation(&mut self) -> Continuation<'_> {
         let Edge { config, state, access, calls, watches, compactor, inspection, .. } = self;
-        Continuation::new(Intake { config, state, access, calls }, watches, compactor, inspection)
+        let intake = Intake { config, state, access, calls, connection: ConnectionId::default() };
+        Continuation::new(intake, watches, compactor, inspection)
     }
 }
 
@@ -289,6 +305,19 @@ impl Edge {
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
         self.watches.poll(stream, &self.state, self.calls.stream_budget(), out)
+    }
+
+    /// As [`Edge::poll_watch`], with responses of about `bytes` at most, or of one revision.
+    pub(crate) fn poll_watch_within(
+        &mut self,
+        stream: WatchStreamId,
+        bytes: usize,
+        out: &mut Vec<WatchResponse>,
+    ) -> Result<(), Fault> {
+        // A page of history gets a quarter of the budget, and its bytes count twice.
+        let share = Budget::new(usize::MAX, bytes.saturating_mul(4));
+        let (watches, state) = (&mut self.watches, &self.state);
+        self.calls.stream_budget().lend(share, |budget| watches.poll(stream, state, budget, out))
     }
 
     /// The connection of a stream has room again, so [`Edge::next_watch`] may name the stream.
@@ -379,12 +408,17 @@ impl Edge {
     /// Whether a new state may give this edge work: there are watch streams, or calls that wait for
     /// a state.
     pub fn is_attentive(&self) -> bool {
-        self.watches.hub.is_open() || self.calls.awaits_entry()
+        self.watches.hub.is_open() || self.calls.awaits_state()
     }
 
     /// Wakes this edge from other threads. `None` if there must be no other threads.
     pub fn thread_wake(&self) -> Option<ThreadWake> {
         self.wake.clone()
+    }
+
+    /// The delays of writes, for metrics.
+    pub(crate) fn delays(&self) -> Delays {
+        self.calls.delays()
     }
 
     /// The counters, for metrics.

@@ -36,7 +36,7 @@ use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::config::{MemberConfig, STREAM_BYTES_MAX, edge_config, sessions_config};
+use crate::config::{MemberConfig, edge_config, sessions_config, streams};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, Helpers};
 use crate::reception;
@@ -203,8 +203,7 @@ impl<R: Runtime> EdgeWorker<R> {
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
         let EdgeSeed { number, mailboxes, config, snapshot, pages } = seed;
         let worker = u8::try_from(number).expect("the configuration bounds the edges");
-        let streams =
-            Rc::new(Streams::new(worker, STREAM_BYTES_MAX).counting(mailboxes.tallies.clone()));
+        let streams = Rc::new(streams(&config, worker).counting(mailboxes.tallies.clone()));
         let edge = Edge::new(edge_config(&config, number), snapshot, helpers);
         let bell = mailboxes.clone();
         let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());

@@ -22,7 +22,7 @@ use holdfast_storage::wal::RecoveryNote;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::archive::{Archive, ArchiveConfig};
-use crate::config::{MemberConfig, STREAM_BYTES_MAX, edge_config, sessions_config};
+use crate::config::{MemberConfig, edge_config, sessions_config, streams};
 use crate::driver::Driver;
 use crate::driver::recovery::boot;
 use crate::driver_loop::{DiskQueue, LogEnd, Worker};
@@ -140,7 +140,7 @@ impl<R: Runtime> Member<R> {
         if let Some(credentials) = &config.tls.peers {
             peers.secure(credentials.clone());
         }
-        let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
+        let streams = Rc::new(streams(&config, 0));
         let edge = Edge::new(edge_config(&config, 0), booted.engine.snapshot(), helpers);
         let pages = PageRelay::default();
         let seeds = EdgeSeed::all(&config, &state, &disks.wake, &pages);

@@ -292,7 +292,9 @@ impl Mailbox {
     fn turned(&mut self, status: Status, compacted: Option<Revision>) {
         let told = std::mem::replace(&mut self.told, status);
         let news = (told.term, told.leader, told.role) != (status.term, status.leader, status.role);
-        self.due |= news || compacted.is_some();
+        // Writes may wait for the end of a checkpoint.
+        let has_saved = self.attentive && told.saving && told.unsaved_bytes > status.unsaved_bytes;
+        self.due |= news || has_saved || compacted.is_some();
         self.content.status = Some(status);
         self.content.compacted = compacted.or(self.content.compacted);
     }

@@ -51,6 +51,7 @@ use tokio::sync::oneshot;
 use crate::auth::{Caller, Credential};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeCounts};
+use crate::telemetry::delays::Delays;
 use crate::telemetry::prefix_usage::PrefixUsage;
 use crate::telemetry::slow_log::SlowOptions;
 use backups::Backups;
@@ -127,6 +128,12 @@ impl Sessions {
     /// The counters, for metrics.
     pub fn counts(&self) -> SessionCounts {
         SessionCounts { edge: self.view().counts(), heat: vec![self.unary.usage().clone()] }
+    }
+
+    /// Who is being delayed and why, for metrics.
+    #[doc(hidden)]
+    pub fn delays(&self) -> Delays {
+        Delays { transport: self.context.calls.streams().delays(), ..self.view().delays() }
     }
 
     /// The client's call that an internal call belongs to.
@@ -288,8 +295,8 @@ impl Sessions {
             // The hub names a full stream again once its connection can take more.
             if is_internal(stream) {
                 self.multi_step.poll_watch(stream, context);
-            } else if !context.calls.is_full(stream) {
-                self.watches.poll(stream, context);
+            } else if let room @ 1.. = context.calls.room(stream) {
+                self.watches.poll(stream, room, context);
             }
         }
         self.watches.end_turn();

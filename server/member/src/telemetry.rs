@@ -2,6 +2,8 @@
 //!
 //! The crate `holdfast-host` writes these to the log, the page of metrics and a collector of traces.
 
+#[doc(hidden)]
+pub mod delays;
 pub mod notation;
 pub mod observer;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use holdfast_member::edge::{CallQuery, Edge};
 use holdfast_net::call::StreamId;
 
 use super::grpc_server::GrpcServer;
+use super::member::OWN_CALL;
 use crate::clients::history::OpId;
 use crate::laws::Requests;
 
@@ -59,7 +60,7 @@ impl Direct {
         self.edge.flush(now, inbox);
         for event in &inbox[before..] {
             if let DriverInput::Request(request) = event
-                && let Some(call) = self.edge.asker(request.id)
+                && let Some(call) = self.edge.asker(request.id).filter(|call| *call != OWN_CALL)
             {
                 requests.ops.insert(request.id, OpId(call.0 as usize));
             }

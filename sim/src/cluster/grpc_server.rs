@@ -43,6 +43,9 @@ use crate::laws::Requests;
 /// The number of times that one turn polls a task that wakes itself again.
 const PASSES: usize = 4;
 
+/// Only the writes that pile up while there is no leader can fill a pool of this size.
+const REQUEST_POOL_BYTES: usize = 128 << 10;
+
 /// The numbers of calls without an answer, of watch streams, and of connections.
 pub(crate) type Held = (usize, usize, usize);
 
@@ -77,6 +80,8 @@ pub(crate) struct GrpcServerConfig<'a> {
     pub origin: Origin,
     pub limits: &'a Limits,
     pub mix: &'a TransportMix,
+    /// The pool for unsent messages, if the connections share their memory.
+    pub unsent_pool_bytes: Option<usize>,
     /// The index of the edge. `mailbox` is its mailbox, unless it is the first edge.
     pub place: usize,
     pub mailbox: Option<Rc<SimMailbox>>,
@@ -85,7 +90,11 @@ pub(crate) struct GrpcServerConfig<'a> {
 impl GrpcServer {
     pub(crate) fn new(edge: Edge, now: Instant, config: &GrpcServerConfig<'_>) -> GrpcServer {
         let timers = Rc::new(Timers::new(now));
-        let streams = Rc::new(Streams::new(config.place as u8, config.mix.stream_bytes_max));
+        let streams = Streams::new(config.place as u8, config.mix.stream_bytes_max);
+        let streams = Rc::new(match config.unsent_pool_bytes {
+            Some(bytes) => streams.sharing_memory(REQUEST_POOL_BYTES, bytes),
+            None => streams,
+        });
         let clock = timers.clone();
         let woken = Rc::new(Cell::new(false));
         let waking = woken.clone();

@@ -166,7 +166,8 @@ fn new_endpoint(
         return Endpoint::Direct(Box::new(Direct::new(edge)));
     };
     let origin = Origin { cluster: CLUSTER, member: member_id(member) };
-    let config = GrpcServerConfig { origin, limits: &cx.config.limits, mix, place, mailbox };
+    let (limits, unsent_pool_bytes) = (&cx.config.limits, cx.config.unsent_pool_bytes());
+    let config = GrpcServerConfig { origin, limits, mix, unsent_pool_bytes, place, mailbox };
     Endpoint::Grpc(Box::new(GrpcServer::new(edge, now, &config)))
 }
 

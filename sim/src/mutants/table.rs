@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 141] = [
+pub const MUTANTS: [Mutant; 144] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 369_000_000_000_739, "messages are sent before the log is flushed"),
@@ -332,6 +332,12 @@ pub const MUTANTS: [Mutant; 141] = [
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
     row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_018, "a vote is sent before the witness has it"),
+    // The whole flood is proposed before the quiet client's write.
+    row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
+    // A write below another prefix waits behind the flood of its connection.
+    row(Bug::FlowsIgnorePrefixes, "F1", 3, "all writes of a connection are one flow"),
+    // A write that is too large for the reserve waits behind the flood.
+    row(Bug::WritesWaitInOrder, "F1", 3, "waiting writes go in the order of their arrival"),
 ];
 
 /// The bugs in code that only the madsim world runs.

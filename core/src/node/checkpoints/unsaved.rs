@@ -7,7 +7,7 @@
 //!
 //! | from | what happens |
 //! |---|---|
-//! | a half, at the latest | a checkpoint is due (`node/checkpoints.rs`) |
+//! | a half, at the latest | a checkpoint is due (`node/checkpoints.rs`), and the edges hold floods back |
 //! | three quarters | this member's clients wait with writes that need space; all other requests go on |
 //! | the limit | the member begins no further entry |
 //!
@@ -18,8 +18,8 @@
 //! The limit is a quarter of the member's memory budget. With the default flags a checkpoint begins
 //! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads and
 //! lease renewals wait, too. The writers of all members slow down to the checkpoints of the leader
-//! and of a majority. Requests that wait for their answers do not count: they have limits of 256
-//! MiB.
+//! and of a majority. Requests that wait for their answers do not count: they have limits of their
+//! own.
 //!
 //! Laws:
 //!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond

@@ -46,6 +46,9 @@ impl Connection {
             Reply::Message { stream, message, last } => {
                 let Some(known) = self.wanted(slot, stream) else { return Taken::Gone };
                 let packs = known.packer.is_some();
+                if known.uses_credit {
+                    self.sharing.spend(message.len());
+                }
                 if message.len() > ANSWER_BYTES_MAX {
                     let text = format!(
                         "grpc: trying to send message larger than max ({} vs. {ANSWER_BYTES_MAX})",
@@ -88,6 +91,7 @@ impl Connection {
     /// client still sends are only returned to its window.
     #[inline]
     fn stop_hearing(&mut self, slot: u32) {
+        self.uncount_call(slot);
         let Some(stream) = self.slab.get(slot) else { return };
         stream.answered = true;
         if stream.client_stream {
@@ -207,22 +211,25 @@ impl Connection {
         stream.queue.push_back(piece);
         stream.queued += length;
         self.unsent += length;
-        if !std::mem::replace(&mut stream.head_sent, true) {
-            // The client gets the answer's head at once, whatever its window is.
-            let (id, packs) = (stream.id, stream.packer.is_some());
-            if packs {
-                self.out.gzip_head(id)
-            } else {
-                self.out.head(id)
-            }
-            self.pings.forgive();
-        }
+        // The client gets the answer's head at once, whatever its window is.
+        self.send_head(slot);
         self.list(slot);
         self.pump();
         // Most messages are completely in the output at this point, and only had to be cut into
         // frames. The rest of a message has to wait, so it is detached.
         let left = self.slab.get(slot).and_then(|stream| stream.queue.back_mut());
         left.into_iter().for_each(Piece::detach);
+    }
+
+    /// Writes the head of an answer, unless it was written before.
+    pub(super) fn send_head(&mut self, slot: u32) {
+        let Some(stream) = self.slab.get(slot).filter(|stream| !stream.head_sent) else { return };
+        stream.head_sent = true;
+        match stream.packer.is_some() {
+            true => self.out.gzip_head(stream.id),
+            false => self.out.head(stream.id),
+        }
+        self.pings.forgive();
     }
 
     /// Answers a request that is not gRPC with a text that a person can read.
@@ -243,6 +250,7 @@ impl Connection {
 
     /// Adds a stream to the list of those that can send, if it can.
     pub(super) fn list(&mut self, slot: u32) {
+        self.window_opened(slot);
         let Some(stream) = self.slab.get(slot) else { return };
         if !stream.queue.is_empty() && stream.send_window > 0 && !stream.listed {
             stream.listed = true;
@@ -296,7 +304,7 @@ impl Connection {
     }
 
     /// Tells the services when a full stream has room again.
-    fn relieve(&mut self, slot: u32) {
+    pub(super) fn relieve(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
         let crowded = self.unsent >= self.options.unsent_bytes_max;
         let unsent = stream.unsent();

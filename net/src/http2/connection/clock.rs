@@ -105,7 +105,7 @@ impl Connection {
         };
         let call = clock.calls.peek().map(|Reverse((at, ..))| *at);
         let keepalive = clock.keepalive.as_ref().map(Keepalive::at);
-        let all = [clock.handshake, clock.cut, warned, call, keepalive];
+        let all = [clock.handshake, clock.cut, warned, call, keepalive, self.sharing.deadline()];
         all.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
 
@@ -141,6 +141,11 @@ impl Connection {
             return self.finish_with(End::HandshakeTimeout);
         }
         self.expire();
+        self.lapse_grants();
+        if self.is_held_back() {
+            // The answer to a ping would not be read.
+            self.clock.heard(now);
+        }
         match self.clock.keepalive.as_mut().map_or(Due::Nothing, |keepalive| keepalive.due(now)) {
             Due::Nothing => {}
             Due::Ping => self.send_ping(PING_KEEPALIVE),

@@ -391,7 +391,9 @@ impl Connection {
             true => self.messages(slot, data, &mut |message| names.keep(message)),
             false => self.messages(slot, data, &mut Bytes::copy_from_slice),
         }
-        self.return_window(slot, length);
+        if ended || !self.manages_window(slot) {
+            self.return_window(slot, length);
+        }
     }
 
     /// Returns handled bytes to the window of a stream. The client is told when they are half of
@@ -513,6 +515,7 @@ impl Connection {
             return self.fail(slot, status(Code::ResourceExhausted, text));
         };
         stream.name = Some(name);
+        self.count_call(slot, head.method, message.len());
         self.events.push(FromClient::Call(Call {
             stream: name,
             method: head.method,

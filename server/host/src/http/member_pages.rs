@@ -153,6 +153,8 @@ impl Probe for MemberProbe {
     async fn metrics(&self, surface: Surface) -> String {
         let counts = self.sessions.borrow().counts();
         let counts = self.threads.add_counts(counts).await;
+        let delays = self.sessions.borrow().delays();
+        self.metrics.set_delays(self.threads.add_delays(delays).await);
         let mut page = self.work_elsewhere().await;
         let sessions = self.sessions.borrow();
         let snapshot = sessions.view().snapshot();

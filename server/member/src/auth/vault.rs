@@ -12,6 +12,8 @@
 //! Worked example: the edge calls `submit(7, Work::Verify { .. })`. Later it is woken, and `reap`
 //! gives `(7, Done::Verified(true))`.
 
+mod backlog;
+
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,6 +26,7 @@ use holdfast_core::time::Instant;
 use holdfast_net::runtime::thread::OwnedThread;
 
 use super::jwt::{Claims, Signer};
+use backlog::Backlog;
 
 /// A slow computation.
 #[derive(Debug)]
@@ -138,11 +141,10 @@ impl CryptoThread {
             // Requests take precedence over hashes. If the system refuses this priority, both share
             // the processor.
             let _ = rustix::process::setpriority_process(None, PRIORITY);
-            for (number, work) in taken {
-                if lock(&unwanted).remove(&number) {
-                    continue;
-                }
-                if finished.send((number, work.perform())).is_err() {
+            let mut backlog = Backlog::default();
+            let is_wanted = |number: &u64| !lock(&unwanted).remove(number);
+            while let Some(results) = backlog.work(&taken, is_wanted) {
+                if results.into_iter().any(|result| finished.send(result).is_err()) {
                     return;
                 }
                 wake();

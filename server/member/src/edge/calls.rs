@@ -5,6 +5,7 @@
 //!
 //!  * the log entry that assigns its token ([`Waits`]): after the request timeout. Then the token
 //!    is checked by the state that this member has.
+//!  * its turn among the writes of all clients ([`Admission`]): after the request timeout.
 //!  * the next request for a read index ([`Requests`]): when the next turn begins.
 //!  * the driver's answer to its request ([`Requests`]): an election timeout after the deadline of
 //!    the request.
@@ -31,12 +32,14 @@
 //!     the driver works on it. A call that waits for an entry leaves an empty place until this entry
 //!     is applied. A read that has begun is only marked, because another thread may have it. A
 //!     login keeps its purpose: see law 4 of [`super::login`].
-//!  3. A write enters only the ring of requests. A read that is answered at once enters no list.
+//!  3. A write that need not wait for its turn enters no ordered map. A read that is answered at once
+//!     enters no list.
 //!
 //! Worked example: a client asks a follower for the keys of a lease, and the call waits for the
 //! driver. The leader answers when it has applied entry 12. The follower has applied entry 10, so
 //! the call waits again. It reads the keys when entry 12 is published.
 
+mod admission;
 mod answers;
 mod continuation;
 mod intake;
@@ -46,6 +49,8 @@ mod waits;
 use std::collections::BTreeSet;
 
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Ask;
+use holdfast_core::api::status::Status;
 use holdfast_core::id::Revision;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::preload::Preload;
@@ -57,6 +62,9 @@ use super::login::PasswordJobs;
 use super::readers::Readers;
 use super::reads::{Reads, Source};
 use crate::auth::vault::CryptoWorker;
+use crate::driver::DriverInput;
+use crate::telemetry::delays::Delays;
+use admission::{Admission, Charge, Write};
 pub(super) use answers::Answers;
 pub(super) use continuation::Continuation;
 pub(super) use intake::Intake;
@@ -68,6 +76,7 @@ use waits::Waits;
 pub(super) struct Calls {
     /// The edge's own work sends requests, too.
     pub requests: Requests,
+    admission: Admission,
     waits: Waits,
     passwords: PasswordJobs,
     reads: Reads,
@@ -80,6 +89,7 @@ impl Calls {
     pub fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Calls {
         Calls {
             requests: Requests::new(config),
+            admission: Admission::new(&config.limits),
             waits: Waits::new(config),
             passwords: PasswordJobs::new(&config.auth),
             reads: Reads::new(config, readers),
@@ -126,12 +136,22 @@ impl Calls {
         if self.reads.is_busy() || self.requests.has_unsent() {
             return Instant(0);
         }
-        self.reads.deadline().min(self.waits.deadline())
+        self.reads.deadline().min(self.waits.deadline()).min(self.admission.deadline())
     }
 
-    /// Whether a call waits until an entry is applied.
-    pub fn awaits_entry(&self) -> bool {
-        self.waits.awaits_entry()
+    /// Takes the node's newest status.
+    pub fn observe(&mut self, now: Instant, status: &Status) {
+        self.admission.observe(now, status);
+    }
+
+    /// Whether a call waits until an entry is applied, or a checkpoint has ended.
+    pub fn awaits_state(&self) -> bool {
+        self.waits.awaits_entry() || self.admission.has_waiting()
+    }
+
+    /// The delays of writes, for metrics.
+    pub fn delays(&self) -> Delays {
+        self.admission.delays()
     }
 
     /// Number of complete answers that were not taken.
@@ -161,10 +181,18 @@ impl Calls {
         }
         let cancelled = std::mem::take(&mut self.cancelled);
         self.requests.forget(&cancelled);
+        self.admission.forget(&cancelled);
         self.waits.forget(&cancelled);
         self.passwords.forget(&cancelled, vault);
         self.answers.forget(&cancelled);
         self.reads.forget(&cancelled);
+    }
+
+    /// Passes a write that was admitted to the driver.
+    fn send_write(&mut self, write: Write, charge: Charge, inbox: &mut Vec<DriverInput>) {
+        let Write { call, identity, op, .. } = write;
+        self.requests.send(identity, Ask::Propose(op), RequestPurpose::Write(call), inbox);
+        self.admission.sent(self.requests.last().sequence, charge);
     }
 
     /// Refuses the calls that wait, or would wait, for a request with this purpose.

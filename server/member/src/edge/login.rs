@@ -21,6 +21,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use holdfast_core::api::auth::{AuthOp, AuthReply, Secret};
 use holdfast_core::api::query::{AnswerBody, Header};
 use holdfast_core::api::rejection::Rejection;
@@ -49,7 +50,9 @@ pub(super) struct Login {
 
 impl Login {
     pub(super) fn new(call: StreamId, name: String, password: Secret, deadline: Instant) -> Login {
-        Login { call, name, password, deadline }
+        // bcrypt ignores the rest, and a waiting login must not keep a large request in memory.
+        let kept = &password.0[..password.0.len().min(2 * PASSWORD_BYTES_MAX)];
+        Login { call, name, password: Secret(Bytes::copy_from_slice(kept)), deadline }
     }
 }
 

@@ -31,7 +31,7 @@ use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
 use super::*;
 use crate::auth::AuthOptions;
 
-#[cfg(test)]
+mod admission;
 mod auth;
 mod cold;
 mod compactions;

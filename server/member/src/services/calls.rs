@@ -102,6 +102,15 @@ impl OpenCalls {
         self.full.contains(&stream)
     }
 
+    /// The bytes that a stream should be given now. With 0 it is full.
+    pub fn room(&mut self, stream: StreamId) -> usize {
+        let room = if self.is_full(stream) { 0 } else { self.streams.room(stream) };
+        if room == 0 {
+            self.full.insert(stream);
+        }
+        room
+    }
+
     /// The stream has room again, or is gone.
     pub fn set_writable(&mut self, stream: StreamId) {
         self.full.remove(&stream);

@@ -87,7 +87,8 @@ impl CallContext {
     /// Passes a client's query of the current batch to the edge.
     pub fn ask(&mut self, asked: CallQuery) {
         let now = self.arrival_time();
-        self.edge.ask(now, asked, &mut self.inbox);
+        let connection = self.calls.streams().connection(asked.call);
+        self.edge.ask_over(connection, now, asked, &mut self.inbox);
     }
 
     /// Passes a query to the edge as a new internal call, and returns that call.

@@ -47,7 +47,9 @@ impl WatchStreams {
         };
         match wire::decode_watch(message) {
             Ok(Some(request)) => match context.edge.watch(now, id, request, by) {
-                Ok(()) if context.edge.is_watch_congested(id) => self.poll(stream, context),
+                Ok(()) if context.edge.is_watch_congested(id) => {
+                    self.poll(stream, usize::MAX, context)
+                }
                 Ok(()) => {}
                 Err(rejection) => context.end(stream, wire::status_of(rejection)),
             },
@@ -56,10 +58,14 @@ impl WatchStreams {
         }
     }
 
-    /// Sends the next responses of a stream.
-    pub fn poll(&mut self, stream: StreamId, context: &mut CallContext) {
+    /// Sends the next responses of a stream, of about `bytes` at most.
+    pub fn poll(&mut self, stream: StreamId, bytes: usize, context: &mut CallContext) {
         let term = context.edge.status().term;
-        if context.edge.poll_watch(WatchStreamId(stream.0), &mut self.responses).is_err() {
+        if context
+            .edge
+            .poll_watch_within(WatchStreamId(stream.0), bytes, &mut self.responses)
+            .is_err()
+        {
             context.end(stream, wire::status_of(Rejection::Corrupt));
         }
         for response in self.responses.drain(..) {

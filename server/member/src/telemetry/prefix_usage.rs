@@ -120,7 +120,7 @@ fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
 
 /// The first write of a transaction, or its first read if it has no write. Nested transactions are
 /// ignored.
-fn touched_by(txn: &Txn) -> Option<(&[u8], Option<usize>)> {
+pub(crate) fn touched_by(txn: &Txn) -> Option<(&[u8], Option<usize>)> {
     let ops = || txn.success.iter().chain(&txn.failure);
     let write = ops().find_map(|op| match op {
         TxnOp::Put(put) => Some((&put.key[..], Some(put.key.len() + put.value.len()))),
@@ -137,7 +137,7 @@ fn touched_by(txn: &Txn) -> Option<(&[u8], Option<usize>)> {
 
 /// The first two folders: `/registry/pods/` for `/registry/pods/default/a`. If a key has fewer
 /// folders, all of them.
-fn prefix_of(key: &[u8]) -> &[u8] {
+pub(crate) fn prefix_of(key: &[u8]) -> &[u8] {
     let key = &key[..key.len().min(NAME_BYTES_MAX)];
     // A slash at the beginning of a key does not end a folder.
     let slashes = key.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');

@@ -192,3 +192,36 @@ async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
     assert!(index > BUDGET, "the index has only {index} bytes");
     load(&server, 32, 500, |number| put(&key(number), "w")).await;
 }
+
+#[tokio::test]
+async fn a_flood_of_large_puts_waits_and_is_not_refused() {
+    const BUDGET: u64 = 128 << 20;
+    let budget = format!("--experimental-memory-bytes={BUDGET}");
+    let server = Server::start("flood", &[&budget]).await;
+    let (mut flood, value) = (JoinSet::new(), "v".repeat(1_000_000));
+    // The usual channel gives each call 6 s, and the last put of the flood may wait longer.
+    let endpoint = Endpoint::from_shared(server.layout.client_url(0));
+    let mut kv =
+        pb::KvClient::new(endpoint.expect("it is a URL").connect().await.expect("it listens"));
+    for number in 0..200 {
+        let (mut kv, put) = (kv.clone(), put(&format!("/registry/events/{}", number % 4), &value));
+        flood.spawn(async move { kv.put(put).await.map(drop) });
+    }
+    let (mut quiet, mut most, mut is_named) = (0, 0, false);
+    while !flood.is_empty() {
+        kv.put(put("/registry/leases/a", "1")).await.expect("the same connection is served");
+        quiet += 1;
+        most = most.max(resident(&server));
+        is_named |= http_get(server.layout.ports[0].0, "/metrics").lines().any(|line| {
+            line.starts_with("holdfast_waiting_writes{client=\"127.")
+                && line.contains("prefix=\"/registry/events/\"")
+        });
+        while let Some(put) = flood.try_join_next() {
+            put.expect("the task does not fail").expect("no put of the flood is refused");
+        }
+    }
+    assert!(quiet > 3 && is_named, "{quiet} puts have passed the flood");
+    assert!(most <= BUDGET * 6 / 5, "{most} bytes are resident");
+    assert!(metric(&server, r#"holdfast_delays_total{reason="large_request"}"#) > 0);
+    assert_eq!(metric(&server, "holdfast_refused_writes_total"), 0);
+}

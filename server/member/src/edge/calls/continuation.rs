@@ -52,13 +52,18 @@ impl<'a> Continuation<'a> {
         Continuation { intake, watches, compactor, inspection }
     }
 
-    /// Sends the deferred requests, continues the calls whose jobs the vault has done, and asks one
-    /// read index for all gathered reads.
+    /// Sends the deferred requests and the writes whose turn has come, continues the calls whose jobs
+    /// the vault has done, and asks one read index for all gathered reads.
     pub fn flush(&mut self, inbox: &mut Vec<DriverInput>) {
         let intake = &mut self.intake;
         intake.calls.requests.send_deferred(inbox);
+        let now = intake.state.now();
+        intake.calls.observe(now, &intake.state.status());
+        while let Some((write, charge)) = intake.calls.admission.next(now) {
+            intake.calls.send_write(write, charge, inbox);
+        }
         let mut done = Vec::new();
-        intake.access.vault.reap(intake.state.now(), &mut done);
+        intake.access.vault.reap(now, &mut done);
         for (number, done) in done {
             if let Some((caller, op)) = intake.passwords().finish(number, done, inbox) {
                 intake.write(caller, op, inbox);
@@ -72,6 +77,7 @@ impl<'a> Continuation<'a> {
         let request = self.intake.calls.requests.take(id.sequence);
         let Some(OpenRequest { deadline, purpose }) = request else { return };
         let state = self.intake.state;
+        self.intake.calls.admission.ended(state.now(), id.sequence, result.is_ok());
         match (purpose, result) {
             (RequestPurpose::Write(call), Ok(response)) => self.answer_write(call, response),
             (RequestPurpose::Reads(reads), Ok(_)) => {
@@ -133,7 +139,11 @@ impl<'a> Continuation<'a> {
     }
 
     fn expire(&mut self, now: Instant) {
-        while let Some(request) = self.intake.calls.requests.take_late(now) {
+        while let Some(call) = self.intake.calls.admission.take_late(now) {
+            self.intake.calls.answers.refuse(call, Rejection::TooManyRequests);
+        }
+        while let Some((number, request)) = self.intake.calls.requests.take_late(now) {
+            self.intake.calls.admission.ended(now, number, false);
             match request.purpose {
                 RequestPurpose::Inspection => {
                     self.inspection.confirmed(self.intake.state.now(), false);

@@ -14,9 +14,10 @@ use holdfast_core::id::{Index, MemberId, Revision};
 use holdfast_core::machine::guard::Act;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
-use holdfast_net::call::StreamId;
+use holdfast_net::call::{ConnectionId, StreamId};
 
 use super::Calls;
+use super::admission::{self, Decision};
 use super::requests::{RequestPurpose, TimeToLiveCall};
 use super::waits::{Unidentified, Until};
 use crate::auth::{Caller, Credential};
@@ -33,6 +34,8 @@ pub(in crate::edge) struct Intake<'a> {
     pub state: &'a MemberState,
     pub access: &'a mut Access,
     pub calls: &'a mut Calls,
+    /// The connection of the new call. The default for a call that has waited before.
+    pub connection: ConnectionId,
 }
 
 impl Intake<'_> {
@@ -158,10 +161,24 @@ impl Intake<'_> {
         }
     }
 
-    /// Passes a write to the driver. The caller's permission is checked when the write is applied.
+    /// Passes a write to the driver, now or in its turn. The caller's permission is checked when the
+    /// write is applied.
     pub(super) fn write(&mut self, caller: Caller, op: Op, inbox: &mut Vec<DriverInput>) {
-        let purpose = RequestPurpose::Write(caller.call);
-        self.pass_to_driver(&caller.by, purpose, Ask::Propose(op), inbox);
+        let Caller { call, by } = caller;
+        let Some(cost) = admission::cost(&op, self.state.snapshot()) else {
+            return self.pass_to_driver(&by, RequestPurpose::Write(call), Ask::Propose(op), inbox);
+        };
+        let identity = match self.identify_if_room(&by, inbox) {
+            Ok(identity) => identity,
+            Err(rejection) => return self.calls.answers.refuse(call, rejection),
+        };
+        let write = admission::Write { call, connection: self.connection, identity, op, cost };
+        let now = self.state.now();
+        match self.calls.admission.decide(now, write) {
+            Decision::Send(write, charge) => self.calls.send_write(write, charge, inbox),
+            Decision::Wait => {}
+            Decision::Refuse => self.calls.answers.refuse(call, Rejection::TooManyRequests),
+        }
     }
 
     fn pass_to_driver(
@@ -171,14 +188,23 @@ impl Intake<'_> {
         ask: Ask,
         inbox: &mut Vec<DriverInput>,
     ) {
-        let most = self.config.limits.pending_commands_max;
-        if self.calls.len() >= most || self.calls.reads_len() >= most || inbox.len() >= most {
-            return self.calls.refuse(purpose, Rejection::TooManyRequests);
-        }
-        match self.access.identify(by) {
+        match self.identify_if_room(by, inbox) {
             Ok(identity) => self.calls.requests.send(identity, ask, purpose, inbox),
             Err(rejection) => self.calls.refuse(purpose, rejection),
         }
+    }
+
+    /// Identifies the caller of a new request to the driver, unless there are too many.
+    fn identify_if_room(
+        &mut self,
+        by: &Credential,
+        inbox: &[DriverInput],
+    ) -> Result<Identity, Rejection> {
+        let most = self.config.limits.pending_commands_max;
+        if self.calls.len() >= most || self.calls.reads_len() >= most || inbox.len() >= most {
+            return Err(Rejection::TooManyRequests);
+        }
+        self.access.identify(by)
     }
 
     /// Takes a read. A local one is read from the newest snapshot, the others are gathered for a

@@ -221,11 +221,11 @@ impl Requests {
         Some(request)
     }
 
-    /// Takes out the oldest request if it is to be given up (law 3).
-    pub(super) fn take_late(&mut self, now: Instant) -> Option<OpenRequest> {
+    /// Takes out the oldest request with its number, if it is to be given up (law 3).
+    pub(super) fn take_late(&mut self, now: Instant) -> Option<(u64, OpenRequest)> {
         let is_late = |request: &OpenRequest| request.deadline + self.grace <= now;
         let (number, _) = self.open.first().filter(|(_, request)| is_late(request))?;
-        self.take(number)
+        Some((number, self.take(number)?))
     }
 
     /// Counts a confirmed read index whose request had this deadline.

@@ -1,0 +1,117 @@
+//! Connects the connections of a worker with its [`Pools`]: counts their memory, passes grants on, and
+//! tells the services how much a stream may be given.
+//!
+//! Law: a connection's task counts its memory before it reads and after it writes. Each reply wakes
+//! that task. So memory that a reply frees is granted to others without a timer.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use holdfast_core::time::Instant;
+
+use super::{SharedConnection, Streams, hidden};
+use crate::call::{ConnectionId, StreamId};
+use crate::grpc::Timer;
+use crate::grpc::memory::{Pools, TransportDelays};
+use crate::http2::MemoryUse;
+
+/// A shorter wait for a grant does not count as a delay.
+const NOTED_WAIT: Duration = Duration::from_millis(1);
+
+impl Streams {
+    /// Lets the connections share two pools of `request_bytes` and one of `unsent_bytes`
+    /// (`grpc/memory.rs`). Without this, each connection has only the limits of its options.
+    #[doc(hidden)]
+    pub fn sharing_memory(self, request_bytes: usize, unsent_bytes: usize) -> Streams {
+        Streams { pools: Some(RefCell::new(Pools::new(request_bytes, unsent_bytes))), ..self }
+    }
+
+    /// The connection of an open call.
+    #[doc(hidden)]
+    pub fn connection(&self, stream: StreamId) -> ConnectionId {
+        let id = |shared: &SharedConnection, _| ConnectionId {
+            number: shared.number,
+            client: shared.remote.map(|remote| remote.ip().to_canonical()),
+        };
+        self.with_owner(stream, id).unwrap_or_default()
+    }
+
+    /// The most bytes that the services should give to a stream now. With 0 the stream is full, and
+    /// they get `Writable` when it has room again.
+    #[doc(hidden)]
+    pub fn room(&self, stream: StreamId) -> usize {
+        let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else {
+            return usize::MAX;
+        };
+        let Some(most) = pools.message_max(self.open()) else { return usize::MAX };
+        let room = self.with_owner(stream, |shared, slot| {
+            let room = shared.connection.borrow_mut().room_or_park(slot);
+            if room == 0 {
+                shared.ring();
+            }
+            room
+        });
+        pools.delays.slow_readers += u64::from(room == Some(0));
+        // The next reply tells the services that a call has ended.
+        room.map_or(most, |room| room.min(most))
+    }
+
+    /// How often clients were held back.
+    #[doc(hidden)]
+    pub fn delays(&self) -> TransportDelays {
+        self.pools.as_ref().map_or_else(TransportDelays::default, |pools| pools.borrow().delays)
+    }
+
+    /// Counts a connection's memory, sets the limit of its backlog, and gives the grants that are due.
+    pub(in crate::grpc) fn share_memory(&self, shared: &SharedConnection, timer: &dyn Timer) {
+        let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
+        let mut connection = shared.connection.borrow_mut();
+        let used = connection.memory_use();
+        let (before, was_held_back) = shared.counted.get();
+        pools.count(before, used);
+        connection.limit_backlog(pools.backlog_max(used.backlog));
+        let is_held_back = connection.is_held_back();
+        pools.delays.backlogs += u64::from(is_held_back && !was_held_back);
+        shared.counted.set((used, is_held_back));
+        while let Some(request) = connection.take_large_request(pools.incomplete_max()) {
+            pools.want(shared.number, request);
+        }
+        drop(connection);
+        self.give_grants(&mut pools, || timer.now());
+    }
+
+    /// Returns the memory of a connection that has ended.
+    pub(super) fn return_memory(&self, shared: &SharedConnection) {
+        let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
+        pools.count(shared.counted.take().0, MemoryUse::default());
+        self.give_grants(&mut pools, || self.now());
+    }
+
+    fn give_grants(&self, pools: &mut Pools, now: impl Fn() -> Instant) {
+        while let Some((number, request)) = pools.next_grant() {
+            let table = self.table.borrow();
+            let Some(shared) = table.connections.get(&number) else { continue };
+            let now = now().max(request.since);
+            if shared.connection.borrow_mut().grant(now, request) {
+                pools.delays.large_requests += u64::from(now.since(request.since) >= NOTED_WAIT);
+                let (before, is_held_back) = shared.counted.get();
+                let used = MemoryUse { granted: before.granted + request.bytes, ..before };
+                pools.count(before, used);
+                shared.counted.set((used, is_held_back));
+                shared.ring();
+            }
+        }
+    }
+
+    /// Calls `look` with the connection and the slot of an open call.
+    fn with_owner<T>(
+        &self,
+        stream: StreamId,
+        look: impl FnOnce(&SharedConnection, u32) -> T,
+    ) -> Option<T> {
+        let table = self.table.borrow();
+        let entry = table.entries.get(stream.place())?;
+        let (shared, slot) = entry.owner.as_ref()?;
+        [stream, hidden(stream)].contains(&entry.id).then(|| look(shared, *slot))
+    }
+}

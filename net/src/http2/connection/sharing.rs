@@ -1,0 +1,314 @@
+//! Holds clients back by flow control, so that the connections of a thread can share its memory.
+//!
+//! The connection only counts and obeys. `grpc/memory.rs` decides for all connections. A connection
+//! that [`Connection::share_memory`] has not made holds nobody back.
+//!
+//! Laws:
+//!  1. A unary request that does not fit into its stream's window is *large*. Its window is enlarged
+//!     only after a *grant*, and then for the whole request. So other streams go on meanwhile, and
+//!     each request that has a grant can be completed.
+//!  2. A grant counts until its call is answered. It *lapses* if the request is not complete within
+//!     [`GRANT_TIME`], so that a slow client cannot block the large requests of others. For the same
+//!     reason, a connection asks for a limited number of bytes at a time. Its requests of a similar
+//!     size share a flow, so a request of 100 KB does not wait behind hundreds of 1 MB.
+//!  3. The *backlog* is the memory of the writes that the services have not answered, apart from
+//!     grants. While it is at its limit, no frame is handled. Writes end at their timeout at the latest,
+//!     so the backlog always shrinks again.
+//!  4. A stream that is *parked* counts as full until a message could leave at once, or until the
+//!     connection has *credit*: half of the bytes that the client takes. So a watch goes on beside a
+//!     long answer, but gets nothing from a client that does not read.
+//!
+//! Worked example: a client sends the first 64 KiB of a put of 1 MB. The connection asks for a
+//! grant. When it has one, a WINDOW_UPDATE lets the client send the rest.
+
+use std::time::Duration;
+
+use holdfast_core::support::fair_queue::{FairQueue, Ticket};
+
+use super::super::piece::PREFIX;
+use super::*;
+use crate::call::Method;
+
+const GRANT_TIME: Duration = Duration::from_secs(1);
+/// About the memory of a write beside its message: in this connection, the services and the edge.
+const WRITE_OVERHEAD: usize = 1 << 10;
+/// A granted stream's window exceeds its missing bytes by the most padding of a frame, or by more.
+const PADDING_MAX: i64 = 256;
+const PADDING_ALLOWED: i64 = 16 << 10;
+/// With this many bytes in the output, a new message would not leave at once.
+const OUTPUT_BUSY: usize = 64 << 10;
+/// The least and the most credit.
+const CREDIT: (i64, i64) = (-(4 << 20), 64 << 10);
+
+/// Whether a stream's request is large, and how far its grant is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::http2) enum Grant {
+    #[default]
+    NotNeeded,
+    /// The request waits for its turn within the connection.
+    Wanted(Ticket),
+    /// The connection has asked for these bytes.
+    Asked(usize),
+    /// The bytes that count as granted. They are 0 after the grant has lapsed.
+    Given(usize),
+    /// The same, after the request is complete.
+    Used(usize),
+}
+
+/// A large request that waits for a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LargeRequest {
+    slot: u32,
+    id: u32,
+    pub bytes: usize,
+    /// When its first bytes have arrived.
+    pub since: Instant,
+}
+
+/// The bytes that a connection uses of the shared memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryUse {
+    pub granted: usize,
+    pub backlog: usize,
+    pub unsent: usize,
+}
+
+/// The state of this module in a connection.
+#[derive(Debug, Default)]
+pub(super) struct Sharing {
+    /// `None` if the connection shares no memory.
+    backlog_max: Option<usize>,
+    backlog: usize,
+    granted: usize,
+    /// The bytes that were asked for or granted, and whose requests are incomplete.
+    incomplete: usize,
+    /// Large requests that were not taken yet, by the magnitude of their size.
+    wanted: FairQueue<(), u32, LargeRequest>,
+    /// The grants, each with the time at which it lapses.
+    grants: VecDeque<(Instant, LargeRequest)>,
+    /// Parked streams that wait for the connection, not for their own window.
+    parked: Vec<u32>,
+    /// Whether the socket has refused the last write.
+    is_blocked: bool,
+    credit: i64,
+}
+
+impl Sharing {
+    /// The client has taken bytes (law 4).
+    #[inline]
+    pub(super) fn earn(&mut self, bytes: usize) {
+        self.credit = (self.credit + bytes.div_ceil(2) as i64).min(CREDIT.1);
+    }
+
+    /// A stream that has asked for its room gets a message.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.credit = (self.credit - bytes as i64).max(CREDIT.0);
+    }
+
+    /// When the next grant lapses.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.grants.front().map(|(lapses, _)| *lapses)
+    }
+}
+
+impl Connection {
+    /// A connection that takes part in sharing. Its streams begin with the smallest window.
+    pub(crate) fn share_memory(options: Http2Options, now: Instant) -> Connection {
+        let mut connection =
+            Connection::new(Http2Options { stream_window: WINDOW, ..options }, now);
+        connection.sharing.backlog_max = Some(usize::MAX);
+        connection
+    }
+
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let Sharing { granted, backlog, .. } = self.sharing;
+        MemoryUse { granted, backlog, unsent: self.unsent + self.out.len() }
+    }
+
+    /// Sets the limit of the backlog (law 3). One write is always allowed.
+    pub(crate) fn limit_backlog(&mut self, bytes: usize) {
+        self.sharing.backlog_max = Some(bytes.max(1));
+    }
+
+    #[inline]
+    pub(super) fn is_backlog_full(&self) -> bool {
+        self.sharing.backlog_max.is_some_and(|most| self.sharing.backlog >= most)
+    }
+
+    /// Whether received frames wait because of the backlog.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.is_backlog_full() && !self.rest.is_empty()
+    }
+
+    /// Takes the next large request that needs a grant, unless incomplete requests have
+    /// `incomplete_max` bytes already (law 2).
+    pub(crate) fn take_large_request(&mut self, incomplete_max: usize) -> Option<LargeRequest> {
+        let request =
+            (self.sharing.incomplete < incomplete_max).then(|| self.sharing.wanted.pop())??;
+        self.slab.get(request.slot)?.grant = Grant::Asked(request.bytes);
+        self.sharing.incomplete += request.bytes;
+        Some(request)
+    }
+
+    /// Lets the client send the rest of a large request. False if its call has ended.
+    pub(crate) fn grant(&mut self, now: Instant, request: LargeRequest) -> bool {
+        let stream = self.slab.get(request.slot).filter(|stream| stream.id == request.id);
+        let Some(stream) = stream.filter(|stream| stream.grant == Grant::Asked(request.bytes))
+        else {
+            return false;
+        };
+        stream.grant = Grant::Given(request.bytes);
+        self.sharing.granted += request.bytes;
+        self.sharing.grants.push_back((now + GRANT_TIME, request));
+        self.manages_window(request.slot)
+    }
+
+    /// Follows law 1 after bytes of a request have arrived. Returns whether the request is large, so
+    /// that its bytes do not return to its window as usual.
+    #[inline]
+    pub(super) fn manages_window(&mut self, slot: u32) -> bool {
+        let Some(stream) = self.slab.get(slot) else { return false };
+        let missing = stream.inbox.missing();
+        if missing == 0 || stream.client_stream || self.sharing.backlog_max.is_none() {
+            return false;
+        }
+        let bytes = stream.inbox.held() + missing;
+        match stream.grant {
+            Grant::NotNeeded if PREFIX + bytes <= WINDOW as usize => return false,
+            Grant::NotNeeded => {
+                let request = LargeRequest { slot, id: stream.id, bytes, since: self.now };
+                let flow = ((), bytes.ilog2());
+                stream.grant = Grant::Wanted(self.sharing.wanted.push(flow, bytes as u64, request));
+            }
+            Grant::Given(_) if stream.recv_window < missing as i64 + PADDING_MAX => {
+                let by = missing as i64 + PADDING_ALLOWED - stream.recv_window;
+                let by = by.min(i64::from(MAX_31) - stream.recv_window);
+                stream.recv_window += by;
+                frame::put_window(&mut self.out.bytes, stream.id, by as u32);
+            }
+            Grant::Wanted(_) | Grant::Asked(_) | Grant::Given(_) | Grant::Used(_) => {}
+        }
+        true
+    }
+
+    /// Lets the grants lapse whose requests are still incomplete (law 2).
+    pub(super) fn lapse_grants(&mut self) {
+        let now = self.now;
+        while let Some((_, request)) = self.sharing.grants.pop_front_if(|(at, _)| *at <= now) {
+            if let Some(stream) = self.slab.get(request.slot)
+                && stream.id == request.id
+                && let Grant::Given(bytes) = &mut stream.grant
+            {
+                self.sharing.incomplete -= *bytes;
+                self.sharing.granted -= std::mem::take(bytes);
+            }
+        }
+    }
+
+    /// Counts a call that the services get now (law 3).
+    #[inline]
+    pub(super) fn count_call(&mut self, slot: u32, method: Method, bytes: usize) {
+        use Method::{DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+        if !matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke) {
+            // Such a call may wait for a later one, as Lock waits for Unlock.
+            return self.uncount_call(slot);
+        }
+        let Some(stream) = self.slab.get(slot) else { return };
+        let mut granted = 0;
+        if let Grant::Given(bytes) = stream.grant {
+            (stream.grant, granted) = (Grant::Used(bytes), bytes);
+            self.sharing.incomplete -= bytes;
+        }
+        stream.backlog = WRITE_OVERHEAD + bytes.saturating_sub(granted);
+        self.sharing.backlog += stream.backlog;
+    }
+
+    /// Returns the memory of a call that is answered or has ended.
+    #[inline]
+    pub(super) fn uncount_call(&mut self, slot: u32) {
+        let Some(stream) = self.slab.get(slot) else { return };
+        self.sharing.backlog -= std::mem::take(&mut stream.backlog);
+        match std::mem::take(&mut stream.grant) {
+            Grant::Given(bytes) => {
+                self.sharing.granted -= bytes;
+                self.sharing.incomplete -= bytes;
+            }
+            Grant::Used(bytes) => self.sharing.granted -= bytes,
+            Grant::Asked(bytes) => self.sharing.incomplete -= bytes,
+            Grant::Wanted(ticket) => _ = self.sharing.wanted.remove(ticket),
+            Grant::NotNeeded => {}
+        }
+    }
+
+    /// The bytes that a stream may be given now. If there are none, the stream is parked, and the
+    /// services get `Writable` later (law 4).
+    pub(crate) fn room_or_park(&mut self, slot: u32) -> usize {
+        let is_free = self.is_output_free();
+        let Some(stream) = self.slab.get(slot) else { return 0 };
+        stream.uses_credit = true;
+        if is_free {
+            self.sharing.credit = self.sharing.credit.max(0);
+        }
+        let of_connection = if is_free { self.send_window } else { self.sharing.credit };
+        let window = stream.send_window.min(of_connection).max(0) as usize;
+        if window > 0 && !stream.is_waiting() {
+            return window;
+        }
+        stream.full = true;
+        // A stream with waiting messages is relieved when they leave.
+        if !stream.is_waiting() && stream.parking == Parking::No {
+            stream.parking = Parking::ForWindow;
+            self.window_opened(slot);
+        }
+        // A client may wait for the head of the answer before it opens its window.
+        self.send_head(slot);
+        0
+    }
+
+    /// Lets a parked stream wait for the connection, once it has a window of its own.
+    #[inline]
+    pub(super) fn window_opened(&mut self, slot: u32) {
+        let Some(stream) = self.slab.get(slot) else { return };
+        if stream.parking == Parking::ForWindow && stream.send_window > 0 {
+            stream.parking = Parking::ForConnection;
+            self.sharing.parked.push(slot);
+        }
+    }
+
+    /// Records whether the socket has refused a write.
+    pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
+        self.sharing.is_blocked = is_blocked;
+    }
+
+    /// Whether [`Connection::unpark`] would do something.
+    pub(super) fn can_unpark(&self) -> bool {
+        !self.sharing.parked.is_empty() && (self.sharing.credit > 0 || self.is_output_free())
+    }
+
+    /// Tells the services about the parked streams that can send again.
+    pub(super) fn unpark(&mut self) {
+        if !self.can_unpark() {
+            return;
+        }
+        for slot in std::mem::take(&mut self.sharing.parked) {
+            let Some(stream) = self.slab.get(slot) else { continue };
+            if stream.parking == Parking::ForConnection {
+                stream.parking = Parking::No;
+                self.relieve(slot);
+            }
+        }
+    }
+
+    fn is_output_free(&self) -> bool {
+        self.send_window > 0 && !self.sharing.is_blocked && self.out.len() < OUTPUT_BUSY
+    }
+}
+
+/// What a parked stream waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::http2) enum Parking {
+    #[default]
+    No,
+    ForWindow,
+    ForConnection,
+}

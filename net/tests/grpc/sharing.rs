@@ -1,0 +1,250 @@
+//! Tests of connections that share their memory: clients wait, and get no error.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use holdfast_net::call::{FromClient, Method, Reply, StreamId};
+use holdfast_net::grpc::{GrpcOptions, Services, Streams, Taken, serve};
+
+use super::world::*;
+
+const POOL: usize = 1 << 20;
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const EVENT_BYTES: usize = 10 << 10;
+
+/// Services that keep puts until they are released, and give watches events while they have room.
+struct Keeper {
+    streams: Rc<Streams>,
+    /// The puts, each with the size of its message.
+    puts: VecDeque<(StreamId, usize)>,
+    event_bytes: usize,
+}
+
+impl Services for Keeper {
+    fn handle(&mut self, event: FromClient) {
+        match event {
+            FromClient::Call(call) if call.method == Method::Put => {
+                self.puts.push_back((call.stream, call.message.len()));
+            }
+            FromClient::Call(call) => self.send_events(call.stream),
+            FromClient::Writable { stream } => self.send_events(stream),
+            _ => {}
+        }
+    }
+
+    fn batch_end(&mut self) {}
+}
+
+impl Keeper {
+    fn send_events(&mut self, stream: StreamId) {
+        while self.streams.room(stream) > 0 {
+            self.event_bytes += EVENT_BYTES;
+            let message = Bytes::from(vec![7; EVENT_BYTES]).into();
+            if self.streams.reply(Reply::Message { stream, message, last: false }) != Taken::Yes {
+                return;
+            }
+        }
+    }
+
+    fn release(&mut self) {
+        for (stream, _) in self.puts.drain(..) {
+            self.streams.reply(Reply::Message { stream, message: "ok".into(), last: true });
+        }
+    }
+
+    fn sizes(&self) -> Vec<usize> {
+        self.puts.iter().map(|(_, bytes)| *bytes).collect()
+    }
+}
+
+fn keeper() -> Rc<RefCell<Keeper>> {
+    let streams = Rc::new(Streams::new(0, 1 << 20).sharing_memory(POOL, POOL));
+    Rc::new(RefCell::new(Keeper { streams, puts: VecDeque::new(), event_bytes: 0 }))
+}
+
+async fn connect(keeper: &Rc<RefCell<Keeper>>) -> SendRequest<Bytes> {
+    let (ours, theirs) = tokio::io::duplex(256 << 10);
+    serve_on(keeper, theirs);
+    client(ours).await
+}
+
+fn serve_on(keeper: &Rc<RefCell<Keeper>>, socket: tokio::io::DuplexStream) {
+    let options = GrpcOptions::new(Rc::new(Clock(tokio::time::Instant::now())));
+    let streams = keeper.borrow().streams.clone();
+    tokio::task::spawn_local(serve(socket, Bytes::new(), keeper.clone(), streams, options));
+}
+
+/// Lets all tasks run until they wait. The clock of these tests only advances then.
+async fn rest() {
+    tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+/// Releases the puts until `count` have come, and returns the most that were kept at once.
+async fn serve_all(keeper: &Rc<RefCell<Keeper>>, mut count: usize) -> usize {
+    let mut most = 0;
+    while count > 0 {
+        rest().await;
+        let kept = keeper.borrow().puts.len();
+        assert!(kept > 0, "{count} puts never arrive");
+        (most, count) = (most.max(kept), count - kept);
+        keeper.borrow_mut().release();
+    }
+    most
+}
+
+#[test]
+fn large_requests_wait_in_their_clients_and_others_pass_them() {
+    run(async {
+        let keeper = keeper();
+        let mut sender = connect(&keeper).await;
+        let large = vec![7; 600_000];
+        let mut responses: Vec<_> = (0..20).map(|_| ask(&mut sender, PUT, &[], &large)).collect();
+        rest().await;
+        responses.push(ask(&mut sender, PUT, &[], b"small"));
+        responses.push(ask(&mut sender, PUT, &[], &large[..100_000]));
+        rest().await;
+        assert_eq!(keeper.borrow().sizes(), [600_000, 600_000, 5]);
+        keeper.borrow_mut().release();
+        rest().await;
+        assert!(keeper.borrow().sizes().contains(&100_000), "it has a flow of its own");
+        assert_eq!(serve_all(&keeper, 19).await, 3);
+        for response in responses {
+            assert_eq!(answer(response).await.code, 0);
+        }
+        assert!(keeper.borrow().streams.delays().large_requests >= 18);
+    });
+}
+
+#[test]
+fn a_client_that_stalls_or_leaves_gives_up_its_grants() {
+    run(async {
+        let keeper = keeper();
+        let message = framed(&vec![7; 1_500_000]);
+        for leaves in [false, true] {
+            let (mut slow, mut other) = (connect(&keeper).await, connect(&keeper).await);
+            let mut stalled = Some(open(&mut slow, PUT, &[]));
+            let (_, send) = stalled.as_mut().expect("it was just opened");
+            send.send_data(message.slice(..1_000), false).expect("the stream is open");
+            rest().await;
+            let response = ask(&mut other, PUT, &[], &message[5..]);
+            rest().await;
+            assert!(keeper.borrow().puts.is_empty());
+            match leaves {
+                true => drop((stalled.take(), slow)),
+                false => tokio::time::sleep(Duration::from_secs(1)).await,
+            }
+            serve_all(&keeper, 1).await;
+            assert_eq!(answer(response).await.code, 0);
+            if let Some((response, mut send)) = stalled {
+                send.send_data(message.slice(1_000..), true).expect("the stream is open");
+                serve_all(&keeper, 1).await;
+                assert_eq!(answer(response).await.code, 0, "a slow request is still served");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_client_that_stalls_in_many_requests_leaves_most_grants_to_others() {
+    run(async {
+        let keeper = keeper();
+        let message = framed(&vec![7; 300_000]);
+        let (mut slow, mut other) = (connect(&keeper).await, connect(&keeper).await);
+        let mut stalled: Vec<_> = (0..20).map(|_| open(&mut slow, PUT, &[])).collect();
+        for (_, send) in &mut stalled {
+            send.send_data(message.slice(..1_000), false).expect("the stream is open");
+        }
+        rest().await;
+        for _ in 0..5 {
+            let response = ask(&mut other, PUT, &[], &message[5..]);
+            serve_all(&keeper, 1).await;
+            assert_eq!(answer(response).await.code, 0);
+        }
+    });
+}
+
+#[test]
+fn a_watch_goes_on_beside_a_long_answer_of_its_connection() {
+    run(async {
+        let keeper = keeper();
+        let (ours, theirs) = tokio::io::duplex(64 << 10);
+        serve_on(&keeper, theirs);
+        let mut windows = h2::client::Builder::new();
+        windows.initial_window_size(1 << 30).initial_connection_window_size(1 << 20);
+        let (mut sender, connection) = windows.handshake(ours).await.expect("it is HTTP/2");
+        tokio::task::spawn_local(connection);
+        let list = ask(&mut sender, PUT, &[], b"list");
+        rest().await;
+        let (stream, _) = keeper.borrow_mut().puts.pop_front().expect("it has arrived");
+        let message = Bytes::from(vec![7; 64 * POOL]).into();
+        keeper.borrow().streams.reply(Reply::Message { stream, message, last: true });
+        let (watch, _send) = open(&mut sender, WATCH, &[]);
+        let mut list = list.await.expect("it is answered").into_body();
+        let (mut listed, mut watch) = (0, std::pin::pin!(watch));
+        let mut events = loop {
+            tokio::select! {
+                biased;
+                head = &mut watch => break head.expect("it is answered").into_body(),
+                data = next_data(&mut list) => listed += data.expect("the list is long").len(),
+            }
+        };
+        let mut watched = 0;
+        while listed < 32 * POOL && watched < 4 * POOL {
+            tokio::select! {
+                biased;
+                data = next_data(&mut events) => watched += data.expect("it goes on").len(),
+                data = next_data(&mut list) => listed += data.expect("the list is long").len(),
+            }
+        }
+        assert!(watched >= 4 * POOL, "{watched} bytes of events beside {listed} of the list");
+    });
+}
+
+#[test]
+fn a_connection_with_too_many_writes_is_not_read_and_others_are() {
+    run(async {
+        let keeper = keeper();
+        let (mut flood, mut quiet) = (connect(&keeper).await, connect(&keeper).await);
+        let value = vec![7; 9 << 10];
+        let responses: Vec<_> = (0..500).map(|_| ask(&mut flood, PUT, &[], &value)).collect();
+        rest().await;
+        let kept = keeper.borrow().puts.len();
+        assert_eq!(kept, POOL.div_ceil(10 << 10));
+        let response = ask(&mut quiet, PUT, &[], b"quiet");
+        rest().await;
+        assert_eq!(keeper.borrow().sizes()[kept..], [5]);
+        assert!(serve_all(&keeper, 501).await <= kept + 1);
+        for response in responses.into_iter().chain([response]) {
+            assert_eq!(answer(response).await.code, 0);
+        }
+        assert!(keeper.borrow().streams.delays().backlogs > 0);
+    });
+}
+
+#[test]
+fn watches_that_nobody_reads_share_one_pool_and_go_on_when_they_are_read() {
+    run(async {
+        let keeper = keeper();
+        let mut watches = Vec::new();
+        for _ in 0..50 {
+            let mut sender = connect(&keeper).await;
+            let (response, send) = open(&mut sender, WATCH, &[]);
+            watches.push((response.await.expect("it is answered").into_body(), send, sender));
+            rest().await;
+        }
+        // Each client has taken one window, and its stream holds at most one more event.
+        let given = keeper.borrow().event_bytes;
+        assert!(given < 2 * POOL + 50 * (65_535 + EVENT_BYTES), "{given} bytes");
+        assert!(keeper.borrow().streams.delays().slow_readers >= 48);
+        for (body, ..) in watches.iter_mut().rev().take(5) {
+            let mut read = 0;
+            while read < 2 * POOL {
+                read += next_data(body).await.expect("the watch goes on").len();
+            }
+        }
+    });
+}

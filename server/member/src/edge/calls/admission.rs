@@ -1,0 +1,333 @@
+//! Decides when a client's write goes to the driver, so that one client cannot delay the others.
+//!
+//! Behind this point all writes are served in order: by the log, the network and the state machine.
+//! So a write waits for all those that are *in flight*: passed to the driver, and not answered. The
+//! *window* limits their [cost](flow::cost). Further writes wait here, where their order can be
+//! chosen.
+//!
+//! Laws:
+//!  1. A write goes at once if the window has room and no write waits.
+//!  2. Otherwise it still goes at once if no write of its [`Flow`] waits, and it fits into the
+//!     *reserve*. A flow and a connection may each use only a part of the reserve.
+//!  3. Waiting writes go when the window has room. Connections get equal shares of the cost, and the
+//!     flows of a connection equal parts of its share.
+//!  4. The window is closed while a checkpoint is being written and half of the memory for unsaved
+//!     records is used. So a flood stops before the node must hold back every write
+//!     (`core/src/node/checkpoints/unsaved.rs`). The window opens again after a quarter of the request
+//!     timeout, because a checkpoint can take longer than a request may.
+//!  5. A write is refused after it has waited for the request timeout, or if the waiting writes use
+//!     too much memory. The transport stops reading before that (`net/src/grpc/memory.rs`). A refused
+//!     write was never proposed.
+//!  6. A write that has no answer after an election timeout no longer counts as in flight. It may be
+//!     lost, and must not block the window until its request times out.
+//!  7. The window has a quarter of its size while a flood waits and another flow has lately used the
+//!     reserve. The flood loses some of its rate, and the other flow waits less.
+//!
+//! Lease renewals, reads, alarms and the calls of operators never wait here.
+//!
+//! Price: the window also limits the rate of writes, to one window for each round trip. So it is up
+//! to four times as large where a single write is slow.
+//!
+//! Worked example: one connection has 50 puts of 1 MB. Two are in flight, and 48 wait. A put of 200
+//! bytes from another connection uses the reserve, and waits only for those two.
+
+mod flow;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::api::status::Status;
+use holdfast_core::limits::Limits;
+use holdfast_core::support::ascending::Ascending;
+use holdfast_core::support::fair_queue::{FairQueue, Ticket};
+use holdfast_core::time::Instant;
+use holdfast_net::call::{ConnectionId, StreamId};
+
+use crate::telemetry::delays::{Delays, WaitingFlow};
+use flow::Flow;
+pub(super) use flow::cost;
+
+/// The least size of the window: some 800 small puts, or two of the largest.
+const WINDOW: u64 = 1 << 20;
+/// The window grows by [`WINDOW`] for each such time that a single write takes, up to the factor.
+const ROUND_TRIP: Duration = Duration::from_millis(5);
+const WINDOW_FACTOR_MAX: u64 = 4;
+/// The memory of waiting writes from which on they are a flood, and how long a write that has used the
+/// reserve keeps the window small (law 7).
+const FLOOD_BYTES: u64 = 2 << 20;
+const NARROW_TIME: Duration = Duration::from_secs(2);
+/// The reserve, and the parts of it that one connection and one flow may use.
+const RESERVE: u64 = 1 << 20;
+const CONNECTION_RESERVE: u64 = RESERVE / 4;
+const FLOW_RESERVE: u64 = RESERVE / 16;
+
+/// A client's write that is not passed to the driver yet.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub call: StreamId,
+    pub connection: ConnectionId,
+    pub identity: Identity,
+    pub op: Op,
+    pub cost: u64,
+}
+
+/// The decision about a new write.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
+pub(super) enum Decision {
+    /// The caller passes it to the driver now, and reports that with [`Admission::sent`].
+    Send(Write, Charge),
+    Wait,
+    Refuse,
+}
+
+/// What a write in flight uses.
+#[derive(Debug)]
+pub(super) struct Charge {
+    cost: u64,
+    since: Instant,
+    /// The flow, if the write uses the reserve instead of the window.
+    reserved_by: Option<Box<(ConnectionId, Flow)>>,
+}
+
+/// The writes of an edge that wait or are in flight.
+pub(super) struct Admission {
+    waiting: FairQueue<ConnectionId, Flow, (Instant, Write)>,
+    tickets: BTreeMap<StreamId, Ticket>,
+    waiting_bytes: u64,
+    /// The writes in flight, by the numbers of their requests.
+    in_flight: Ascending<Charge>,
+    window_used: u64,
+    reserve: Reserve,
+    /// Whether the write in flight is small, and has been the only one since it was sent.
+    is_alone: bool,
+    /// The time that such writes take, if one was measured.
+    round_trip: Option<Duration>,
+    /// Since when a checkpoint is late, and whether the window is closed for it (law 4).
+    late_since: Option<Instant>,
+    is_closed: bool,
+    /// Until when the window is small beside a flood (law 7).
+    narrow_until: Option<Instant>,
+    unsaved_bytes_max: u64,
+    waiting_bytes_max: u64,
+    timeout: Duration,
+    election_timeout: Duration,
+    delays: Delays,
+}
+
+impl Admission {
+    pub fn new(limits: &Limits) -> Admission {
+        Admission {
+            waiting: FairQueue::default(),
+            tickets: BTreeMap::new(),
+            waiting_bytes: 0,
+            in_flight: Ascending::default(),
+            window_used: 0,
+            reserve: Reserve::default(),
+            is_alone: false,
+            round_trip: None,
+            late_since: None,
+            is_closed: false,
+            narrow_until: None,
+            unsaved_bytes_max: limits.unsaved_bytes_max,
+            // Twice what the transport reads, so that it is the transport that stops a flood.
+            waiting_bytes_max: (limits.queued_bytes_max as u64).saturating_mul(2),
+            timeout: limits.request_timeout,
+            election_timeout: limits.election_timeout,
+            delays: Delays::default(),
+        }
+    }
+
+    /// Takes a new write (laws 1, 2 and 5).
+    pub fn decide(&mut self, now: Instant, write: Write) -> Decision {
+        let cost = write.cost;
+        if self.has_room() && self.waiting.is_empty() {
+            return Decision::Send(write, Charge { cost, since: now, reserved_by: None });
+        }
+        let (connection, flow) = (write.connection, Flow::of(write.connection, &write.op));
+        let is_first = !self.waiting.has_flow(&connection, &flow);
+        if is_first && self.reserve.take(connection, &flow, cost) {
+            self.narrow_until = Some(now + NARROW_TIME);
+            let reserved_by = Some(Box::new((connection, flow)));
+            return Decision::Send(write, Charge { cost, since: now, reserved_by });
+        }
+        // The last eighth of the queue is for flows that do not wait yet.
+        let most = self.waiting_bytes_max - if is_first { 0 } else { self.waiting_bytes_max / 8 };
+        let bytes = flow::bytes(&write.op);
+        if self.waiting_bytes + bytes > most {
+            self.delays.refused_writes += 1;
+            return Decision::Refuse;
+        }
+        match self.is_closed {
+            true => self.delays.for_checkpoint += 1,
+            false => self.delays.for_other_writes += 1,
+        }
+        let call = write.call;
+        self.waiting_bytes += bytes;
+        self.tickets.insert(call, self.waiting.push((connection, flow), cost, (now, write)));
+        Decision::Wait
+    }
+
+    /// Takes the next waiting write, if the window has room for it (law 3).
+    pub fn next(&mut self, now: Instant) -> Option<(Write, Charge)> {
+        let (since, write) = self.has_room().then(|| self.waiting.pop())??;
+        self.left(&write);
+        self.delays.waited += now.since(since);
+        let charge = Charge { cost: write.cost, since: now, reserved_by: None };
+        Some((write, charge))
+    }
+
+    /// A write has become the request with this number.
+    pub fn sent(&mut self, number: u64, charge: Charge) {
+        self.is_alone = self.in_flight.is_empty() && charge.cost <= FLOW_RESERVE;
+        if charge.reserved_by.is_none() {
+            self.window_used += charge.cost;
+        }
+        self.in_flight.push(number, charge);
+    }
+
+    /// A request has its answer, or was given up. It need not be a write.
+    pub fn ended(&mut self, now: Instant, number: u64, has_succeeded: bool) {
+        let Some(Charge { cost, since, reserved_by }) = self.in_flight.remove(number) else {
+            return;
+        };
+        match reserved_by {
+            Some(by) => self.reserve.give_back(*by, cost),
+            None => self.window_used -= cost,
+        }
+        if self.is_alone && has_succeeded {
+            // One slow flush must not enlarge the window.
+            let most = self.round_trip.map_or(Duration::MAX, |before| before * 9 / 8 + STEP);
+            self.round_trip = Some(now.since(since).min(most));
+        }
+    }
+
+    /// Takes the time and the node's newest status (laws 4 and 6).
+    pub fn observe(&mut self, now: Instant, status: &Status) {
+        while let Some((number, _)) = self.next_lapse().filter(|(_, at)| *at <= now) {
+            self.ended(now, number, false);
+        }
+        self.narrow_until.take_if(|until| *until <= now);
+        let is_late = status.saving && status.unsaved_bytes >= self.unsaved_bytes_max / 2;
+        self.late_since = is_late.then(|| self.late_since.unwrap_or(now));
+        self.is_closed = self.opens_at().is_some_and(|opens_at| now < opens_at);
+    }
+
+    /// Takes out a write that has waited too long (law 5).
+    pub fn take_late(&mut self, now: Instant) -> Option<StreamId> {
+        let (ticket, _) =
+            self.waiting.oldest().filter(|(_, (since, _))| *since + self.timeout <= now)?;
+        let (_, write) = self.waiting.remove(ticket)?;
+        self.left(&write);
+        self.delays.refused_writes += 1;
+        Some(write.call)
+    }
+
+    /// Drops the waiting writes of cancelled calls.
+    pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
+        for call in cancelled {
+            let ticket = self.tickets.get(call);
+            if let Some((_, write)) = ticket.and_then(|ticket| self.waiting.remove(*ticket)) {
+                self.left(&write);
+            }
+        }
+    }
+
+    /// When a waiting write can go, or must be refused, without an answer of the driver.
+    pub fn deadline(&self) -> Instant {
+        match self.waiting.oldest() {
+            None => Instant::NEVER,
+            Some(_) if self.has_room() => Instant(0),
+            Some((_, (since, _))) => {
+                let opens_at = match self.is_closed {
+                    true => self.opens_at(),
+                    false => self.next_lapse().map(|(_, at)| at),
+                };
+                (*since + self.timeout).min(opens_at.unwrap_or(Instant::NEVER))
+            }
+        }
+    }
+
+    /// Whether writes wait.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The counters, and the flows that wait now.
+    pub fn delays(&self) -> Delays {
+        let flows = self.waiting.flows().map(|(connection, flow, writes)| WaitingFlow {
+            client: connection.client,
+            prefix: flow.prefix.clone(),
+            writes,
+        });
+        self.delays.with_flows(flows)
+    }
+
+    /// A write has left the queue.
+    fn left(&mut self, write: &Write) {
+        self.tickets.remove(&write.call);
+        self.waiting_bytes -= flow::bytes(&write.op);
+    }
+
+    fn has_room(&self) -> bool {
+        !self.is_closed && (self.window_used < WINDOW / 4 || self.window_used < self.window())
+    }
+
+    fn window(&self) -> u64 {
+        let round_trips = self.round_trip.unwrap_or_default().as_nanos() / ROUND_TRIP.as_nanos();
+        let is_narrow = self.narrow_until.is_some() && self.waiting_bytes >= FLOOD_BYTES;
+        let window = if is_narrow { WINDOW / 4 } else { WINDOW };
+        window * round_trips.clamp(1, u128::from(WINDOW_FACTOR_MAX)) as u64
+    }
+
+    /// The oldest write in flight, and the time from which it no longer counts.
+    fn next_lapse(&self) -> Option<(u64, Instant)> {
+        self.in_flight
+            .first()
+            .map(|(number, charge)| (number, charge.since + self.election_timeout))
+    }
+
+    fn opens_at(&self) -> Option<Instant> {
+        self.late_since.map(|since| since + self.timeout / 4)
+    }
+}
+
+/// Each measurement can raise the round trip by an eighth and this time.
+const STEP: Duration = Duration::from_micros(100);
+
+/// The cost of the writes in flight that use the reserve.
+#[derive(Default)]
+struct Reserve {
+    used: u64,
+    connections: BTreeMap<ConnectionId, BTreeMap<Flow, u64>>,
+}
+
+impl Reserve {
+    /// Returns whether there was room.
+    fn take(&mut self, connection: ConnectionId, flow: &Flow, cost: u64) -> bool {
+        if self.used + cost > RESERVE || cost > FLOW_RESERVE {
+            return false;
+        }
+        let flows = self.connections.entry(connection).or_default();
+        let fits = flows.values().sum::<u64>() + cost <= CONNECTION_RESERVE
+            && flows.get(flow).unwrap_or(&0) + cost <= FLOW_RESERVE;
+        if fits {
+            *flows.entry(flow.clone()).or_default() += cost;
+            self.used += cost;
+        }
+        fits
+    }
+
+    fn give_back(&mut self, (connection, flow): (ConnectionId, Flow), cost: u64) {
+        self.used -= cost;
+        let flows = self.connections.get_mut(&connection).expect("the connection has taken it");
+        let used = flows.get_mut(&flow).expect("the flow has taken it");
+        *used -= cost;
+        if *used == 0 {
+            flows.remove(&flow);
+        }
+        if flows.is_empty() {
+            self.connections.remove(&connection);
+        }
+    }
+}

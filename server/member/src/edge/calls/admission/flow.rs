@@ -1,0 +1,108 @@
+//! The flow of a write within its connection, and the cost of a write.
+//!
+//! A Kubernetes API server sends all writes over few connections. So the first two folders of a key
+//! tell its flows apart. Writes that free space have flows of their own.
+//!
+//! The member's own writes are one flow, and so keep their order. A cancelled Lock call deletes its
+//! key. If the client's next Lock call passed that deletion, two clients could hold the lock.
+//!
+//! Worked example: a put of 2,000 bytes to `/registry/events/default/a` belongs to the flow
+//! `/registry/events/`, and costs about 3,000.
+
+use bytes::Bytes;
+use holdfast_core::api::request::{
+    CompareTarget, DeleteRange, KeyRange, Op, Put, RangeEnd, Txn, TxnOp,
+};
+use holdfast_core::store::View;
+use holdfast_net::call::ConnectionId;
+
+use crate::telemetry::prefix_usage::{prefix_of, touched_by};
+
+/// Costs are in bytes. The fixed work for a request takes about as long as this many bytes of a
+/// large value, and so does the work for each of its operations, and for each key of a range.
+const REQUEST_COST: u64 = 768;
+const OPERATION_COST: u64 = 256;
+const KEY_COST: u64 = 64;
+/// The highest cost for the keys of one range. A deletion with a higher cost could wait behind a
+/// flood until its time is over.
+const RANGE_COST_MAX: u64 = 1 << 20;
+
+/// The writes of one connection that share their place in the queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Flow {
+    /// Empty for leases, and for keys without a folder.
+    pub prefix: Bytes,
+    is_of_lease: bool,
+    needs_space: bool,
+}
+
+impl Flow {
+    pub fn of(connection: ConnectionId, op: &Op) -> Flow {
+        if connection == ConnectionId::default() {
+            return Flow::default();
+        }
+        let key = match op {
+            Op::Put(put) => Some(&put.key[..]),
+            Op::DeleteRange(delete) => Some(&delete.keys.start[..]),
+            Op::Txn(txn) => Some(touched_by(txn).map_or(&[][..], |(key, _)| key)),
+            _ => None,
+        };
+        // A copy, because a flow can outlive the request and would keep its memory.
+        let prefix = Bytes::copy_from_slice(prefix_of(key.unwrap_or_default()));
+        Flow { prefix, is_of_lease: key.is_none(), needs_space: op.needs_space() }
+    }
+}
+
+/// The cost of a write in the state `view`. `None` for operations that never wait for admission.
+pub(in crate::edge::calls) fn cost(op: &Op, view: &dyn View) -> Option<u64> {
+    cost_in(op, Some(view))
+}
+
+/// About the memory of a write: its cost without the work that depends on the state.
+pub(super) fn bytes(op: &Op) -> u64 {
+    cost_in(op, None).unwrap_or(REQUEST_COST)
+}
+
+fn cost_in(op: &Op, view: Option<&dyn View>) -> Option<u64> {
+    let own = match op {
+        Op::Put(put) => put_cost(put, view),
+        Op::DeleteRange(DeleteRange { keys, .. }) => range_cost(keys, view),
+        Op::Txn(txn) => txn_cost(txn, view),
+        Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } => OPERATION_COST,
+        _ => return None,
+    };
+    Some(REQUEST_COST + own)
+}
+
+fn put_cost(put: &Put, view: Option<&dyn View>) -> u64 {
+    let kept = view.filter(|_| put.ignore_value).and_then(|view| view.row(&put.key));
+    let kept_bytes = kept.map_or(0, |row| u64::from(row.value_len));
+    OPERATION_COST + (put.key.len() + put.value.len()) as u64 + kept_bytes
+}
+
+/// The cost of an operation that visits each key of a range while it is applied.
+fn range_cost(keys: &KeyRange, view: Option<&dyn View>) -> u64 {
+    let count = view.filter(|_| keys.end != RangeEnd::Single).map_or(0, |view| view.count(keys));
+    OPERATION_COST + key_bytes(keys) + count.saturating_mul(KEY_COST).min(RANGE_COST_MAX)
+}
+
+/// Both branches count, because the log stores both.
+fn txn_cost(txn: &Txn, view: Option<&dyn View>) -> u64 {
+    let compares = txn.compares.iter().map(|compare| match &compare.target {
+        CompareTarget::Value(value) => range_cost(&compare.keys, view) + value.len() as u64,
+        _ => range_cost(&compare.keys, view),
+    });
+    let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
+        TxnOp::Put(put) => put_cost(put, view),
+        TxnOp::DeleteRange(delete) => range_cost(&delete.keys, view),
+        // The edge reads a range after the transaction was applied.
+        TxnOp::Range(range) => KEY_COST + key_bytes(&range.keys),
+        TxnOp::Txn(inner) => OPERATION_COST + txn_cost(inner, view),
+    });
+    compares.chain(ops).sum()
+}
+
+fn key_bytes(keys: &KeyRange) -> u64 {
+    let end = if let RangeEnd::Before(end) = &keys.end { end.len() } else { 0 };
+    (keys.start.len() + end) as u64
+}

@@ -1,0 +1,162 @@
+//! Tests of the order in which the writes of several clients reach the driver.
+
+use holdfast_net::call::ConnectionId;
+
+use super::*;
+
+const LARGE: usize = 600_000;
+
+impl Rig {
+    fn put_over(&mut self, (connection, call): (u64, u64), key: &str, bytes: usize) {
+        let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
+        let put = Put { key: key.to_owned().into(), value: vec![7; bytes].into(), ..put };
+        self.write_over((connection, call), Write::Put(put));
+    }
+
+    fn write_over(&mut self, (number, call): (u64, u64), write: Write) {
+        let query = Query::Write(write);
+        let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
+        let connection = ConnectionId { number, client: Some([10, 0, 0, number as u8].into()) };
+        self.edge.ask_over(connection, self.now, asked, &mut self.inbox);
+    }
+
+    /// Connection 1 sends the large puts 1 to 10. Returns the requests of the two that fill the window.
+    fn flood(&mut self) -> Vec<RequestId> {
+        (1..=10).for_each(|call| self.put_over((1, call), "/registry/events/a", LARGE));
+        let (calls, requests) = self.passed();
+        assert_eq!(calls, [1, 2]);
+        requests
+    }
+
+    /// The calls whose requests the driver gets in the next turn, and these requests.
+    fn passed(&mut self) -> (Vec<u64>, Vec<RequestId>) {
+        self.edge.flush(self.now, &mut self.inbox);
+        let id = |input| match input {
+            DriverInput::Request(request) => request.id,
+            other => panic!("no request but {other:?}"),
+        };
+        let ids: Vec<RequestId> = self.inbox.drain(..).map(id).collect();
+        (ids.iter().map(|id| self.edge.asker(*id).expect("it is open").0).collect(), ids)
+    }
+
+    fn succeed(&mut self, requests: &[RequestId]) {
+        for id in requests {
+            let response = self.apply(put(0));
+            self.publish();
+            self.edge.replied(*id, Ok(response));
+        }
+        assert_eq!(self.answers().len(), requests.len());
+    }
+}
+
+#[test]
+fn quiet_flows_and_deletes_pass_a_flood() {
+    let mut rig = Rig::new(0, 64);
+    let requests = rig.flood();
+    rig.put_over((2, 20), "/registry/events/b", 100);
+    rig.put_over((1, 21), "/registry/leases/a", 100);
+    rig.put_over((1, 22), "/registry/events/b", 100);
+    let keys = KeyRange::from_wire("/registry/events/a".into(), Bytes::new());
+    rig.write_over((1, 23), Write::DeleteRange(DeleteRange { keys, prev_kv: false }));
+    rig.write_over((1, 24), Write::LeaseGrant { id: LeaseId(1), ttl: 5 });
+    rig.put_over((3, 25), "/registry/events/c", 100_000);
+    assert_eq!(rig.passed().0, [20, 21, 23, 24], "22 belongs to the flood, and 25 is large");
+    let delays = rig.edge.delays();
+    let flow = &delays.flows[0];
+    assert_eq!((&flow.prefix[..], flow.writes), (&b"/registry/events/"[..], 9));
+    assert_eq!((flow.client, delays.for_other_writes), (Some([10, 0, 0, 1].into()), 10));
+    assert!(rig.edge.deadline() > rig.now);
+    rig.succeed(&requests[..1]);
+    assert_eq!(rig.passed().0, [0; 0], "the window is small beside quiet flows");
+    rig.succeed(&requests[1..]);
+    assert!(rig.edge.deadline() <= rig.now, "the window has room");
+    assert_eq!(rig.passed().0, [25, 3]);
+}
+
+#[test]
+fn a_flood_over_many_prefixes_leaves_the_reserve_to_other_connections() {
+    let mut rig = Rig::new(0, 64);
+    rig.flood();
+    (100..2_100).for_each(|call| rig.put_over((1, call), &format!("/tenants/{call}/a"), 100));
+    assert!((100..300).contains(&rig.passed().0.len()));
+    rig.put_over((2, 20), "/tenants/0/a", 100);
+    assert_eq!(rig.passed().0, [20]);
+}
+
+#[test]
+fn a_waiting_write_that_is_cancelled_or_late_is_never_proposed() {
+    let mut rig = Rig::new(0, 64);
+    let requests = rig.flood();
+    (3..=8).for_each(|call| rig.edge.cancel(StreamId(call)));
+    rig.succeed(&requests[..1]);
+    assert_eq!(rig.passed().0, [9]);
+    rig.now = rig.now + Limits::default().request_timeout;
+    assert_eq!(rig.taken(), [(StreamId(10), Err(Rejection::TooManyRequests))]);
+    assert_eq!((rig.passed().0, rig.edge.delays().refused_writes), (Vec::new(), 1));
+}
+
+#[test]
+fn a_full_queue_refuses_the_flood_and_keeps_room_for_others() {
+    let mut rig = Rig::with_limits(0, Limits { queued_bytes_max: 2 << 20, ..Limits::default() });
+    rig.flood();
+    rig.put_over((2, 20), "a", 100_000);
+    let refused: Vec<u64> = rig.taken().into_iter().map(|(call, _)| call.0).collect();
+    assert_eq!(refused, [9, 10]);
+}
+
+#[test]
+fn writes_that_seem_lost_leave_the_window() {
+    let mut rig = Rig::new(0, 64);
+    let lost = rig.flood();
+    rig.now = rig.edge.deadline();
+    assert_eq!(rig.now, Instant(1_000_000_000) + Limits::default().election_timeout);
+    assert_eq!(rig.passed().0, [3, 4]);
+    rig.succeed(&lost);
+    assert_eq!(rig.passed().0, [0; 0], "they do not leave it twice");
+}
+
+#[test]
+fn a_late_checkpoint_stops_a_flood_for_a_while_and_no_quiet_client() {
+    let mut rig = Rig::new(0, 64);
+    let requests = rig.flood();
+    let limits = Limits::default();
+    let status =
+        Status { saving: true, unsaved_bytes: limits.unsaved_bytes_max / 2, ..Status::default() };
+    rig.edge.turned(status, &[]);
+    rig.succeed(&requests);
+    rig.put_over((2, 20), "a", 100);
+    let (calls, requests) = rig.passed();
+    assert_eq!(calls, [20]);
+    rig.succeed(&requests);
+    assert_eq!(rig.edge.deadline(), rig.now + limits.request_timeout / 4);
+    rig.now = rig.edge.deadline();
+    assert_eq!(rig.passed().0, [3]);
+}
+
+#[test]
+fn the_window_is_larger_where_a_single_write_is_slow() {
+    let mut rig = Rig::new(0, 64);
+    rig.put_over((1, 20), "a", 100);
+    let (_, requests) = rig.passed();
+    rig.now = rig.now + Duration::from_millis(50);
+    rig.succeed(&requests);
+    (1..=10).for_each(|call| rig.put_over((1, call), "a", LARGE));
+    assert_eq!(rig.passed().0.len(), 7);
+}
+
+#[test]
+fn the_members_own_writes_keep_their_order() {
+    let mut rig = Rig::new(0, 64);
+    rig.flood();
+    let own = |rig: &mut Rig, call, write| {
+        let query = Query::Write(write);
+        let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
+        rig.edge.ask(rig.now, asked, &mut rig.inbox);
+    };
+    // The key is too long for the reserve, so its deletion waits.
+    let keys = KeyRange::from_wire(vec![b'k'; 100_000].into(), Bytes::new());
+    own(&mut rig, 20, Write::DeleteRange(DeleteRange { keys, prev_kv: false }));
+    let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
+    own(&mut rig, 21, Write::Put(put));
+    assert_eq!(rig.passed().0, [0; 0], "the put does not pass the deletion");
+}

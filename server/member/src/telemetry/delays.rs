@@ -1,0 +1,107 @@
+//! Who is being delayed so that other clients are not, and why.
+//!
+//! Worked example: a client at 10.0.0.7 floods `/registry/events/`. Then
+//! `holdfast_delays_total{reason="other_writes"}` rises, and
+//! `holdfast_waiting_writes{client="10.0.0.7",prefix="/registry/events/"}` is above zero.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_net::grpc::TransportDelays;
+
+use super::series::{Page, escaped, label};
+
+/// The most flows that the metrics name.
+const FLOWS_MAX: usize = 16;
+
+/// The delays of one edge or of several.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Delays {
+    /// Writes that have waited because the window of writes in flight was full.
+    pub for_other_writes: u64,
+    /// Writes that have waited because a checkpoint was late.
+    pub for_checkpoint: u64,
+    /// The sum of the times that both kinds have waited.
+    pub waited: Duration,
+    /// Writes that were refused instead.
+    pub refused_writes: u64,
+    /// The delays by flow control.
+    pub transport: TransportDelays,
+    /// The flows with the most waiting writes.
+    pub flows: Vec<WaitingFlow>,
+}
+
+/// The writes below one prefix that wait, from all connections of one address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitingFlow {
+    /// The address, if the connection has one.
+    pub client: Option<IpAddr>,
+    /// The first two folders of the keys.
+    pub prefix: Bytes,
+    /// The number of writes.
+    pub writes: usize,
+}
+
+impl Delays {
+    /// The same counters, with the largest of these flows.
+    pub(crate) fn with_flows(&self, flows: impl Iterator<Item = WaitingFlow>) -> Delays {
+        let mut sums: BTreeMap<_, usize> = BTreeMap::new();
+        for WaitingFlow { client, prefix, writes } in flows {
+            *sums.entry((client, prefix)).or_default() += writes;
+        }
+        let flow = |((client, prefix), writes)| WaitingFlow { client, prefix, writes };
+        let mut flows: Vec<WaitingFlow> = sums.into_iter().map(flow).collect();
+        flows.sort_by_key(|flow| Reverse(flow.writes));
+        flows.truncate(FLOWS_MAX);
+        Delays { flows, ..*self }
+    }
+
+    /// The sum of the delays of two edges.
+    pub fn with(self, other: Delays) -> Delays {
+        let sum = Delays {
+            for_other_writes: self.for_other_writes + other.for_other_writes,
+            for_checkpoint: self.for_checkpoint + other.for_checkpoint,
+            waited: self.waited + other.waited,
+            refused_writes: self.refused_writes + other.refused_writes,
+            transport: self.transport.with(other.transport),
+            flows: Vec::new(),
+        };
+        sum.with_flows(self.flows.into_iter().chain(other.flows))
+    }
+
+    /// Appends the series that name no key.
+    pub fn render(&self, page: &mut Page<'_>) {
+        let help = "Delays of clients that protect other clients, by their reason.";
+        let mut family = page.counter("holdfast_delays_total", help);
+        for (reason, count) in [
+            ("other_writes", self.for_other_writes),
+            ("checkpoint", self.for_checkpoint),
+            ("large_request", self.transport.large_requests),
+            ("connection_backlog", self.transport.backlogs),
+            ("slow_watch_client", self.transport.slow_readers),
+        ] {
+            family.labelled(&format!("{{reason=\"{reason}\"}}"), count);
+        }
+        let help = "Time that writes have waited before they were proposed.";
+        page.counter("holdfast_write_delay_seconds_total", help).value(self.waited.as_secs_f64());
+        let help = "Writes that were refused because too many waited, or for too long.";
+        page.counter("holdfast_refused_writes_total", help).value(self.refused_writes);
+    }
+
+    /// Appends the series of the flows that wait.
+    pub fn render_flows(&self, page: &mut Page<'_>) {
+        // Long prefixes may have the same label.
+        let mut sums: BTreeMap<String, usize> = BTreeMap::new();
+        for WaitingFlow { client, prefix, writes } in &self.flows {
+            let client = client.map(|client| client.to_string()).unwrap_or_default();
+            let labels = format!("{{client=\"{client}\",prefix=\"{}\"}}", escaped(&label(prefix)));
+            *sums.entry(labels).or_default() += writes;
+        }
+        let help = "Writes that wait for their turn, by the client's address and the prefix.";
+        let mut family = page.gauge("holdfast_waiting_writes", help);
+        sums.iter().for_each(|(labels, writes)| family.labelled(labels, writes));
+    }
+}

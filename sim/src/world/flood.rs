@@ -1,0 +1,128 @@
+//! A short run in which some clients flood a member with writes, for law F1.
+//!
+//! Every twelfth seed gets this run after its main run. Three connections each send many writes at
+//! once to one member. A quiet client writes right after them, in one of three ways. The revisions of
+//! the keys show how many writes of the flood it has waited for, so the law needs no clock.
+//!
+//! Worked example: the flood has 375 puts of 16,000 bytes below `/flood/events/`. A put below
+//! `/flood/leases/` follows on one of the same connections. At most 184 puts of the flood may be
+//! applied before it, and no put of the flood may be refused.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::api::query::{Query, Write};
+use holdfast_core::api::request::{KeyRange, Put};
+use holdfast_core::id::LeaseId;
+use holdfast_core::limits::Limits;
+use holdfast_core::store::View;
+use holdfast_member::auth::Credential;
+use holdfast_member::edge::CallQuery;
+use holdfast_net::call::ConnectionId;
+use holdfast_storage::engine::Sizes;
+
+use super::RunOptions;
+use super::report::Report;
+use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
+use crate::cluster::member::OWN_CALL;
+use crate::config::{SeedConfig, StorageMix};
+use crate::hardware::disk::Latency;
+
+pub(super) const LAW: &str = "F1";
+const MEMBERS: usize = 3;
+const CONNECTIONS: u64 = 3;
+
+/// The size of the flood, and of the part that the quiet client may wait for. Each write counts with
+/// its value and [`WRITE_BYTES`].
+const FLOOD_BYTES: usize = 6 << 20;
+const AHEAD_BYTES_MAX: usize = 3 << 20;
+const WRITE_BYTES: usize = 1 << 10;
+
+/// The connection, the key and the size of the value for each kind of quiet client. The last value is
+/// too large for the reserve.
+const QUIET: [(u64, &str, usize); 3] = [
+    (CONNECTIONS + 1, "/flood/events/quiet", 100),
+    (1, "/flood/leases/quiet", 100),
+    (CONNECTIONS + 1, "/flood/events/quiet-and-large", 100_000),
+];
+
+/// Does this run, if the seed has it, and adds the result to its report.
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
+    if options.seed % 12 != 3 || !is_wanted {
+        return;
+    }
+    let drawn = quiet(options.seed, MEMBERS, 0);
+    // The small sizes of other runs would make this one slow.
+    let config = SeedConfig {
+        archives: false,
+        limits: Limits {
+            unsaved_bytes_max: 16 << 20,
+            checkpoint_bytes: 4 << 20,
+            ..Limits::default()
+        },
+        storage: StorageMix { sizes: Sizes::default(), segment_bytes: 4 << 20, ..drawn.storage },
+        latency: Latency { spread: Duration::from_millis(1), ..drawn.latency },
+        ..drawn
+    };
+    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
+    if let Err(what) = scenario.flood() {
+        scenario.world.cx.broke(LAW, what);
+    }
+    scenario.finish("the run with a flood of writes", report);
+}
+
+impl Scenario {
+    fn flood(&mut self) -> Verdict {
+        let mut rng = self.world.cx.chance.fork(1);
+        let member = rng.below(MEMBERS as u64) as usize;
+        let value_bytes = [2_000, 16_000, 300_000][rng.below(3) as usize];
+        let writes = FLOOD_BYTES / (value_bytes + WRITE_BYTES);
+        self.know_births(0..MEMBERS)?;
+        self.write(member, "before")?;
+        let before = self.revision_of(member, "before")?;
+        let value = Bytes::from(vec![7; value_bytes]);
+        for number in 0..writes as u64 {
+            let key = format!("/flood/events/{number}");
+            self.put_over(member, 1 + number % CONNECTIONS, &key, value.clone());
+        }
+        for (connection, key, bytes) in QUIET {
+            self.put_over(member, connection, key, vec![7; bytes].into());
+        }
+        let all = KeyRange::from_wire("/flood/".into(), "/flood0".into());
+        self.wait(PATIENCE, "all writes of the flood", |scenario| {
+            let process = scenario.world.cluster[member].process.as_ref();
+            let keys = process.map(|process| process.driver.engine().snapshot().count(&all));
+            keys == Some((writes + QUIET.len()) as u64)
+        })?;
+        let most = AHEAD_BYTES_MAX / (value_bytes + WRITE_BYTES) + QUIET.len();
+        for (_, key, _) in QUIET {
+            let ahead = self.revision_of(member, key)? - before - 1;
+            if ahead > most as i64 {
+                return Err(format!("{key} has waited for {ahead} of {writes} writes of a flood"));
+            }
+        }
+        Ok(())
+    }
+
+    fn put_over(&mut self, member: usize, connection: u64, key: &str, value: Bytes) {
+        let put = Put {
+            key: key.to_owned().into(),
+            value,
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        let query = Query::Write(Write::Put(put));
+        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
+        let connection = ConnectionId { number: connection, client: None };
+        self.ask(Some(member), |edge, now, inbox| edge.ask_over(connection, now, asked, inbox));
+    }
+
+    fn revision_of(&self, member: usize, key: &str) -> Result<i64, String> {
+        let process = self.world.cluster[member].process.as_ref();
+        let row = process.and_then(|it| it.driver.engine().snapshot().row(key.as_bytes()));
+        row.map(|row| row.modified.main.0).ok_or(format!("m{member} lacks {key}"))
+    }
+}
