@@ -15,6 +15,7 @@
 //!
 //! Worked example: `compare --quick --rows put,get-64 --members 1`.
 
+mod backup;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
@@ -22,6 +23,7 @@ mod machine;
 pub mod measure;
 pub mod million;
 pub mod outcome;
+mod overload;
 pub mod plots;
 pub mod render;
 pub mod rows;
@@ -57,14 +59,18 @@ pub enum What {
     Failover,
     /// Tables of costs with a million Kubernetes pods, and with a tenth of them.
     Million,
+    /// What floods of one client do to a quiet one.
+    Overload,
+    /// How long a snapshot takes to save and to restore.
+    Backup,
 }
 
 /// A comparison.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "compare", about = "Real etcd beside Holdfast, on this machine")]
 pub struct Options {
-    /// A table of costs, charts of how they grow, the pauses when a leader ends, or the costs of
-    /// a million pods.
+    /// A table of costs, charts of how they grow, the pauses when a leader ends, the costs of a
+    /// million pods, the effects of floods, or the times of backups.
     #[arg(value_enum, default_value = "table")]
     pub what: What,
     /// Smaller, one round, within three minutes.
@@ -86,7 +92,8 @@ pub struct Options {
     /// Seconds that a row is measured, after a warm-up of a third of this time.
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Pods that million stores; 1,000,000, or 100,000 with --quick.
+    /// Pods that million stores; 1,000,000, or 100,000 with --quick. For backup, values of 4,000
+    /// bytes; 2,000,000, or 100,000 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
     /// Folder for the results.
@@ -149,6 +156,8 @@ impl Options {
             What::Plot => plots::ids().collect(),
             What::Failover => failover::ids().collect(),
             What::Million => million::ids().collect(),
+            What::Overload => overload::ids().collect(),
+            What::Backup => vec!["backup"],
         };
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
@@ -251,6 +260,8 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Plot => plots::draw(options, &setting)?,
         What::Failover => failover::run(options, &setting)?,
         What::Million => million::run(options, &setting)?,
+        What::Overload => overload::run(options, &setting)?,
+        What::Backup => backup::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

@@ -17,8 +17,10 @@
 //! Worked example: `loadgen --op put --conns 16 --inflight 16 --pid 4711`.
 
 mod answers;
+pub(crate) mod bystander;
 mod http2;
 mod listing;
+pub(crate) mod nuisance;
 pub mod null;
 mod pb;
 mod process;
@@ -38,6 +40,7 @@ use clap::{Parser, ValueEnum};
 pub use holdfast_jepsen::harness::Tls;
 
 pub use process::Usage;
+pub(crate) use ready::term_of;
 pub use ready::{Writer, leader_of, wait_ready};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};

@@ -4,13 +4,16 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::time::Timespec;
+
 use super::http2::conn::{Answers, Conn, Says};
 use super::http2::frame::Call;
 use super::{Tls, pb};
 
-/// The pauses between two attempts, and between two reads of a socket.
+/// The pause between two attempts, and the longest wait for a socket before it is written again.
 const PAUSE: Duration = Duration::from_millis(2);
-const LOOK: Duration = Duration::from_micros(200);
+const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 /// How long one call may take.
 const CALL: Duration = Duration::from_secs(5);
 
@@ -39,6 +42,36 @@ pub fn wait_ready(address: SocketAddr, tls: Option<&Tls>, limit: Duration) -> Re
 pub fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), String> {
     let status = ask((address, tls), Call::Status, |_| {})?;
     Ok((pb::number_of(pb::bytes_of(&status, 1), 2), pb::number_of(&status, 4)))
+}
+
+/// The term of the member at an address.
+pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, String> {
+    let status = Caller::connect(address, token)?.call(Call::Status, |_| {})?;
+    Ok(pb::number_of(&status, 6))
+}
+
+/// A client that makes one call after the other. It connects again after an error.
+pub(super) struct Caller {
+    address: SocketAddr,
+    token: Option<String>,
+    conn: Conn,
+}
+
+impl Caller {
+    pub fn connect(address: SocketAddr, token: Option<&str>) -> Result<Caller, String> {
+        let mut conn =
+            Conn::open(address, None, 1, 0).map_err(|error| format!("{address}: {error}"))?;
+        conn.set_token(token);
+        Ok(Caller { address, token: token.map(str::to_owned), conn })
+    }
+
+    pub fn call(&mut self, call: Call, fill: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<u8>, String> {
+        let answered = answer(&mut self.conn, call, CALL, fill);
+        if answered.is_err() {
+            *self = Caller::connect(self.address, self.token.as_deref())?;
+        }
+        answered
+    }
 }
 
 /// A client that puts one key after the other.
@@ -107,10 +140,11 @@ fn answer(
     let begun = Instant::now();
     while waiting.end.is_none() && begun.elapsed() < limit {
         conn.ready(true, true, &mut waiting);
-        if conn.is_closed() {
+        if conn.is_closed() || waiting.end.is_some() {
             break;
         }
-        std::thread::sleep(LOOK);
+        // The next read sees the same error.
+        let _ = poll(&mut [PollFd::new(conn.socket(), PollFlags::IN)], Some(&LOOK));
     }
     match waiting.end {
         Some(Ok(())) => Ok(waiting.message),

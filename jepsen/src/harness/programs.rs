@@ -39,7 +39,7 @@ fn is_dist(program: &Path) -> bool {
     program.parent().is_some_and(|folder| folder.ends_with("dist"))
 }
 
-/// Builds etcd. `None` without Go.
+/// Builds etcd, with etcdctl and etcdutl beside it. `None` without Go.
 ///
 /// # Errors
 /// Go is installed, and the build has failed.
@@ -49,7 +49,7 @@ pub fn build_etcd() -> Result<Option<PathBuf>, String> {
     let built = Command::new("go")
         .args(["build", "-mod=readonly", "-trimpath", "-o"])
         .arg(&folder)
-        .args(["./etcd", "./etcdutl"])
+        .args(["./etcd", "./etcdctl", "./etcdutl"])
         .current_dir(SOURCE)
         .env("GOWORK", "off")
         .env("CGO_ENABLED", "0")

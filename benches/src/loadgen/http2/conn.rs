@@ -136,6 +136,11 @@ impl Conn {
         })
     }
 
+    /// Lets all calls carry a token. Call this before the first call.
+    pub fn set_token(&mut self, token: Option<&str>) {
+        self.encoder.token = token.map(str::to_owned);
+    }
+
     pub fn number(&self) -> usize {
         self.number
     }
@@ -221,7 +226,8 @@ impl Conn {
         }
     }
 
-    fn may_begin(&self) -> bool {
+    /// Whether a call would begin at once.
+    pub fn may_begin(&self) -> bool {
         self.settled && self.streams.len() < self.streams_max
     }
 

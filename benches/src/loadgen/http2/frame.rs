@@ -44,6 +44,10 @@ pub(in crate::loadgen) enum Call {
     Status,
     Snapshot,
     Defragment,
+    Authenticate,
+    AuthEnable,
+    UserAdd,
+    UserGrantRole,
 }
 
 impl Call {
@@ -76,6 +80,10 @@ impl Call {
             Call::Status => "/etcdserverpb.Maintenance/Status",
             Call::Snapshot => "/etcdserverpb.Maintenance/Snapshot",
             Call::Defragment => "/etcdserverpb.Maintenance/Defragment",
+            Call::Authenticate => "/etcdserverpb.Auth/Authenticate",
+            Call::AuthEnable => "/etcdserverpb.Auth/AuthEnable",
+            Call::UserAdd => "/etcdserverpb.Auth/UserAdd",
+            Call::UserGrantRole => "/etcdserverpb.Auth/UserGrantRole",
         }
     }
 

@@ -47,11 +47,13 @@ pub(in crate::loadgen) struct Encoder {
     pub indexing: bool,
     /// Whether the requests go over TLS.
     is_secure: bool,
+    /// The token that all requests carry. It must not change after the first request.
+    pub token: Option<String>,
 }
 
 impl Encoder {
     pub fn new(is_secure: bool) -> Encoder {
-        Encoder { sent: Vec::new(), indexing: true, is_secure }
+        Encoder { sent: Vec::new(), indexing: true, is_secure, token: None }
     }
 
     /// Writes the headers of a gRPC request to `path`.
@@ -63,6 +65,9 @@ impl Encoder {
         self.field(out, "content-type", Name::Static(31), "application/grpc");
         self.field(out, "user-agent", Name::Static(58), "holdfast-loadgen");
         self.field(out, "te", Name::New("te"), "trailers");
+        if let Some(token) = self.token.clone() {
+            self.field(out, "token", Name::New("token"), &token);
+        }
     }
 
     fn field(&mut self, out: &mut Vec<u8>, header: &'static str, name: Name, value: &str) {

@@ -1,0 +1,150 @@
+//! Measures `snapshot save` and `snapshot restore` of one member, each side with its own tools.
+//!
+//! The snapshot is saved to the member's disk, first alone, and then again beside a quiet client
+//! (`loadgen/bystander.rs`). A member starts on the restored data, and random keys are read from it.
+//! The limit is the time for a plain copy of the snapshot's file, with a flush at its end. The restore
+//! and the copy begin with an empty page cache.
+//!
+//! Worked example: `compare backup --objects 500000` stores 2 GB.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use super::cluster::{Cluster, Side};
+use super::{Options, Setting, disk, write};
+use crate::loadgen::{self, Config, Op, bystander};
+
+const VALUE_BYTES: usize = 4_000;
+const QUIET_TIME: Duration = Duration::from_secs(3);
+
+const HEAD: &str = "| server | snapshot | save | restore | plain copy | quiet client's p99 alone \
+                    | beside a save |\n|---|---|---|---|---|---|---|\n";
+
+/// The measurements of one side.
+struct Trial<'a> {
+    side: Side,
+    binary: &'a Path,
+    data: &'a Path,
+    file: &'a Path,
+    objects: u64,
+}
+
+/// Measures both sides, and prints a table. Returns whether every run was right.
+pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+    let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
+    let (mut text, mut good) = (HEAD.to_owned(), true);
+    let (data, file) = (&setting.data, &setting.data.join("snapshot.db"));
+    for (side, binary) in &setting.sides {
+        let cells = Trial { side: *side, binary, data, file, objects }.run();
+        // There is no file if the save has failed.
+        let _ = fs::remove_file(file);
+        good &= cells.is_ok();
+        let cells = cells.unwrap_or_else(|what| format!("failed: {what} | | | | | |"));
+        let row = format!("| {} | {cells}", side.name());
+        setting.say(&row);
+        text.extend([&row, "\n"]);
+    }
+    println!("{text}");
+    write(options, "backup.md", &text)?;
+    Ok(good)
+}
+
+impl Trial<'_> {
+    /// The cells of this side's row.
+    fn run(&self) -> Result<String, String> {
+        let cluster = Cluster::start_large(self.side, self.binary, self.data, 1)?;
+        let address = cluster.endpoints()[0];
+        self.check(&Config { batch: 25, inflight: 4, ..self.calls(Op::Load, address) })?;
+        let alone = bystander::watch(address, None, QUIET_TIME)?;
+        let save = self.save(address)?;
+        fs::remove_file(self.file).map_err(|error| self.of_file(&error))?;
+        let (saved, beside) = std::thread::scope(|scope| {
+            let beside = scope.spawn(|| bystander::watch(address, None, save));
+            (self.save(address), beside.join().unwrap_or_else(|_| Err("a panic".to_owned())))
+        });
+        let beside = saved.and(beside)?;
+        if let Some(error) = beside.errors.first().or(beside.lease_error.as_ref()) {
+            return Err(format!("the quiet client: {error}"));
+        }
+        drop(cluster);
+        disk::evict_below(self.data)?;
+        let restore = self.restore()?;
+        disk::evict_below(self.data)?;
+        let (bytes, copy) = self.copy().map_err(|error| self.of_file(&error))?;
+        let [alone, beside] = [alone, beside].map(|seen| seen.quantile(0.99).as_secs_f64() * 1e3);
+        let [save, restore, copy] = [save, restore, copy].map(|time| time.as_secs_f64());
+        Ok(format!(
+            "{:.2} GB | {save:.1} s | {restore:.1} s | {copy:.1} s | {alone:.1} ms | {beside:.1} ms |",
+            bytes as f64 / 1e9
+        ))
+    }
+
+    fn save(&self, address: SocketAddr) -> Result<Duration, String> {
+        let mut command = self.tool("etcdctl", "ctl");
+        timed(
+            command.arg(format!("--endpoints={address}")).args(["snapshot", "save"]).arg(self.file),
+        )
+    }
+
+    /// Returns the time of the command alone, without the start and the reads that check its result.
+    fn restore(&self) -> Result<Duration, String> {
+        let time = std::cell::Cell::new(Duration::ZERO);
+        let restore = |identity: &[String]| {
+            let mut command = self.tool("etcdutl", "util");
+            command.args(["snapshot", "restore"]).arg(self.file).args(identity);
+            timed(&mut command).map(|took| time.set(took))
+        };
+        let flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
+        let cluster = Cluster::restored(self.side, self.binary, (self.data, flags), &restore)?;
+        let reads = self.calls(Op::Range, cluster.endpoints()[0]);
+        self.check(&Config { calls: Some(1_000), ..reads })?;
+        Ok(time.get())
+    }
+
+    /// The size of the snapshot, and the time for a durable copy of it.
+    fn copy(&self) -> std::io::Result<(u64, Duration)> {
+        let (copy, begun) = (self.file.with_extension("copy"), Instant::now());
+        let copied = fs::copy(self.file, &copy)
+            .and_then(|bytes| File::open(&copy)?.sync_all().map(|()| (bytes, begun.elapsed())));
+        copied.and_then(|copied| fs::remove_file(&copy).map(|()| copied))
+    }
+
+    /// etcd's program of this name beside its server, or Holdfast with this command.
+    fn tool(&self, program: &str, command: &str) -> Command {
+        if self.side == Side::Etcd {
+            return Command::new(self.binary.with_file_name(program));
+        }
+        let mut tool = Command::new(self.binary);
+        tool.arg(command);
+        tool
+    }
+
+    fn calls(&self, op: Op, address: SocketAddr) -> Config {
+        Config { keys: self.objects, val_size: VALUE_BYTES, ..Config::new(op, &[address]) }
+    }
+
+    /// Runs calls that must all succeed.
+    fn check(&self, calls: &Config) -> Result<(), String> {
+        match loadgen::run(calls)?.tally.errors.first_key_value() {
+            Some((what, count)) => Err(format!("{:?}: {count} x {what}", calls.op)),
+            None => Ok(()),
+        }
+    }
+
+    fn of_file(&self, error: &std::io::Error) -> String {
+        format!("{}: {error}", self.file.display())
+    }
+}
+
+fn timed(command: &mut Command) -> Result<Duration, String> {
+    let (program, begun) = (command.get_program().display().to_string(), Instant::now());
+    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    match output.status.success() {
+        true => Ok(begun.elapsed()),
+        false => Err(format!("{program}: {}", said.lines().last().unwrap_or_default())),
+    }
+}
