@@ -118,7 +118,10 @@ impl Values {
     /// whether there are any. Damage is reported when these pairs are visited.
     pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
         let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
-        for at in at.iter().filter(|at| **at < first && self.cached(**at, &mut near).is_none()) {
+        let Source { cache, history, .. } = &self.source;
+        let records = at.chunks(TOGETHER).flat_map(|group| cache.records(*history, group, first));
+        let others = at.iter().zip(records).filter(|(at, record)| **at < first && record.is_none());
+        for (at, _) in others.filter(|(at, _)| self.cached_block(**at, &mut near).is_none()) {
             let Ok(value_file) = self.value_file(*at) else { continue };
             let Some(id) = value_file.block_of(*at).filter(|id| Some(*id) != last) else {
                 continue;
@@ -135,9 +138,9 @@ impl Values {
     /// from memory, so these begin for all pairs before the first one is used.
     fn cached_each(&self, group: &[RevSub], reach: Reach) -> [Option<Item>; TOGETHER] {
         let (first, mut near) = (self.resident(), None);
-        let mut items = [const { None }; TOGETHER];
+        let mut items = self.source.cache.records(self.source.history, group, first);
         for (at, item) in group.iter().zip(&mut items).filter(|(at, _)| **at < first) {
-            *item = self.cached(*at, &mut near);
+            *item = item.take().or_else(|| self.cached_block(*at, &mut near));
             if item.is_none() && reach == Reach::Memory {
                 break;
             }
@@ -157,11 +160,15 @@ impl Values {
     /// The cached item that has a revision. `near` is the block that was found last: revisions that
     /// are read together are often in one block.
     fn cached(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
+        let is_near = near.as_ref().is_some_and(|block| block.may_have(at));
+        let record = (!is_near).then(|| self.source.cache.record(self.source.history, at));
+        record.flatten().or_else(|| self.cached_block(at, near))
+    }
+
+    /// The same for records that are cached with their whole block.
+    fn cached_block(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
         if !near.as_ref().is_some_and(|block| block.may_have(at)) {
             let Source { cache, history, .. } = &self.source;
-            if let Some(record) = cache.record(*history, at) {
-                return Some(record);
-            }
             let id = self.sealed.get(self.value_file_at(at))?.block_of(at)?;
             *near = Some(cache.block(*history, id)?);
         }

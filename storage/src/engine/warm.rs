@@ -22,11 +22,14 @@ use holdfast_core::store::View;
 use crate::disk::{DiskOp, Job};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
-use crate::values::block::RawRecord;
+use crate::values::block::{Block, RawRecord};
 use crate::values::cache::ITEM_OVERHEAD;
 
 /// The pieces that one disk operation reads.
-const PIECES_PER_STEP: usize = 16;
+const PIECES_PER_STEP: usize = 4;
+
+/// The disk reads this many pieces ahead, so that the pass does not wait for each of them.
+const PIECES_AHEAD: usize = 16;
 
 /// The state of the passes.
 #[derive(Debug, Default)]
@@ -88,13 +91,42 @@ fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     let value_file = values.sealed.get(values.value_file_at(from))?;
     let first = value_file.footer.block_of(from).unwrap_or(0);
     let blocks = value_file.blocks(source, first, source.piece_bytes).ok()?;
+    let ahead = value_file.footer.blocks[first].offset + (PIECES_AHEAD * source.piece_bytes) as u64;
+    if ahead < value_file.file.len {
+        source.disk.expect_read(&value_file.file.name, ahead, source.piece_bytes);
+    }
+    // A reader that has missed one large record of a block has cached the others, too.
+    let is_cached = |number: usize| {
+        source.cache.has_record(source.history, value_file.footer.blocks[number].first)
+    };
+    let blocks_read = blocks.len();
+    let blocks: Vec<_> = (first..).zip(blocks).filter(|(number, _)| !is_cached(*number)).collect();
+    let newest = newest_records(state, blocks.iter().map(|(_, block)| block));
+    let is_newest = |record: &RawRecord<'_>| newest.binary_search(&record.at).is_ok();
+    for (number, block) in &blocks {
+        source.cache.insert_ahead(source.history, value_file.block_id(*number), block, &is_newest);
+    }
+    let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
+    Some(value_file.footer.blocks.get(first + blocks_read).map_or(behind, |block| block.first))
+}
+
+/// The revisions of those records that are the newest value of their key, in order.
+fn newest_records<'a>(state: &Snapshot, blocks: impl Iterator<Item = &'a Block>) -> Vec<RevSub> {
+    // A block of small records is cached as a whole, so its first newest value decides.
+    let (large, small): (Vec<_>, Vec<_>) = blocks.partition(|block| block.has_large_records());
     let is_newest = |record: &RawRecord<'_>| {
         let row = KeyValue::decode(record.kv).and_then(|pair| state.row(pair.key));
         !record.tombstone && row.is_some_and(|row| row.modified == record.at)
     };
-    for (number, block) in (first..).zip(&blocks) {
-        source.cache.insert_ahead(source.history, value_file.block_id(number), block, &is_newest);
-    }
-    let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
-    Some(value_file.footer.blocks.get(first + blocks.len()).map_or(behind, |block| block.first))
+    let firsts = small.into_iter().filter_map(|block| block.raw_records().find(is_newest));
+    let mut newest: Vec<_> = firsts.map(|record| record.at).collect();
+    let values = large.into_iter().flat_map(Block::raw_records).filter(|record| !record.tombstone);
+    let (revisions, keys): (Vec<_>, Vec<_>) =
+        values.filter_map(|record| Some((record.at, KeyValue::decode(record.kv)?.key))).unzip();
+    let mut revisions = revisions.into_iter();
+    state.rows(&keys, &mut |row| {
+        newest.extend(revisions.next().filter(|at| row.is_some_and(|row| row.modified == *at)));
+    });
+    newest.sort_unstable();
+    newest
 }

@@ -23,6 +23,7 @@
 //! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
 //! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare.
 
+use std::hint::black_box;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard};
@@ -30,6 +31,7 @@ use std::sync::{Mutex, MutexGuard};
 use holdfast_core::id::RevSub;
 use holdfast_core::store::Record;
 
+use super::active::TOGETHER;
 use super::block::{Block, RawRecord};
 
 mod shard;
@@ -155,6 +157,54 @@ impl ValueCache {
         self.has_records.load(Relaxed).then(|| self.get(history.record(at)))?
     }
 
+    /// The same for up to [`TOGETHER`] revisions, of which those from `end` on are not looked up.
+    ///
+    /// In a large cache each look-up misses the CPU's caches four times. Taking a lock would wait for
+    /// the misses before it. So all shards are locked first, and each stage is done for all records.
+    pub(crate) fn records(
+        &self,
+        history: History,
+        group: &[RevSub],
+        end: RevSub,
+    ) -> [Option<Item>; TOGETHER] {
+        let mut items = [const { None }; TOGETHER];
+        if !self.has_records.load(Relaxed) {
+            return items;
+        }
+        let wanted = group.iter().enumerate().filter(|(_, at)| **at < end);
+        let mut order: Vec<_> =
+            wanted.map(|(nth, at)| (self.shard_of(history.record(*at)), nth)).collect();
+        // All threads lock shards in ascending order.
+        order.sort_unstable();
+        let mut shards = Vec::with_capacity(order.len());
+        for same in order.chunk_by_mut(|a, b| a.0 == b.0) {
+            shards.push(lock(&self.shards[same[0].0]));
+            same.iter_mut().for_each(|(shard, _)| *shard = shards.len() - 1);
+        }
+        let found = order.iter().filter_map(|&(shard, nth)| {
+            shards[shard].place(history.record(group[nth])).map(|place| (nth, shard, place))
+        });
+        let found: Vec<_> = found.collect();
+        for &(_, shard, place) in &found {
+            shards[shard].use_place(place);
+        }
+        for &(_, shard, place) in &found {
+            if let Item::Record(record) = shards[shard].item(place) {
+                black_box(record.kv.is_unique()); // loads the reference count
+            }
+        }
+        for &(nth, shard, place) in &found {
+            items[nth] = Some(shards[shard].item(place).clone());
+        }
+        items
+    }
+
+    /// Whether the record at a revision has an entry of its own. This does not count as a use.
+    pub(crate) fn has_record(&self, history: History, at: RevSub) -> bool {
+        let key = history.record(at);
+        self.shard(key).place(key).is_some()
+    }
+
     /// A block, if it is cached as a whole.
     pub(crate) fn block(&self, history: History, id: BlockId) -> Option<Block> {
         match self.get(history.block(id))? {
@@ -258,9 +308,13 @@ impl ValueCache {
     }
 
     fn shard(&self, key: Key) -> MutexGuard<'_, Shard> {
+        lock(&self.shards[self.shard_of(key)])
+    }
+
+    fn shard_of(&self, key: Key) -> usize {
         // The shard's table uses the highest and the lowest bits of the hash.
         let part = (key.mixed() >> 32) as u16;
-        lock(&self.shards[(usize::from(part) * self.shards.len()) >> 16])
+        (usize::from(part) * self.shards.len()) >> 16
     }
 
     fn shard_limit(&self) -> usize {

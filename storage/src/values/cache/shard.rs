@@ -116,10 +116,25 @@ pub(super) struct Shard {
 impl Shard {
     /// An item, which then counts as used.
     pub(super) fn get(&mut self, key: Key) -> Option<&Item> {
-        let slot = self.slots[*self.places.get(&key)? as usize].as_mut().expect("law 1");
+        self.place(key).map(|place| self.use_place(place))
+    }
+
+    /// The slot of an item. It is valid while the shard is locked.
+    pub(super) fn place(&self, key: Key) -> Option<u32> {
+        self.places.get(&key).copied()
+    }
+
+    /// The item in a slot, which then counts as used.
+    pub(super) fn use_place(&mut self, place: u32) -> &Item {
+        let slot = self.slots[place as usize].as_mut().expect("law 1");
         slot.is_used = true;
         self.hits += 1;
-        Some(&slot.item)
+        &slot.item
+    }
+
+    /// The item in a slot.
+    pub(super) fn item(&self, place: u32) -> &Item {
+        &self.slots[place as usize].as_ref().expect("law 1").item
     }
 
     /// Whether the shard takes an item with content of `len` bytes.
