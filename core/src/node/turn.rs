@@ -221,6 +221,12 @@ impl Node {
         self.expire_requests(now, out);
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
+        // A renewal may wait for longer than the TTL that it has added when it arrived.
+        for reader in self.reads.awaiting_apply() {
+            if let IndexWaiter::Lease(work) = reader {
+                self.leases.hold(now, work);
+            }
+        }
         let has_corrupt_alarm = self.machine.raised().corrupt;
         self.leases.expire(&node, has_corrupt_alarm, &mut self.proposer, out);
         self.leases.note(&node, &mut self.proposer);

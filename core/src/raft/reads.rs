@@ -124,6 +124,11 @@ impl<T> Reads<T> {
         self.indexed[shown..].iter().flat_map(|(_, readers)| readers)
     }
 
+    /// All readers whose read index is known but not applied yet.
+    pub(crate) fn awaiting_apply(&self) -> impl Iterator<Item = &T> {
+        self.indexed.iter().flat_map(|(_, readers)| readers)
+    }
+
     /// Drops the readers that `keep` refuses.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         self.gathering.retain(&mut keep);
