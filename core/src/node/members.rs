@@ -252,6 +252,13 @@ impl Members {
         self.connected.contains_key(&peer)
     }
 
+    /// Whether messages to a peer would be dropped. A node that was never told of any connection
+    /// assumes that they arrive.
+    pub(super) fn is_lost(&self, peer: MemberId) -> bool {
+        let was_told = !self.greetings.is_empty() || !self.lost_in.is_empty();
+        was_told && !self.is_connected(peer)
+    }
+
     /// Whether a peer's messages are dropped.
     pub(super) fn is_fenced(&self, peer: MemberId) -> bool {
         let stranger =

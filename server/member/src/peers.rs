@@ -100,6 +100,8 @@ struct Queue {
     gone: Cell<bool>,
     /// Number of open connections that the peer has dialled.
     heard: Cell<usize>,
+    /// Notified when the peer has dialled, which shows that it is running.
+    has_dialled: Notify,
     tally: PeerTally,
 }
 
@@ -298,7 +300,11 @@ impl Peers {
                     }
                 }
                 if pauses.len() == 0 {
-                    runtime.sleep(RETRY).await;
+                    tokio::select! {
+                        biased;
+                        () = queue.has_dialled.notified() => {}
+                        () = runtime.sleep(RETRY) => {}
+                    }
                 }
             }
         });
@@ -356,7 +362,7 @@ impl Peers {
             {
                 // Members have a limit of their own, so that others cannot use it up.
                 let queue = self.queues.borrow().get(&peer).cloned().unwrap_or_default();
-                known = Some(Heard::new(queue));
+                known = Some(Heard::new(queue.clone()));
                 stranger.leave();
                 match Place::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
                     Some(of_member) => _place = Some(of_member),
@@ -364,6 +370,10 @@ impl Peers {
                         self.complain_limited(runtime, link.met(), ONE_TOO_MANY);
                         closed = true;
                     }
+                }
+                // Two members that refuse each other must not dial in turns without a pause.
+                if !closed && !queue.connected.get() {
+                    queue.has_dialled.notify_one();
                 }
             }
             let output = link.take_output();

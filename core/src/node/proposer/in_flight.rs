@@ -18,7 +18,8 @@
 //!
 //! A request times out if its command was lost and not kept (law 3). The limit is 256 MiB by
 //! default, and leaders with a peer protocol below 3 do not check terms. A request also times out
-//! if its proposal is lost although the leader stays.
+//! if its proposal is lost although the leader stays. A follower therefore keeps its queue while it has
+//! no connection to the leader.
 //!
 //! Worked example: n2 sends `put a` to n1, the leader of term 4, and n1 fails. n3 leads term 5. Its
 //! first entry is 9@5. When n2 applies this entry, its client still waits, so `put a` is not among

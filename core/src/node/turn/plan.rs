@@ -26,6 +26,7 @@ use crate::time::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct TurnState {
     pub role: Role,
+    /// There is a leader, and the connection to it is not lost. A proposal would be dropped otherwise.
     pub has_leader: bool,
     /// This member leads and has the only vote.
     pub leads_alone: bool,
@@ -168,7 +169,9 @@ impl Node {
         let may_apply = !self.must_not_apply();
         TurnState {
             role: self.raft.role(),
-            has_leader: self.raft.leader().is_some(),
+            has_leader: self.raft.leader().is_some_and(|leader| {
+                leader == self.config.member || !self.members.is_lost(leader)
+            }),
             leads_alone: self.raft.leads_alone(),
             is_installing: self.raft.is_installing() || self.is_replacing_state(),
             next_tick: self.next_tick.min(self.leadership.next_campaign()),

@@ -345,6 +345,21 @@ fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
 }
 
 #[test]
+fn a_peer_that_has_dialled_is_dialled_at_once() {
+    on_pipes(async |pipes| {
+        let (one, mut known) = (peers(1, &Rc::default()), members(&[1, 2]));
+        let two = known.members.get_mut(&MemberId(2)).expect("it was made so");
+        two.peer_urls = vec!["http://nowhere:1".into()];
+        one.update(&pipes, known);
+        pipes.sleep(RETRY / 10).await;
+        let before = pipes.dialled.borrow().len();
+        assert_eq!(speak_as(&pipes, &one, local(2)).await, None);
+        pipes.sleep(RETRY / 10).await;
+        assert!(pipes.dialled.borrow().len() > before);
+    });
+}
+
+#[test]
 fn a_dialler_tells_the_other_end_why_it_refuses_it() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
