@@ -226,6 +226,10 @@ impl Machine {
             permitted = self.permit(&*store, command);
         }
         let mut task = self.task.take().unwrap_or_else(|| Task::new(&command.op));
+        if permitted.is_ok() && self.drops_samples(&command.op, store, budget) {
+            self.task = Some(task);
+            return Ok(false);
+        }
         loop {
             let mut draft = Draft::new(&*store, at, task.next, &mut self.room, out);
             let stepped = match permitted {
@@ -257,6 +261,19 @@ impl Machine {
             self.end_command(command, task.delta, store, out);
             return Ok(true);
         }
+    }
+
+    /// Prepares a compaction: deletes the ledger's samples that it outdates, which may be tens of
+    /// thousands. Samples are not part of the digest. Returns whether the budget has ended this work.
+    fn drops_samples(&mut self, op: &Op, store: &mut impl Store, budget: &mut Budget) -> bool {
+        let Op::Compact { revision } = *op else { return false };
+        if compact::check(store.mark(), revision).is_err() {
+            return false;
+        }
+        let mut batch = Batch::new(store.mark());
+        let is_cut = ledger::drop_old_samples(&*store, revision, &mut batch, budget);
+        store.absorb(&mut batch);
+        is_cut
     }
 
     /// Finishes a command after its last step.

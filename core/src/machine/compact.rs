@@ -30,20 +30,26 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::api::rejection::Rejection;
 use crate::id::{RevSub, Revision};
 use crate::machine::draft::Draft;
-use crate::store::{Batch, Change, Table, View};
+use crate::store::{Batch, Change, Mark, Table, View};
 
 /// The row of `Table::Meta` that holds the cursor.
 pub(crate) const PROGRESS_KEY: &[u8] = b"compaction";
 
 /// Decides a compaction.
 pub(super) fn compact(draft: &mut Draft<'_>, revision: Revision) -> Result<(), Rejection> {
-    if revision <= draft.compacted() {
+    check(draft.view().mark(), revision)?;
+    draft.set_compacted(revision);
+    Ok(())
+}
+
+/// Checks whether the state at `mark` can be compacted to `revision`.
+pub(super) fn check(mark: Mark, revision: Revision) -> Result<(), Rejection> {
+    if revision <= mark.compacted {
         return Err(Rejection::Compacted);
     }
-    if revision > draft.revision() {
+    if revision > mark.revision {
         return Err(Rejection::FutureRevision);
     }
-    draft.set_compacted(revision);
     Ok(())
 }
 

@@ -102,11 +102,6 @@ impl<'a> Draft<'a> {
         self.next
     }
 
-    /// The compacted revision.
-    pub(super) fn compacted(&self) -> Revision {
-        self.mark.compacted
-    }
-
     /// Decides a compaction.
     pub(super) fn set_compacted(&mut self, revision: Revision) {
         self.mark.compacted = revision;

@@ -39,6 +39,7 @@ use crate::api::rejection::Rejection;
 use crate::api::response::Body;
 use crate::id::Revision;
 use crate::machine::LeaseChange;
+use crate::mvcc::Budget;
 use crate::store::{Batch, Change, Table, View};
 
 /// Bytes that a record counts beside its key and value: about what index and log need for it.
@@ -203,6 +204,29 @@ impl Ledger {
         let freed = if all { Some(self.garbage) } else { newest };
         self.freed = self.freed.max(freed.unwrap_or(0));
     }
+}
+
+/// Deletes as many samples as the budget allows, of those that a compaction to `revision` does not
+/// need: it frees the garbage of the newest one. Returns whether more may be left.
+pub(super) fn drop_old_samples(
+    view: &dyn View,
+    revision: Revision,
+    batch: &mut Batch,
+    budget: &mut Budget,
+) -> bool {
+    let (mut is_newest, mut is_cut) = (true, false);
+    view.table_scan(Table::Meta, &sample(revision), &mut |key, _| {
+        if !key.starts_with(SAMPLES) {
+            return ControlFlow::Break(());
+        }
+        if !std::mem::take(&mut is_newest) {
+            batch.push(Change::Clear { table: Table::Meta, key: Bytes::copy_from_slice(key) });
+            budget.spend(1, 0);
+            is_cut = budget.is_spent();
+        }
+        if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    is_cut
 }
 
 /// The key of a sample. Newer revisions come first. So the first row from this key on is the newest

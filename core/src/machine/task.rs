@@ -39,7 +39,7 @@ pub(crate) fn keys_max(op: &Op) -> Option<usize> {
     match op {
         Op::DeleteRange(request) => removal_max(request),
         Op::Txn(request) => txn_max(request),
-        Op::LeaseRevoke { .. } | Op::LeaseExpire { .. } => None,
+        Op::LeaseRevoke { .. } | Op::LeaseExpire { .. } | Op::Compact { .. } => None,
         Op::LeaseCheckpoint(notes) => Some(1 + notes.len()),
         Op::Put(request) => put_max(request),
         _ => Some(1),

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use holdfast_core::api::query::{AnswerBody, Query, RangeAnswer};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{KeyRange, Op, Range, RangeEnd};
+use holdfast_core::api::request::{KeyRange, Op, Put, Range, RangeEnd};
 use holdfast_core::api::response::Body;
-use holdfast_core::id::{LeaseId, Position, RevSub};
+use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::import::Import;
 use holdfast_core::machine::{self, Applied, Machine};
@@ -308,4 +308,20 @@ fn rejection(error: ReadError) -> Rejection {
         ReadError::Rejection(rejection) => rejection,
         ReadError::Fault(fault) => panic!("{fault}"),
     }
+}
+
+#[test]
+fn a_compaction_deletes_its_samples_in_slices() {
+    let (mut member, mut whole) = (founded_member(), founded_member());
+    let (key, value, lease) = (Bytes::from("a"), vec![7; 5000].into(), LeaseId::NONE);
+    let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+    for member in [&mut member, &mut whole] {
+        (0..200).for_each(|_| drop(member.apply(&Op::Put(put.clone()))));
+    }
+    let op = Op::Compact { revision: Revision(150) };
+    whole.apply(&op);
+    let (_, slices) = member.apply_in_slices(&op, Budget::new(10, usize::MAX));
+    assert_eq!(slices, 15, "147 samples are outdated");
+    assert_eq!(member.machine.stored_bytes(), whole.machine.stored_bytes());
+    assert_eq!(member.machine.digest(), whole.machine.digest());
 }
