@@ -19,6 +19,7 @@ mod backup;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
+mod limit;
 mod machine;
 pub mod measure;
 pub mod million;
@@ -370,18 +371,28 @@ impl Plan {
                 setting.say(&format!("{}: {what}", row.title));
             }
             let null = null.ok().filter(|null| *null > 0.0);
-            (row.id, row.title, Kind::Row { paced, null })
+            (row.id, self.title(row, setting), Kind::Row { paced, null })
         });
-        let facts = self.facts.iter().map(|fact| (fact.id(), fact.title(), Kind::Fact(*fact)));
+        let facts =
+            self.facts.iter().map(|fact| (fact.id(), fact.title().to_owned(), Kind::Fact(*fact)));
         rows.chain(facts)
             .map(|(id, title, kind)| Line {
                 id: id.to_owned(),
-                title: title.to_owned(),
+                title,
                 members: self.members,
                 kind,
                 pairs: Pairs::default(),
             })
             .collect()
+    }
+
+    /// The title of a row, with the limit of its median if it has one.
+    fn title(&self, row: &Row, setting: &Setting) -> String {
+        match limit::of_row(row.id, self.members, &setting.data) {
+            None => row.title.to_owned(),
+            Some(Ok(limit)) => format!("{} (limit: p50 {} us)", row.title, limit.as_micros()),
+            Some(Err(error)) => format!("{} (limit not measured: {error})", row.title),
+        }
     }
 
     /// Measures the facts of one side in a round. Every line gets exactly one result, even after a

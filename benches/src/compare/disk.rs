@@ -2,8 +2,10 @@
 //! the page cache.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// `f_type` of file systems that keep everything in memory: nothing on them is durable.
 const TMPFS: u32 = 0x0102_1994;
@@ -64,19 +66,35 @@ pub fn bytes_below(folder: &Path) -> u64 {
 /// # Errors
 /// A file cannot be opened or flushed.
 pub fn evict_below(folder: &Path) -> Result<(), String> {
-    evict(folder).map_err(|error| format!("to evict {}: {error}", folder.display()))
+    let evicted = each_file(folder, &mut |file| {
+        file.sync_all()?; // the kernel keeps dirty pages
+        Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)
+    });
+    evicted.map_err(|error| format!("to evict {}: {error}", folder.display()))
 }
 
-fn evict(folder: &Path) -> std::io::Result<()> {
+/// The time for reading the files below a folder from the disk, one after the other.
+pub(super) fn read_below(folder: &Path) -> Result<Duration, String> {
+    evict_below(folder)?;
+    let (begun, mut buffer) = (Instant::now(), vec![0; 1 << 20]);
+    let read = each_file(folder, &mut |mut file| {
+        while file.read(&mut buffer)? > 0 {}
+        Ok(())
+    });
+    read.map(|()| begun.elapsed()).map_err(|error| format!("to read {}: {error}", folder.display()))
+}
+
+fn each_file(
+    folder: &Path,
+    visit: &mut dyn FnMut(fs::File) -> std::io::Result<()>,
+) -> std::io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
-            evict(&entry.path())?;
+            each_file(&entry.path(), visit)?;
         } else if kind.is_file() {
-            let file = fs::File::open(entry.path())?;
-            file.sync_all()?; // the kernel keeps dirty pages
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+            visit(fs::File::open(entry.path())?)?;
         }
     }
     Ok(())

@@ -4,7 +4,7 @@
 //!  1. The cluster's processes are halted between runs, also after a run that failed.
 //!  2. Each member streams all pods once before a run of the Kubernetes mix, because API servers
 //!     list everything when they start. This also reads back the files that the other side has
-//!     pushed out of the page cache.
+//!     pushed out of the page cache. The row `start` leaves this out.
 //!  3. Wrong and missing answers in a run of the mix do not end it. They stand beside its numbers.
 
 use std::net::SocketAddr;
@@ -58,13 +58,14 @@ const MIX: &[Quantity] = &[RATE, SWAP_P99, LIST_P50, LIST_P99, CPU, WRITTEN, RES
 
 /// Every row, in the order in which they run. The cold start is first, while both sides have the
 /// same data.
-pub(super) const ROWS: [Row; 4] = [
+pub(super) const ROWS: [Row; 5] = [
     Row {
         id: "cold",
         title: "Restart with an empty page cache, then two RangeStreams over all pods",
         members: &[1],
         is_open_loop: false,
         quantities: &[
+            ("read_s", "limit: a sequential read of the files, s"),
             ("ready_s", "to the first linearizable read, s"),
             ("cold_s", "first stream, s"),
             ("cold_peak_mib", "peak resident memory until its end, MiB"),
@@ -72,6 +73,14 @@ pub(super) const ROWS: [Row; 4] = [
             ("warm_peak_mib", "peak resident memory until its end, MiB"),
         ],
         measure: cold,
+    },
+    Row {
+        id: "start",
+        title: "The open loop from 5 s after a restart with an empty page cache",
+        members: &[1],
+        is_open_loop: true,
+        quantities: MIX,
+        measure: start,
     },
     Row {
         id: "closed",
@@ -188,13 +197,21 @@ impl Store {
 
 fn cold(store: &mut Store) -> Result<Measured, String> {
     store.cluster.stop(Signal::TERM)?;
+    let read = disk::read_below(store.cluster.folder())?;
     disk::evict_below(store.cluster.folder())?;
-    let mut values = vec![Some(store.cluster.restart()?.as_secs_f64())];
+    let mut values = vec![Some(read.as_secs_f64()), Some(store.cluster.restart()?.as_secs_f64())];
     for _ in ["cold", "warm"] {
         values.push(Some(store.stream_from(store.cluster.endpoints()[0])?));
         values.push(Some(mib(Usage::of(&store.cluster.pids())?.resident_peak)));
     }
     Ok(Measured { values, errors: Vec::new() })
+}
+
+fn start(store: &mut Store) -> Result<Measured, String> {
+    store.cluster.stop(Signal::TERM)?;
+    disk::evict_below(store.cluster.folder())?;
+    store.cluster.restart()?;
+    Ok(of_mix(&loadgen::run(&Config { warmup: 5.0, ..store.open_loop() })?))
 }
 
 fn closed(store: &mut Store) -> Result<Measured, String> {
