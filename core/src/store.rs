@@ -258,7 +258,8 @@ pub trait View {
     }
 
     /// Lets the disk begin to read those of some changes that are not in memory, all at the same
-    /// time. Returns whether there are any. Does not wait for them.
+    /// time. Returns whether the caller should do other work first. Does not wait for them. A
+    /// [`Store`] that returns true must also implement [`Store::is_prefetching`].
     fn prefetch(&self, _at: &[RevSub]) -> bool {
         false
     }
@@ -288,6 +289,12 @@ pub trait Store: View {
     /// The first disk fault other than [damage](Fault::damage), or `None`. After a fault the store
     /// guarantees nothing.
     fn fault(&self) -> Option<Fault>;
+
+    /// Whether a [`View::prefetch`] of this store is under way. The node applies nothing until a
+    /// turn finds that it has ended.
+    fn is_prefetching(&self) -> bool {
+        false
+    }
 }
 
 /// One change of the state.

@@ -17,6 +17,7 @@ mod history;
 pub mod hub;
 mod index;
 mod interval;
+mod load;
 mod log;
 mod ready;
 mod send;
@@ -31,6 +32,8 @@ use bytes::Bytes;
 use crate::api::key_range::KeyRange;
 use crate::id::Revision;
 pub use hub::{Hub, HubCounts, HubOptions};
+#[doc(hidden)]
+pub use load::HistoryLoad;
 
 /// Identifies an open Watch stream within its edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -188,7 +188,7 @@ pub enum Owner {
     Wal,
     /// The storage engine: checkpoints, removal of files, received snapshots.
     Engine,
-    /// The driver, when it reads old log entries for another member.
+    /// The driver, when it reads old log entries for another member, or values for a command.
     Fetch,
     /// The storage engine, when it fills its cache.
     Cache,

@@ -58,6 +58,7 @@ mod import;
 mod inspect;
 mod install;
 mod known_peers;
+mod loads;
 mod open;
 mod repair;
 mod rescue;
@@ -140,6 +141,7 @@ pub struct Engine {
     sender: Sender,
     receiver: Receiver,
     warming: Warming,
+    loads: loads::Loads,
     repairs: Repairs,
     /// What is left of a state that could not be loaded.
     remains: Option<rescue::Remains>,
@@ -262,6 +264,7 @@ impl Engine {
         if let Some(next) = self.warming.completed(number, &self.published) {
             self.warm(next, ops);
         }
+
         let step = self.operations.completed(number);
         if let Some(result) = self.unless_refused(step, result) {
             self.ended(number, step, result);
@@ -358,6 +361,14 @@ impl View for Engine {
     ) -> Result<(), Fault> {
         self.noted(self.state.records(from, visit))
     }
+
+    fn is_in_memory(&self, at: RevSub) -> bool {
+        at >= self.state.values.resident() || self.published.is_in_memory(at)
+    }
+
+    fn prefetch(&self, at: &[RevSub]) -> bool {
+        self.loads.want(at)
+    }
 }
 
 impl Store for Engine {
@@ -378,5 +389,9 @@ impl Store for Engine {
 
     fn fault(&self) -> Option<Fault> {
         self.fault.get().cloned()
+    }
+
+    fn is_prefetching(&self) -> bool {
+        self.loads.is_under_way()
     }
 }

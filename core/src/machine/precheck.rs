@@ -199,7 +199,11 @@ impl Comparison {
         while let (Some(at), CompareTarget::Value(operand)) =
             (self.pending.front(), &compare.target)
         {
-            let record = view.record(*at)?;
+            let at = *at;
+            if budget.awaits(view, self.pending.make_contiguous()) {
+                break;
+            }
+            let record = view.record(at)?;
             self.pending.pop_front();
             budget.spend(1, record.kv.len());
             if !relates(compare.result, decode(&record)?.value.cmp(operand)) {

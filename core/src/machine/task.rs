@@ -7,7 +7,8 @@
 //! Laws:
 //!  1. It makes no difference where a command was stopped: its answer, its changes, their order and
 //!     the digest are the same.
-//!  2. Every step makes progress. With a spent budget it does the least that it can.
+//!  2. Every step makes progress. With a spent budget it does the least that it can. A step whose
+//!     budget allows no waiting may instead pause for a value on the disk.
 //!
 //! Worked example: DeleteRange of "a" to "c" in slices of one key. The steps write the tombstone
 //! r4.0, write the tombstone r4.1, and find nothing more: two keys are deleted. Until the end
@@ -21,6 +22,7 @@ use crate::machine::delete::{DELETION_KEYS, Removal};
 use crate::machine::draft::Draft;
 use crate::machine::lease::Revocation;
 use crate::machine::ledger::Delta;
+use crate::machine::put;
 use crate::machine::txn::TxnTask;
 use crate::mvcc::{Budget, ReadError};
 
@@ -116,6 +118,7 @@ impl Task {
             (Work::Txn(txn), Op::Txn(request)) => {
                 Ok(txn.step(draft, request, budget)?.map(Body::Txn))
             }
+            (_, Op::Put(request)) if put::awaits_value(draft, request, budget) => Ok(None),
             _ => super::decide(draft, op, budget).map(Some),
         }
     }

@@ -107,6 +107,9 @@ impl Run {
                     below: draft.below(),
                     range: range.clone(),
                 },
+                TxnOp::Put(request) if put::awaits_value(draft, request, budget) => {
+                    return Ok(None);
+                }
                 TxnOp::Put(request) => {
                     budget.spend(1, 0);
                     let done = put::put(draft, request, budget)?;

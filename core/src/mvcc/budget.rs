@@ -58,6 +58,15 @@ impl Budget {
         reaches
     }
 
+    /// Whether the reader must pause while the disk reads the first of these changes. The disk is
+    /// asked for the others, too. A view that cannot prefetch is read at once.
+    pub(crate) fn awaits(&mut self, view: &dyn View, at: &[RevSub]) -> bool {
+        let is_on_disk = |first: &RevSub| !view.is_in_memory(*first);
+        let awaits = !self.may_wait && at.first().is_some_and(is_on_disk) && view.prefetch(at);
+        self.is_paused |= awaits;
+        awaits
+    }
+
     /// Whether the budget is spent, and the reader must stop.
     pub fn is_spent(&self) -> bool {
         self.keys <= 0 || self.bytes <= 0 || self.is_paused

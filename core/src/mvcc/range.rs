@@ -446,7 +446,11 @@ impl RangeScan {
         let found = if at == row.modified {
             Found::newest(&row, key.map(|key| index_kv(&key, &row)))
         } else if self.filters() || self.range.target != SortTarget::Key {
-            // The row goes back, so that the step can be repeated after a repair.
+            // The row goes back, so that the step can be repeated on another thread, or after a repair.
+            if !budget.reaches(view, at) {
+                self.rows.push_front((key, row));
+                return Ok(());
+            }
             let record = view.record(at).inspect_err(|_| self.rows.push_front((key, row)))?;
             budget.spend(1, record.kv.len());
             let kv = decode(&record)?;

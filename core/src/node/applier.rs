@@ -60,6 +60,8 @@ pub(super) struct Applier {
     published: Mark,
     /// A snapshot that has arrived, and is offered to raft when no committed entry waits.
     staged: Option<StagedSnapshot>,
+    /// The entry that is applied in part waits while the store reads a value from the disk.
+    pub awaits_value: bool,
 }
 
 /// A snapshot from a peer that is complete on this member's disk.
@@ -102,7 +104,7 @@ pub(super) struct BegunCommand {
 pub(super) enum Progress {
     /// This command is applied. Its results are in [`DecodedEntry::applied`].
     Command(BegunCommand),
-    /// The budget is spent.
+    /// The budget is spent, or the command waits while the store loads a value.
     Paused,
     /// The command needs a damaged value.
     Blocked,
@@ -146,6 +148,7 @@ impl Applier {
             begun: None,
             published,
             staged: None,
+            awaits_value: false,
         }
     }
 

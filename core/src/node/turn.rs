@@ -87,6 +87,7 @@ impl Node {
         out: &mut Output,
     ) -> Result<(), Fault> {
         self.last_turn.is_term_new = false;
+        self.applier.awaits_value &= store.is_prefetching();
         // A member that must stop neither votes nor proposes first.
         self.settle_disputes(now)?;
         if now >= self.next_tick {

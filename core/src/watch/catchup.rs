@@ -59,8 +59,8 @@ pub(super) struct HistoryPage {
 /// and appends their ids. Returns how many watchers were asked.
 pub(super) type Wanted<'a> = dyn Fn(&[u8], Revision, bool, &mut Vec<i64>) -> usize + 'a;
 
-/// Reads history from `from` up to `to`: the hub's revision, or the large one that `from` is
-/// within.
+/// Reads history from `from` up to `to`: the hub's revision, the last loaded one, or the large one
+/// that `from` is within.
 pub(super) fn read(
     from: RevSub,
     to: Revision,
@@ -73,7 +73,7 @@ pub(super) fn read(
     if log.has_all_from(from) {
         for seq in log.since(from.main) {
             let event = log.get(seq);
-            if pass.current != Some(event.at.main) && !pass.admits(event.at) {
+            if event.at.main > to || pass.current != Some(event.at.main) && !pass.admits(event.at) {
                 break;
             }
             pass.take(&event.key, event.at.main, event.delete, wanted);

@@ -25,12 +25,13 @@
 //! r7, `next_ready` names only stream 1, and polling it gives one response with header r7. Nothing
 //! was done for stream 2, but if it is asked for progress, it answers r7.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::history::History;
 use super::index::KeyIndex;
+use super::load::HistoryLoad;
 use super::log::EventLog;
 use super::ready::ReadyStreams;
 use super::stream::{PollContext, Stream};
@@ -47,6 +48,9 @@ use crate::time::Instant;
 
 /// The most publications whose previous pairs are loaded at the same time.
 const PRELOADS_MAX: usize = 256;
+
+/// The most streams whose history is loaded at the same time.
+const HISTORY_LOADS_MAX: usize = 16;
 
 /// Bounds and periods of a hub; a bound of 0 counts as 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,6 +154,10 @@ pub struct Hub {
     loading: BTreeSet<Revision>,
     /// Streams with watchers that wait for these pairs.
     held: BTreeSet<WatchStreamId>,
+    /// Whether the owner performs loads of history, those that wait, and the number under way.
+    loads_history: bool,
+    history_loads: VecDeque<HistoryLoad>,
+    history_loads_running: usize,
     rng: Rng,
     /// Reused for each event.
     targets: Vec<Target>,
@@ -181,6 +189,9 @@ impl Hub {
             previous: Vec::new(),
             loading: BTreeSet::new(),
             held: BTreeSet::new(),
+            loads_history: false,
+            history_loads: VecDeque::new(),
+            history_loads_running: 0,
             rng,
             options,
             targets: Vec::new(),
@@ -306,6 +317,36 @@ impl Hub {
         }
     }
 
+    /// A hub whose polls do not wait for history on the disk. Its owner must perform the loads of
+    /// [`Hub::next_history_load`] after each poll, and after each load.
+    #[doc(hidden)]
+    pub fn with_history_loads(self) -> Hub {
+        Hub { loads_history: true, ..self }
+    }
+
+    /// The next load that may begin.
+    #[doc(hidden)]
+    pub fn next_history_load(&mut self) -> Option<HistoryLoad> {
+        while self.history_loads_running < HISTORY_LOADS_MAX {
+            let load = self.history_loads.pop_front()?;
+            if self.streams.contains_key(&load.stream) {
+                self.history_loads_running += 1;
+                return Some(load);
+            }
+        }
+        None
+    }
+
+    /// Takes a load that has ended.
+    #[doc(hidden)]
+    pub fn history_loaded(&mut self, load: &HistoryLoad) {
+        self.history_loads_running -= 1;
+        if let Some(stream) = self.streams.get_mut(&load.stream) {
+            stream.loads().ended(load);
+            stream.enqueue(&mut self.ready);
+        }
+    }
+
     /// Finds the watchers of changes that were published without their events. These watchers then
     /// read the events from the store. Until all are found, no watcher gets events of these or
     /// later changes. Without streams there is nothing to do: later watchers begin behind these
@@ -405,6 +446,7 @@ impl Hub {
             mark: self.announced,
             announcing: self.announcing.is_some(),
             loading: self.loading.first().copied(),
+            loads_history: self.loads_history,
             log: &self.log,
             history: &mut self.history,
             options: &self.options,
@@ -417,6 +459,7 @@ impl Hub {
         let polled = state.poll(&mut turn);
         // A failed poll may have read a whole page.
         turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
+        self.history_loads.extend(state.loads().take_wanted());
         if state.is_held() {
             self.held.insert(stream);
         }

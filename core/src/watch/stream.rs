@@ -26,6 +26,7 @@ use std::time::Duration;
 use super::history::History;
 use super::hub::{HubOptions, Target};
 use super::index::KeyIndex;
+use super::load::Loads;
 use super::log::EventLog;
 use super::ready::ReadyStreams;
 use super::watcher::{Phase, Watcher};
@@ -75,6 +76,8 @@ pub(super) struct PollContext<'a> {
     pub announcing: bool,
     /// The first revision whose previous pairs are being loaded from the disk.
     pub loading: Option<Revision>,
+    /// Whether history on the disk must be loaded before a poll reads it.
+    pub loads_history: bool,
     /// Recent events.
     pub log: &'a EventLog,
     /// States with compacted changes, for spared watchers.
@@ -305,8 +308,14 @@ impl Stream {
         !self.control.is_empty()
             || self.synced.has_listed()
             || self.unsynced.large.has_unsent()
-            || self.unsynced.oldest_needed().is_some_and(|next| next <= at)
+            || !self.unsynced.loads.is_waiting()
+                && self.unsynced.oldest_needed().is_some_and(|next| next <= at)
             || (self.progress.is_requested() && self.unsynced.is_empty())
+    }
+
+    /// The loads of its history.
+    pub fn loads(&mut self) -> &mut Loads {
+        &mut self.unsynced.loads
     }
 
     /// Whether watchers wait for previous pairs.

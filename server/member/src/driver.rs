@@ -8,11 +8,10 @@
 //! that collects the inbox and carries out the orders.
 //!
 //! Price: consensus waits while the driver's thread does other work.
-//!  * The thread reads some data from the disk: old events for watchers, and values that a command
-//!    compares or keeps. Within the budget of the first edge, it also reads the data of the hashes
-//!    that members compare, and the first slice of a filtered or sorted range at an old revision.
-//!    It reads the data of `ctl snapshot save` if no other thread does ([`crate::backup`]). A hash
-//!    reads all data, and a saved snapshot reads all data twice.
+//!  * The thread reads old events for watchers from the system's page cache, after another thread has
+//!    loaded them. Within the budget of the first edge, it reads the data of the hashes that members
+//!    compare if a flag asks for that. It reads the data of `ctl snapshot save` if no other thread does
+//!    ([`crate::backup`]). A hash reads all data, and a saved snapshot reads all data twice.
 //!  * Some work is never divided into slices: decompressing one request, the leader's list of all
 //!    leases (at most once a turn), an entry of puts and single deletes that fits into one slice,
 //!    finding the watchers of up to 4,096 events, encoding one response, and loading all leases
@@ -59,6 +58,9 @@ pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use log_care::LogCare;
 use repairs::Repairs;
 use shipments::Shipments;
+
+/// The token of the operation that loads values for a command. Reads of the log count up from 1.
+const LOAD: Token = Token { owner: Owner::Fetch, number: u64::MAX };
 
 /// The period in which snapshot transfers repeat lost pieces, a full disk is tried again, and the
 /// end of the log is noted.
@@ -174,6 +176,7 @@ impl Driver {
         }
         self.observe_space(now);
         self.step(now, Input::Drained);
+        self.ops.extend(self.engine.take_load().map(|load| (LOAD, load)));
         self.care_for_log(now);
         self.act(now)?;
         self.output.facts.append(&mut self.core_output.facts);
@@ -232,6 +235,7 @@ impl Driver {
     /// As for [`Driver::turn`].
     pub fn idle(&mut self, now: Instant) -> Result<(), Fault> {
         self.step(now, Input::Idle);
+        self.ops.extend(self.engine.take_load().map(|load| (LOAD, load)));
         match self.core_output.effects.pop_if(|effect| matches!(effect, Effect::Halt(_))) {
             Some(Effect::Halt(fault)) => Err(fault),
             _ => Ok(()),
@@ -331,6 +335,7 @@ impl Driver {
                 }
                 self.install();
             }
+            Owner::Fetch if token == LOAD => self.engine.loaded(),
             Owner::Fetch => self.fetched(now, token),
             Owner::Check if token == log_care::TOKEN => self.cared_for_log(now, result.is_ok()),
             Owner::Engine | Owner::Cache | Owner::Check => {

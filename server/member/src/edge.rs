@@ -304,7 +304,7 @@ impl Edge {
         stream: WatchStreamId,
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
-        self.watches.poll(stream, &self.state, self.calls.stream_budget(), out)
+        self.poll_watch_within(stream, usize::MAX, out)
     }
 
     /// As [`Edge::poll_watch`], with responses of about `bytes` at most, or of one revision.
@@ -317,7 +317,10 @@ impl Edge {
         // A page of history gets a quarter of the budget, and its bytes count twice.
         let share = Budget::new(usize::MAX, bytes.saturating_mul(4));
         let (watches, state) = (&mut self.watches, &self.state);
-        self.calls.stream_budget().lend(share, |budget| watches.poll(stream, state, budget, out))
+        let poll = |budget: &mut Budget| watches.poll(stream, state, budget, out);
+        let polled = self.calls.stream_budget().lend(share, poll);
+        self.calls.load_history(&mut self.watches.hub, self.state.source());
+        polled
     }
 
     /// The connection of a stream has room again, so [`Edge::next_watch`] may name the stream.

@@ -1,8 +1,8 @@
-//! Performs disk operations on three threads, for machines without io_uring.
+//! Performs disk operations on four threads, for machines without io_uring.
 //!
 //! One thread performs only the log's writes, so that a commit never waits for a checkpoint or for
-//! the zeroing of a segment. One reads old log entries and fills the cache. The third
-//! performs everything else. The log's thread takes all
+//! the zeroing of a segment. One reads old log entries and the values that commands wait for. One fills
+//! the cache and checks files. The fourth performs everything else. The log's thread takes all
 //! waiting writes to the same file together, and syncs once for them. Each thread works in the
 //! order of submission. Left out: a limit on waiting operations; the log and the engine limit
 //! theirs.
@@ -35,9 +35,10 @@ pub(super) use station::{DiskThread, Wake};
 /// machine.
 const SPINS: usize = 2_000;
 
-/// Three threads in front of a [`Disk`].
+/// Four threads in front of a [`Disk`].
 pub struct Pool {
     log: DiskThread,
+    fetches: DiskThread,
     reads: DiskThread,
     rest: DiskThread,
 }
@@ -47,8 +48,9 @@ impl Pool {
     pub fn new(disk: Arc<dyn Disk>, wake: Box<dyn Fn() + Send + Sync>) -> Pool {
         let wake: Wake = wake.into();
         let log = DiskThread::run("disk-log", disk.clone(), wake.clone(), run_log);
+        let fetches = DiskThread::new("disk-fetch", disk.clone(), wake.clone());
         let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
-        Pool { log, reads, rest: DiskThread::new("disk-rest", disk, wake) }
+        Pool { log, fetches, reads, rest: DiskThread::new("disk-rest", disk, wake) }
     }
 }
 
@@ -56,13 +58,15 @@ impl DiskQueue for Pool {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.log.submit(token, op),
-            (Owner::Fetch | Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
+            (Owner::Fetch, _) => self.fetches.submit(token, op),
+            (Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
             _ => self.rest.submit(token, op),
         }
     }
 
     fn reap(&self, into: &mut Vec<Completion>) {
         self.log.reap(into);
+        self.fetches.reap(into);
         self.reads.reap(into);
         self.rest.reap(into);
     }

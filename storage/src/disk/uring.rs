@@ -1,4 +1,4 @@
-//! Performs the log's writes through io_uring, and all other disk operations on two threads.
+//! Performs the log's writes through io_uring, and all other disk operations on three threads.
 //!
 //! The writes need no thread of their own, unlike in the [`Pool`](super::Pool). The owner's thread
 //! passes all writes of a turn to the kernel in one system call ([`DiskQueue::kick`]), and finds
@@ -42,11 +42,13 @@ mod ring;
 use flight::Flight;
 use ring::Ring;
 
-/// A ring for the log's writes and two threads for the rest, in front of a [`FileDisk`].
+/// A ring for the log's writes and three threads for the rest, in front of a [`FileDisk`].
 pub struct Uring {
     disk: Arc<FileDisk>,
     state: RefCell<State>,
-    /// Reads old log entries and fills the cache, so that neither waits behind a checkpoint.
+    /// Reads old log entries and the values that commands wait for, behind no other work.
+    fetches: DiskThread,
+    /// Fills the cache and checks files, so that neither waits behind a checkpoint.
     reads: DiskThread,
     rest: DiskThread,
     wake: Wake,
@@ -68,10 +70,11 @@ impl Uring {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let ring = Ring::new(event.as_fd())?;
         let wake: Wake = wake.into();
+        let fetches = DiskThread::new("disk-fetch", disk.clone(), wake.clone());
         let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
         let rest = DiskThread::new("disk-rest", disk.clone(), wake.clone());
         let state = RefCell::new(State { ring, ended: Vec::new() });
-        let uring = Uring { disk, state, reads, rest, wake, event };
+        let uring = Uring { disk, state, fetches, reads, rest, wake, event };
         uring.prove()?;
         Ok(uring)
     }
@@ -147,7 +150,8 @@ impl DiskQueue for Uring {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.write(token, op),
-            (Owner::Fetch | Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
+            (Owner::Fetch, _) => self.fetches.submit(token, op),
+            (Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
             _ => self.rest.submit(token, op),
         }
     }
@@ -165,6 +169,7 @@ impl DiskQueue for Uring {
         let State { ring, ended } = &mut *self.state.borrow_mut();
         ring.collect(&self.disk, ended);
         into.append(ended);
+        self.fetches.reap(into);
         self.reads.reap(into);
         self.rest.reap(into);
     }

@@ -179,6 +179,7 @@ impl Engine {
             sender: Sender::new(options.chunk_bytes, numbers),
             receiver: Receiver::default(),
             warming: Warming::default(),
+            loads: Default::default(),
             outbox: Vec::new(),
             events: Vec::new(),
             fault: OnceLock::new(),

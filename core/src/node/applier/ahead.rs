@@ -67,7 +67,7 @@ impl Node {
         let Some(mut first) = self.take_ahead()? else { return Ok(()) };
         let limits = &self.config.limits;
         let keys = limits.apply_slice_keys.min(PIECE_KEYS);
-        let mut budget = Budget::new(keys, limits.apply_slice_bytes);
+        let mut budget = Budget::new(keys, limits.apply_slice_bytes).without_waiting();
         self.apply_commands(&mut first, &mut budget, &mut ApplyContext { now, store, out })?;
         self.applier.pause(first);
         Ok(())

@@ -37,7 +37,7 @@ impl Node {
     /// The budget of one turn for applying entries.
     pub(in crate::node) fn apply_budget(&self) -> Budget {
         let limits = &self.config.limits;
-        Budget::new(limits.apply_slice_keys, limits.apply_slice_bytes)
+        Budget::new(limits.apply_slice_keys, limits.apply_slice_bytes).without_waiting()
     }
 
     /// Applies the next committed entry, or continues with it. Returns whether the entry is done.
@@ -101,7 +101,10 @@ impl Node {
             }
             match progress {
                 Progress::Command(applied) => self.command_applied(&applied, entry, context),
-                Progress::Paused | Progress::Blocked => return Ok(false),
+                Progress::Paused | Progress::Blocked => {
+                    self.applier.awaits_value = context.store.is_prefetching();
+                    return Ok(false);
+                }
                 Progress::Done => return Ok(true),
             }
         }

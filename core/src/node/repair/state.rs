@@ -91,7 +91,9 @@ impl Node {
     pub(in crate::node) fn must_not_apply(&self) -> bool {
         match self.repairs.health {
             Health::Usable | Health::Blocked { is_due: true, .. } => {
-                self.waits_for_checkpoint() || self.unsaved_removal().is_some()
+                self.applier.awaits_value
+                    || self.waits_for_checkpoint()
+                    || self.unsaved_removal().is_some()
             }
             Health::Blocked { .. } | Health::Lost { .. } | Health::Replacing { .. } => true,
         }

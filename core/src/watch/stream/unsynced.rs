@@ -22,6 +22,7 @@ use crate::support::rng::Rng;
 use crate::watch::catchup::{self, Bounds, HistoryPage};
 use crate::watch::hub::Target;
 use crate::watch::index::KeyIndex;
+use crate::watch::load::Loads;
 use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchStreamId, send};
@@ -37,6 +38,7 @@ pub(super) struct Unsynced {
     waiting: BTreeSet<(Revision, i64)>,
     spared: BTreeSet<i64>,
     pub large: LargeRevisions,
+    pub loads: Loads,
 }
 
 impl Unsynced {
@@ -48,6 +50,7 @@ impl Unsynced {
             waiting: BTreeSet::new(),
             spared: BTreeSet::new(),
             large: LargeRevisions::default(),
+            loads: Loads::default(),
         }
     }
 
@@ -171,6 +174,7 @@ impl Unsynced {
         if turn.room() == 0 || from < turn.mark.compacted && !are_all_cancelled || is_future {
             return Ok(None);
         }
+        let Some(last) = self.last_readable(from, watchers, turn) else { return Ok(None) };
         let half = turn.budget.divided(2);
         let bounds = Bounds {
             revisions: turn.options.catchup_revisions,
@@ -181,7 +185,7 @@ impl Unsynced {
         };
         let (from, to) = match self.large.resume_at() {
             Some(next) => (next, next.main),
-            None => (RevSub { main: from, sub: 0 }, turn.mark.revision),
+            None => (RevSub { main: from, sub: 0 }, last),
         };
         let log = turn.log;
         let Some((view, to)) = source(from, to, turn) else { return Ok(None) };
@@ -200,12 +204,44 @@ impl Unsynced {
         Ok(Some(page))
     }
 
+    /// The last revision that a page from `from` on can have without waiting for the disk. Asks for
+    /// a load if there is none.
+    fn last_readable(
+        &mut self,
+        from: Revision,
+        watchers: &Watchers,
+        turn: &PollContext<'_>,
+    ) -> Option<Revision> {
+        let (first, newest) = (RevSub { main: from, sub: 0 }, turn.mark.revision);
+        // Loads read the newest state, which may lack compacted history.
+        if !turn.loads_history || from < turn.mark.compacted {
+            return Some(newest);
+        }
+        if self.loads.is_waiting() {
+            return None;
+        }
+        if let Some(last) = self.loads.end_from(from, newest) {
+            return Some(last);
+        }
+        let is_in_files = !turn.log.has_all_from(first) && first < turn.view.resident();
+        let reading = self.reading.iter().map(|(_, id)| &watchers[*id]);
+        let keys: Vec<_> = reading.filter(|one| one.prev_kv).map(|one| one.keys.clone()).collect();
+        if !is_in_files && keys.is_empty() {
+            return Some(newest);
+        }
+        self.loads.want(self.stream, from, keys, turn.options.catchup_bytes);
+        None
+    }
+
     /// Lets waiting watchers read, up to the limit (law 1).
     fn fill_reading(&mut self, watchers: &Watchers, turn: &mut PollContext<'_>) {
         while self.reading.len() < turn.options.catchup_watchers {
             let Some((next, id)) = self.waiting.pop_first() else { return };
             self.reading.insert((next, id));
             self.reading_keys.insert(&watchers[id].keys, id);
+            if watchers[id].prev_kv {
+                self.loads.forget();
+            }
             turn.budget.spend(1, 0);
             if turn.budget.is_spent() {
                 return;
@@ -288,7 +324,7 @@ fn source<'a>(
         return Some((turn.view, to));
     }
     let kept = turn.history.read(from.main)?;
-    // A page from the log continues to the end of the log.
+    // The log also has the revisions after the kept state.
     Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
 }
 

@@ -55,6 +55,7 @@ use holdfast_core::id::Revision;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::time::Instant;
+use holdfast_core::watch::Hub;
 use holdfast_net::call::StreamId;
 
 use super::EdgeConfig;
@@ -118,6 +119,11 @@ impl Calls {
     /// Lets the readers load previous pairs for watchers.
     pub fn preload(&mut self, preload: Preload, source: &Source) {
         self.reads.preload(preload, source);
+    }
+
+    /// Lets the readers load the history that watchers wait for.
+    pub fn load_history(&mut self, hub: &mut Hub, source: &Source) {
+        self.reads.exchange_loads(hub, source);
     }
 
     /// Begins the hash of a compaction from `before` to `revision`, which `source` has published.

@@ -35,6 +35,7 @@ use holdfast_core::id::Revision;
 use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
+use holdfast_core::watch::HistoryLoad;
 use holdfast_net::call::StreamId;
 
 use super::maintenance::hashes::HashSlice;
@@ -71,6 +72,8 @@ pub(super) enum State {
     Complete(AnswerBody),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
+    /// The next history of a watch stream is loaded.
+    HistoryLoaded(HistoryLoad),
     /// A slice of a compaction's hash has ended.
     Hashed(Box<HashSlice>),
     Failed(ReadError),
@@ -117,6 +120,7 @@ impl Reading {
             },
             Ok(true) => match work {
                 Work::Preload(preload) => State::Preloaded(preload.from()),
+                Work::History(load) => State::HistoryLoaded(load),
                 Work::HashSlice(slice) => State::Hashed(slice),
                 work => State::Complete(work.into_answer()),
             },

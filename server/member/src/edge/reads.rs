@@ -5,8 +5,8 @@
 //!     the first piece completes it. It then enters no queue.
 //!  2. Waiting reads begin in the order of their arrival. A read that is not complete after its
 //!     first piece continues outside of the edge ([`super::readers`]) and returns later. So no read
-//!     waits for a long one. The first piece ends before a value that is on the disk, except in
-//!     hashes, compares of values, and filtered or sorted ranges of an old revision.
+//!     waits for a long one. The first piece ends before a value that is on the disk. A hash has no
+//!     such piece, and begins outside.
 //!  3. A read keeps the snapshot that it has begun with. A waiting read begins with the newest
 //!     snapshot, which is at least as new as its read index. The values of a write's answer are
 //!     read from the snapshot that was published with it.
@@ -51,6 +51,7 @@ use holdfast_core::mvcc::range::RangeScan;
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError, point};
 use holdfast_core::time::Instant;
+use holdfast_core::watch::{HistoryLoad, Hub};
 use holdfast_net::call::StreamId;
 use holdfast_storage::snapshot::Snapshot;
 
@@ -141,6 +142,7 @@ pub(super) struct Reads {
     now: Instant,
     /// The preloads that have ended, by their first revisions.
     preloaded: Vec<Revision>,
+    loaded_histories: Vec<HistoryLoad>,
     compaction_hashes: CompactionHashes,
     hasher: CompactionHasher,
 }
@@ -165,6 +167,7 @@ impl Reads {
             memory_timeout: limits.request_timeout,
             now: Instant(0),
             preloaded: Vec::new(),
+            loaded_histories: Vec::new(),
             compaction_hashes: config.compaction_hashes.clone(),
             hasher: CompactionHasher::new(config.compaction_hashes.clone(), are_compared),
         }
@@ -201,9 +204,13 @@ impl Reads {
         !self.waiting_for_memory.is_empty() || !self.waiting_for_repair.is_empty()
     }
 
-    /// The preloads that have ended since the last call, by their first revisions.
-    pub(super) fn take_preloaded(&mut self) -> impl Iterator<Item = Revision> {
-        self.preloaded.drain(..)
+    /// Gives the hub the loads that have ended, and lets the readers begin its next loads of history.
+    pub(super) fn exchange_loads(&mut self, hub: &mut Hub, source: &Source) {
+        self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
+        self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(&load));
+        while let Some(load) = hub.next_history_load() {
+            self.submit_unawaited(Work::History(load), source);
+        }
     }
 
     /// The budget of watches and other long streams.
@@ -246,8 +253,11 @@ impl Reads {
 
     /// Lets the readers load previous pairs for watchers.
     pub(super) fn preload(&mut self, preload: Preload, source: &Source) {
-        let reading =
-            Reading::new(NO_CALL, source.clone(), Work::Preload(preload), Rejection::Timeout);
+        self.submit_unawaited(Work::Preload(preload), source);
+    }
+
+    fn submit_unawaited(&mut self, work: Work, source: &Source) {
+        let reading = Reading::new(NO_CALL, source.clone(), work, Rejection::Timeout);
         self.readers.submit(self.now, Box::new(reading));
     }
 
@@ -527,7 +537,14 @@ impl Reads {
     }
 
     fn start(&mut self, call: StreamId, work: Work, source: &Source, answers: &mut Answers) {
-        self.advance(Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory), answers);
+        let is_hash = matches!(work, Work::Hash(_) | Work::HashKv(_) | Work::CompactionHash(_));
+        let reading = Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory);
+        if is_hash {
+            self.slice.reads().spend(1, 0);
+            self.settle(reading, answers);
+        } else {
+            self.advance(reading, answers);
+        }
     }
 
     fn refuse(&mut self, call: StreamId, rejection: Rejection, answers: &mut Answers) {
@@ -560,6 +577,7 @@ impl Reads {
             State::Complete(body) => answers.answer(reading.call, reading.source.header, body),
             State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
+            State::HistoryLoaded(load) => self.loaded_histories.push(load),
             State::Hashed(slice) => self.hasher.returned(self.now, *slice),
             State::Dropped => {}
         }

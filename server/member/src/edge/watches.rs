@@ -43,7 +43,7 @@ pub(super) struct Watches {
 impl Watches {
     /// `patience` is the longest wait for the repair of a value.
     pub fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
-        let hub = Hub::new(options, snapshot.mark());
+        let hub = Hub::new(options, snapshot.mark()).with_history_loads();
         Watches { hub, damaged: BTreeMap::new(), retry_at: Instant::NEVER, patience }
     }
 

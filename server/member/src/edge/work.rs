@@ -24,6 +24,7 @@ use holdfast_core::mvcc::range::{RangeScan, after};
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
 use holdfast_core::store::Pair;
+use holdfast_core::watch::HistoryLoad;
 use holdfast_storage::snapshot::Snapshot;
 
 use super::maintenance::hashes::HashSlice;
@@ -37,6 +38,8 @@ pub(super) enum Work {
     Resolution(Box<Resolution>),
     /// Previous pairs for watchers. No call waits for them.
     Preload(Preload),
+    /// History for watchers. No call waits for it.
+    History(HistoryLoad),
     HashKv(HashKv),
     Hash(HashAll),
     /// The hash of a compaction, for a call. It is read from a snapshot of its own.
@@ -137,7 +140,7 @@ impl Work {
             Work::Range(scan) => scan.starved(),
             Work::Resolution(resolution) => resolution.starved(),
             Work::LeaseKeys { hold, .. } | Work::Leases { hold, .. } => hold.starved(),
-            Work::Preload(_) | Work::HashKv(_) | Work::Hash(_) => None,
+            Work::Preload(_) | Work::History(_) | Work::HashKv(_) | Work::Hash(_) => None,
             Work::CompactionHash(_) | Work::HashSlice(_) => None,
         }
     }
@@ -148,6 +151,7 @@ impl Work {
             Work::Range(scan) => scan.step(snapshot, budget),
             Work::Resolution(resolution) => resolution.step(snapshot, budget),
             Work::Preload(preload) => Ok(preload.step(snapshot, budget)),
+            Work::History(load) => Ok(load.step(snapshot, budget)),
             Work::HashKv(hash) => hash.step(snapshot, budget),
             Work::Hash(hash) => hash.step(snapshot, budget),
             Work::CompactionHash(hash) => hash.step(budget),
@@ -199,7 +203,7 @@ impl Work {
         match self {
             Work::Range(scan) => AnswerBody::Range(scan.into_answer()),
             Work::Resolution(resolution) => resolution.into_answer(),
-            Work::Preload(_) => unreachable!("no call waits for it"),
+            Work::Preload(_) | Work::History(_) => unreachable!("no call waits for it"),
             Work::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
             Work::Hash(hash) => AnswerBody::Hash(hash.finish()),
             Work::CompactionHash(hash) => AnswerBody::HashKv(hash.finish()),

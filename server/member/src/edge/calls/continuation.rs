@@ -134,7 +134,7 @@ impl<'a> Continuation<'a> {
         self.expire(now);
         let Calls { reads, answers, .. } = self.intake.calls;
         reads.work(self.intake.state.source(), self.intake.access, answers);
-        reads.take_preloaded().for_each(|from| self.watches.hub.preloaded(from));
+        reads.exchange_loads(&mut self.watches.hub, self.intake.state.source());
         answers.take(out);
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Mutex;
 
+use holdfast_core::api::response::TxnDone;
 use holdfast_core::node::output::Reclaim;
 use holdfast_storage::disk::{DiskOp, DiskSpace, Done, FileName};
 
@@ -102,6 +103,65 @@ fn a_watcher_gets_a_previous_pair_after_the_readers_have_loaded_it() {
     rig.publish();
     assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 0), (2, 3)]), "eee".into()));
     assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 3)]), "rrr".into()));
+}
+
+#[test]
+fn a_watcher_gets_history_after_the_readers_have_loaded_it() {
+    let (mut rig, disk) = cold();
+    (0..3).for_each(|number| drop(rig.apply(put(number))));
+    rig.publish();
+    for (stream, start, events) in [(1, 502, 3), (2, 2, 503)] {
+        rig.watch(stream, start, true);
+        assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(stream, 0)]), String::new()));
+        let polls = (0..1000).map(|_| rig.poll().values().sum::<usize>());
+        assert_eq!(polls.sum::<usize>(), events);
+        assert!(stream == 2 || disk.take() == "eeerrr", "the previous pairs are read together");
+    }
+}
+
+#[test]
+fn a_command_pauses_while_another_thread_reads_its_value() {
+    let compare = Compare {
+        keys: KeyRange::single(key(4)),
+        result: CompareResult::Equal,
+        target: CompareTarget::Value(large_put(4).value),
+    };
+    let keep = Put { ignore_value: true, value: Bytes::new(), ..large_put(3) };
+    let txn = |compares, success| Op::Txn(Txn { compares, success, failure: Vec::new() });
+    for op in
+        [txn(vec![compare], vec![]), txn(vec![], vec![TxnOp::Put(keep.clone())]), Op::Put(keep)]
+    {
+        let (mut rig, disk) = cold();
+        let id = RequestId { member: MEMBER, incarnation: Incarnation(1), sequence: 501 };
+        let command = Command { id, identity: Identity::default(), op };
+        let mut applied = Applied::default();
+        assert!(rig.engine.take_load().is_none());
+        let mut advance = |rig: &mut Rig| {
+            let (at, budget) = (Position::new(501, 1), &mut Budget::unbounded().without_waiting());
+            rig.machine.advance((at, &command), &mut rig.engine, &mut applied, budget)
+        };
+        assert_eq!((advance(&mut rig), disk.take()), (Ok(false), String::new()));
+        disk.perform(rig.engine.take_load().expect("it is wanted")).expect("it cannot fail");
+        rig.engine.loaded();
+        assert_eq!(disk.take(), "er");
+        assert_eq!((advance(&mut rig), disk.take()), (Ok(true), String::new()));
+        assert!(!matches!(
+            applied.result,
+            Err(_) | Ok(Body::Txn(TxnDone { succeeded: false, .. }))
+        ));
+    }
+}
+
+#[test]
+fn hashes_and_filtered_ranges_of_old_revisions_are_left_to_the_readers() {
+    let (mut rig, disk) = cold();
+    rig.apply(put(0));
+    rig.publish();
+    let old = Range { serializable: true, revision: 501, mod_min: 2, ..Range::of(all()) };
+    rig.ask(1, Query::Range(old));
+    rig.ask(2, Query::HashKv { revision: 0 });
+    assert_eq!(disk.take(), "");
+    assert_eq!(rig.turn_until_idle().len(), 2);
 }
 
 #[test]

@@ -1,0 +1,156 @@
+//! Reads history ahead of the watchers of one stream, on a thread that may wait for the disk.
+//!
+//! Watchers are served on a thread that may also run consensus. So a [`HistoryLoad`] reads their next
+//! revisions first, and the previous pairs that they want. The stream then finds the records in the
+//! system's page cache, and the pairs in the store's cache. Leaves out faults: the stream reports them
+//! when it reads the same records.
+//!
+//! Laws:
+//!  1. A stream has at most one load, and reads no history until that load has ended.
+//!  2. A load ends between two revisions, and covers at least one.
+//!  3. The loads of a stream grow from an eighth of a page to four pages. So a client that never reads
+//!     causes little work.
+//!
+//! The price: each record is read twice.
+//!
+//! Worked example: a watcher needs r10, which is in a file. Its stream asks for a load. The load stops
+//! after r70, and the stream sends r10 to r70. Then it asks for a load from r71 on.
+
+use std::ops::{ControlFlow, RangeInclusive};
+
+use super::WatchStreamId;
+use crate::api::key_range::KeyRange;
+use crate::api::kv::KeyValue;
+use crate::id::{RevSub, Revision};
+use crate::mvcc::Budget;
+use crate::mvcc::preload::Preload;
+use crate::store::{Record, View};
+
+/// History that is being loaded for a stream.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct HistoryLoad {
+    pub(super) stream: WatchStreamId,
+    first: Revision,
+    /// The first unread change. `None` when the load has reached the newest one.
+    next: Option<RevSub>,
+    /// The bytes after which no further revision is read.
+    bytes_left: usize,
+    /// The keys whose previous pairs are wanted.
+    keys: Vec<KeyRange>,
+    /// The previous pairs of the records that were read last.
+    previous: Option<Preload>,
+    /// The last revision that is loaded, once all its records are read.
+    last: Option<Revision>,
+    /// Whether the load has ended before the newest revision.
+    is_cut: bool,
+}
+
+impl HistoryLoad {
+    /// Continues until the budget is spent. Returns true when nothing is left to do.
+    pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
+        if self.previous.is_none() {
+            self.read_records(view, budget);
+        } else {
+            self.previous.take_if(|previous| previous.step(view, budget));
+        }
+        self.last.is_some() && self.previous.is_none()
+    }
+
+    fn read_records(&mut self, view: &dyn View, budget: &mut Budget) {
+        let Some(from) = self.next.take() else { return };
+        let (mut previous, mut is_full, mut reached) = (Vec::new(), false, from.main);
+        let read = view.records(from, &mut |record| {
+            is_full = self.bytes_left == 0 && record.at.sub == 0 && record.at.main > self.first;
+            if is_full || budget.is_spent() && record.at > from {
+                self.next = Some(record.at);
+                return ControlFlow::Break(());
+            }
+            reached = record.at.main;
+            self.bytes_left = self.bytes_left.saturating_sub(record.kv.len());
+            budget.spend(1, record.kv.len());
+            previous.extend(self.wanted_previous(record, view));
+            ControlFlow::Continue(())
+        });
+        self.last = match self.next {
+            // The stream must reach the fault, to report it.
+            _ if read.is_err() => Some(reached.next()),
+            Some(next) => is_full.then_some(Revision(next.main.0 - 1)),
+            None => Some(view.mark().revision.max(self.first)),
+        };
+        self.is_cut = is_full || read.is_err();
+        self.previous = (!previous.is_empty()).then(|| Preload::new(self.first, previous));
+    }
+
+    /// The change before a record, if a watcher gets its pair.
+    fn wanted_previous(&self, record: &Record, view: &dyn View) -> Option<RevSub> {
+        let prev = record.prev.filter(|_| record.at.main > view.mark().compacted)?;
+        let pair = KeyValue::decode(&record.kv)?;
+        let is_watched = self.keys.iter().any(|keys| keys.contains(pair.key));
+        (is_watched && (record.tombstone || pair.version != 1)).then_some(prev)
+    }
+}
+
+/// The loads of one stream.
+#[derive(Debug, Default)]
+pub(super) struct Loads {
+    /// The revisions of the last load, and whether it has ended before the newest one.
+    loaded: Option<RangeInclusive<Revision>>,
+    is_cut: bool,
+    /// A load that has not begun.
+    wanted: Option<HistoryLoad>,
+    /// Whether a load is wanted or under way (law 1).
+    is_waiting: bool,
+    /// The size of the last load.
+    bytes: usize,
+}
+
+impl Loads {
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// The last revision that a page may read, if `from` is loaded. Revisions that are newer than the
+    /// load need none, or a stream would never catch up with steady writes.
+    pub fn end_from(&self, from: Revision, newest: Revision) -> Option<Revision> {
+        let loaded = self.loaded.as_ref().filter(|loaded| loaded.contains(&from))?;
+        Some(if self.is_cut { newest.min(*loaded.end()) } else { newest })
+    }
+
+    /// A watcher wants previous pairs that the last load may have left out.
+    pub fn forget(&mut self) {
+        self.loaded = None;
+    }
+
+    /// Asks for the history from `first` on, with the previous pairs of `keys` (law 3).
+    pub fn want(
+        &mut self,
+        stream: WatchStreamId,
+        first: Revision,
+        keys: Vec<KeyRange>,
+        page: usize,
+    ) {
+        self.bytes = self.bytes.saturating_mul(2).clamp(page.div_ceil(8), page.saturating_mul(4));
+        self.is_waiting = true;
+        self.wanted = Some(HistoryLoad {
+            stream,
+            first,
+            next: Some(RevSub { main: first, sub: 0 }),
+            bytes_left: self.bytes,
+            keys,
+            previous: None,
+            last: None,
+            is_cut: false,
+        });
+    }
+
+    /// The load that the last poll has asked for.
+    pub fn take_wanted(&mut self) -> Option<HistoryLoad> {
+        self.wanted.take()
+    }
+
+    pub fn ended(&mut self, load: &HistoryLoad) {
+        self.loaded = load.last.map(|last| load.first..=last);
+        (self.is_cut, self.is_waiting) = (load.is_cut, false);
+    }
+}
