@@ -12,7 +12,7 @@ use super::Mutant;
 pub const MUTANTS: [Mutant; 144] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 369_000_000_000_739, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
     // seeds there are also two leaders in one term (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -29,7 +29,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // Like M6, one layer below.
     row(Bug::ReadIndexWithoutHeartbeats, "K1", 54, "a leader takes its commit index as read index without a round of heartbeats"),
     // A follower answers from a state that is older than acknowledged writes.
-    row(Bug::ReadBeforeApplied, "K1", 4_000_000_000_000, "a read is answered before its read index is applied"),
+    row(Bug::ReadBeforeApplied, "K1", 5_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
     row(Bug::SnapshotFateNotReported, "V3", 325, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
@@ -48,16 +48,16 @@ pub const MUTANTS: [Mutant; 144] = [
     // Each run numbers its requests from the start. So an entry of an earlier run answers another
     // request. Messages of an earlier run cannot reach consensus: a connection ends with the
     // process, and followers acknowledge nothing that a crash can lose.
-    row(Bug::AnswersEarlierRun, "K1", 1_000_000_000_129, "requests of an earlier run count as requests of this run"),
+    row(Bug::AnswersEarlierRun, "K1", 2_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
     // proposal that nobody in this cluster has made.
-    row(Bug::OtherClusterAccepted, "R8", 7_000_000_000_040, "a member accepts messages of another cluster"),
+    row(Bug::OtherClusterAccepted, "R8", 8_000_000_000_040, "a member accepts messages of another cluster"),
     // A request id is applied twice.
     row(Bug::ProposedAgain, "R9", 0, "a proposal is made again when its answer is late"),
     // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
     // A batch of several sectors that was only partly written counts as whole.
-    row(Bug::LogChecksumsIgnored, "R2", 261, "the checksums of the log are not checked"),
+    row(Bug::LogChecksumsIgnored, "R2", 1_000_000_000_261, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
     row(Bug::ConflictNotCut, "R2", 3_000_000_000_051, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
@@ -65,7 +65,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
     // no reference counts that could be wrong. It imitates
     // <https://github.com/etcd-io/etcd/issues/20271>.
-    row(Bug::PublishedPageReused, "R5", 1_000_000_000_024, "a tree page that a published root still uses is overwritten"),
+    row(Bug::PublishedPageReused, "R5", 7_000_000_000_024, "a tree page that a published root still uses is overwritten"),
     // After a restart, the entries in between are never applied. Data and applied index are saved
     // together, so they can differ only between memory and disk. It imitates
     // <https://github.com/etcd-io/etcd/issues/13766>.
@@ -78,7 +78,7 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions run in slices of one record, and members crash between them. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 2_000_000_000_616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 23_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
     row(Bug::LastTombstoneDropped, "W3", 1_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
@@ -94,13 +94,13 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 16_000_000_000_059, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 20_000_000_000_059, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
     row(Bug::FutureWatchTooEarly, "W9", 4, "a watch from a future revision gets earlier events"),
     // The model refuses the transaction. It imitates
     // <https://github.com/etcd-io/etcd/issues/18667>.
-    row(Bug::CompactedReadInTxn, "K5", 2, "a transaction reads a compacted revision"),
+    row(Bug::CompactedReadInTxn, "K5", 3, "a transaction reads a compacted revision"),
     // Half of the watchers accept fragments, and fragments are small.
     row(Bug::FragmentNotMarked, "W4", 0, "a revision is split over several responses that are not marked as fragments"),
     // The checker compares it with the model's.
@@ -112,7 +112,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // Clients that use HTTP/2 send it.
     row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte counts as an ordinary end"),
     // Members compact at different times, and report different data although the data are equal.
-    row(Bug::DigestHasMember, "A2", 52, "the digest of applied entries contains something that differs between members"),
+    row(Bug::DigestHasMember, "A2", 1_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
     row(Bug::RevocationOrderDiffers, "R5", 30_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
@@ -121,7 +121,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
     row(Bug::DeposedLeaderExpires, "L1", 103, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
-    row(Bug::FollowerRenewsLease, "L5", 55, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 13_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // Like M70, for another table.
@@ -131,7 +131,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // The members' tables differ.
     row(Bug::AuthAppliedByOne, "R5", 2, "only one member applies a change of users"),
     // Two followers are behind at the same time.
-    row(Bug::SnapshotOfOtherPages, "R5", 5_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
+    row(Bug::SnapshotOfOtherPages, "R5", 9_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
     // The simulated disk checks all files behind a superblock when it is written, even without a
     // power failure. Files are never rewritten in place, so this is the only way in which
     // reclaiming space could lose a page. It imitates
@@ -141,7 +141,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
     row(Bug::ReadJoinsEarlierRound, "K1", 120, "a read is served by a round of heartbeats that began before it"),
     // An operator adds a removed member with its old URLs.
-    row(Bug::MemberIdReused, "R10", 1_000_000_000_022, "the id of a removed member is used again"),
+    row(Bug::MemberIdReused, "R10", 2_000_000_000_022, "the id of a removed member is used again"),
     // The member that raised it refuses commands in the log, long after it has room again.
     row(Bug::AlarmNotReplicated, "A3", 19, "an alarm is not replicated"),
     // Members have different quotas, and one leaves out what the others write.
@@ -153,7 +153,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // Clients with windows of a few bytes count what they get.
     row(Bug::WindowOverdrawn, "H2", 1, "the server sends more than the window of a stream allows"),
     // Answers wait for the connection's window while another call is cancelled.
-    row(Bug::ResetForgetsTurns, "H3", 30, "the reset of one stream takes away the other streams' turns to send"),
+    row(Bug::ResetForgetsTurns, "H3", 1_000_000_000_030, "the reset of one stream takes away the other streams' turns to send"),
     // Requests that are refused at once fill a small output buffer. Nothing else wakes the
     // connection's task.
     row(Bug::RoomNotNoticed, "H3", 4, "a connection that has room again neither reads nor handles what has arrived"),
@@ -168,7 +168,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // Half of a deletion and the whole deletion have the same log entry.
     row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
     // The next leader gives the lease only the time in the note.
-    row(Bug::RenewedDespiteNote, "L1", 3_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
+    row(Bug::RenewedDespiteNote, "L1", 4_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
     // Watching clients have tokens of users whose permissions change.
     row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
     // Members lose their disks and come back under their old ids.
@@ -192,7 +192,7 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::PermissionsNotReloaded, "R5", 1_000_000_000_009, "permissions are not loaded again when a snapshot is installed"),
     // The next offer deletes them, and the member cannot start any more. It imitates
     // <https://github.com/etcd-io/etcd/issues/18055>.
-    row(Bug::SnapshotFilesLost, "R6", 562, "the receiver of a snapshot keeps its files on its own list after the installation"),
+    row(Bug::SnapshotFilesLost, "R6", 1_000_000_000_562, "the receiver of a snapshot keeps its files on its own list after the installation"),
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
@@ -203,7 +203,7 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 153_000_000_000_314, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 1_000_000_000_125, "a request for a read index counts each time that it arrives"),
@@ -231,13 +231,13 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 434, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 54_000_000_000_434, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send one every second once the faults have stopped.
-    row(Bug::ProgressQuestionIgnored, "V5", 2, "a progress request on a watch stream gets no answer"),
+    row(Bug::ProgressQuestionIgnored, "V5", 3, "a progress request on a watch stream gets no answer"),
     // Nobody renews them once the clients are quiet.
-    row(Bug::LeasesExpireLate, "L2", 2, "leases expire five seconds late"),
+    row(Bug::LeasesExpireLate, "L2", 3, "leases expire five seconds late"),
     // Compactions have made room, and the alarm is still raised at the end.
     row(Bug::AlarmNotCleared, "A3", 92, "an alarm stays when there is room again"),
     // The same member has answered a write in a later term.
@@ -250,28 +250,28 @@ pub const MUTANTS: [Mutant; 144] = [
     // An entry has several changes, and the revision of the first one is restored.
     row(Bug::RestoreGoesTooFar, "B1", 4_000_000_000_012, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 60, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 3_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
     row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 58_000_000_000_073, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 82, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
-    row(Bug::ProposedAgainAfterSnapshot, "R9", 10, "a command is proposed again after a snapshot that may contain it"),
+    row(Bug::ProposedAgainAfterSnapshot, "R9", 1_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
-    row(Bug::ChangeNotSaved, "R6", 1, "a checkpoint that saves the changes of the index forgets the removals"),
+    row(Bug::ChangeNotSaved, "R6", 1_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 58_000_000_000_178, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 187, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
-    row(Bug::SegmentNotWitnessed, "D2", 3_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
+    row(Bug::SegmentNotWitnessed, "D2", 6_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 48_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 58_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 12_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 21_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // It starts again while no peer can reach it.
@@ -313,17 +313,17 @@ pub const MUTANTS: [Mutant; 144] = [
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
-    row(Bug::ArchiveSkipsOldLog, "B5", 4_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 5_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
     // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
-    row(Bug::DamagedLogCut, "D2", 1, "a damaged log is cut, and the lost entries are forgotten"),
+    row(Bug::DamagedLogCut, "D2", 2, "a damaged log is cut, and the lost entries are forgotten"),
     // One follower lags, the other loses the end of its log, and the leader crashes.
-    row(Bug::ShortLogVotes, "D3", 22_000_000_000_002, "a member with a damaged log votes as its short log allows"),
+    row(Bug::ShortLogVotes, "D3", 34_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
-    row(Bug::DamagedBlockSent, "D4", 1, "a snapshot is sent without verifying its blocks"),
+    row(Bug::DamagedBlockSent, "D4", 2, "a snapshot is sent without verifying its blocks"),
     // A start from a copy of the disk still cannot read the block.
     row(Bug::DamagedFileKept, "D5", 0, "a value file whose records were fetched is never written anew"),
     // The log submits the next batch.
@@ -331,7 +331,7 @@ pub const MUTANTS: [Mutant; 144] = [
     // All writes outside the log fail for some seconds.
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
-    row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_018, "a vote is sent before the witness has it"),
+    row(Bug::VoteNotWitnessed, "D2", 19, "a vote is sent before the witness has it"),
     // The whole flood is proposed before the quiet client's write.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write below another prefix waits behind the flood of its connection.
@@ -354,7 +354,7 @@ pub(super) const OF_MADSIM: [Mutant; 6] = [
     // Two commands of the log have the same id.
     row(Bug::EdgesShareRequestIds, "R9", 9, "all edges of a member number their requests alike"),
     // A watcher on a further edge gets no events.
-    row(Bug::FurtherSessionsSilent, "V5", 3_000_000_000_001, "the sessions of a further edge do not send what the edge has for them"),
+    row(Bug::FurtherSessionsSilent, "V5", 15_000_000_000_001, "the sessions of a further edge do not send what the edge has for them"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {
