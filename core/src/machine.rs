@@ -263,8 +263,9 @@ impl Machine {
         }
     }
 
-    /// Prepares a compaction: deletes the ledger's samples that it outdates, which may be tens of
-    /// thousands. Samples are not part of the digest. Returns whether the budget has ended this work.
+    /// Before a compaction, deletes old samples of the count of garbage bytes (`ledger.rs`). There may
+    /// be tens of thousands, so this takes several slices. The digest does not include samples.
+    /// Returns true if the budget was spent, so that samples may be left.
     fn drops_samples(&mut self, op: &Op, store: &mut impl Store, budget: &mut Budget) -> bool {
         let Op::Compact { revision } = *op else { return false };
         if compact::check(store.mark(), revision).is_err() {

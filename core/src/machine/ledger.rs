@@ -206,8 +206,8 @@ impl Ledger {
     }
 }
 
-/// Deletes as many samples as the budget allows, of those that a compaction to `revision` does not
-/// need: it frees the garbage of the newest one. Returns whether more may be left.
+/// Deletes the samples up to `revision` until the budget is spent. Keeps the newest of them, because
+/// the compaction reads it. Returns whether more may be left.
 pub(super) fn drop_old_samples(
     view: &dyn View,
     revision: Revision,

@@ -82,7 +82,7 @@ impl HistoryLoad {
         self.previous = (!previous.is_empty()).then(|| Preload::new(self.first, previous));
     }
 
-    /// The change before a record, if a watcher gets its pair.
+    /// The position of the key's previous version, if a watcher with `prev_kv` needs that version.
     fn wanted_previous(&self, record: &Record, view: &dyn View) -> Option<RevSub> {
         let prev = record.prev.filter(|_| record.at.main > view.mark().compacted)?;
         let pair = KeyValue::decode(&record.kv)?;
@@ -94,8 +94,9 @@ impl HistoryLoad {
 /// The loads of one stream.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
-    /// The revisions of the last load, and whether it has ended before the newest one.
+    /// The revisions that the last load has read.
     loaded: Option<RangeInclusive<Revision>>,
+    /// Whether the last load has stopped before the store's newest revision.
     is_cut: bool,
     /// A load that has not begun.
     wanted: Option<HistoryLoad>,
@@ -117,7 +118,8 @@ impl Loads {
         Some(if self.is_cut { newest.min(*loaded.end()) } else { newest })
     }
 
-    /// A watcher wants previous pairs that the last load may have left out.
+    /// Makes the next poll ask for a new load. The last load did not include the previous versions
+    /// for a watcher with `prev_kv` that has joined since.
     pub fn forget(&mut self) {
         self.loaded = None;
     }

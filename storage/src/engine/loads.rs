@@ -44,7 +44,8 @@ enum Stage {
 }
 
 impl Loads {
-    /// Asks for some values. Returns whether the caller must wait for the first one.
+    /// Requests a load of these values, unless the last load included the first one. Returns whether
+    /// a load is under way, so that the command must pause.
     pub(super) fn want(&self, values: &[RevSub]) -> bool {
         let mut load = self.load();
         let is_new = values.first().is_some_and(|first| !load.values.contains(first));
@@ -96,7 +97,7 @@ impl Engine {
         Some(DiskOp::Compute(read))
     }
 
-    /// The operation of [`Engine::take_load`] has ended.
+    /// Call this when the disk has completed the operation from [`Engine::take_load`].
     #[doc(hidden)]
     pub fn loaded(&mut self) {
         self.loads.load().stage = Stage::Ended;

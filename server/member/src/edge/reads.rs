@@ -5,8 +5,8 @@
 //!     the first piece completes it. It then enters no queue.
 //!  2. Waiting reads begin in the order of their arrival. A read that is not complete after its
 //!     first piece continues outside of the edge ([`super::readers`]) and returns later. So no read
-//!     waits for a long one. The first piece ends before a value that is on the disk. A hash has no
-//!     such piece, and begins outside.
+//!     waits for a long one. The first piece ends before a value that is on the disk. A hash goes to the
+//!     readers at once.
 //!  3. A read keeps the snapshot that it has begun with. A waiting read begins with the newest
 //!     snapshot, which is at least as new as its read index. The values of a write's answer are
 //!     read from the snapshot that was published with it.
@@ -204,7 +204,8 @@ impl Reads {
         !self.waiting_for_memory.is_empty() || !self.waiting_for_repair.is_empty()
     }
 
-    /// Gives the hub the loads that have ended, and lets the readers begin its next loads of history.
+    /// Tells the watch hub which loads from the disk are complete. Then submits the loads of history
+    /// that its streams wait for to the reader threads.
     pub(super) fn exchange_loads(&mut self, hub: &mut Hub, source: &Source) {
         self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
         self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(&load));
