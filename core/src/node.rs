@@ -402,6 +402,11 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
         self.disputes.set_membership(machine::membership(store));
+        // Messages of a removed leader are dropped, so its order to take over would be lost.
+        let is_gone = |id: &MemberId| *id != node.member && self.members.is_removed(*id);
+        if let Some(leader) = node.leader.filter(is_gone) {
+            self.leadership.peer_ended(&node, leader, &mut self.raft);
+        }
     }
 
     /// Acts on what the peers have said about this member.

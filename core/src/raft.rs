@@ -92,6 +92,7 @@ pub struct Raft {
     installing: Option<Installing>,
     older_copies: OlderCopies,
     change_to_pair: membership::ChangeToPair,
+    stand_aside: membership::StandAside,
     read_requests: ReadRequests,
 }
 
@@ -160,6 +161,7 @@ impl Raft {
             installing: None,
             older_copies: OlderCopies::default(),
             change_to_pair: membership::ChangeToPair::default(),
+            stand_aside: membership::StandAside::default(),
             read_requests: ReadRequests::default(),
         };
         raft.draw_timeout();

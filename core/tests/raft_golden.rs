@@ -28,6 +28,7 @@
 //! heal                       repairs all links; the members connect anew
 //! crash n1   start n1        unsynced batches are lost; the start reads what is durable
 //! refused n1 [n2]            the others notice that the process of n1 has ended, or n2 believes it
+//! expel n1 n2                n1 refuses a connection of n2, because n2 was removed
 //! add n1 n4 [learner] [URL]  promote n1 n4  update n1 n4 URL  remove n1 n4    n1 is asked to do it
 //! join n4 [BIRTH]            n4 starts with an empty disk
 //! force n1                   n1 crashes, and starts with --force-new-cluster
@@ -68,7 +69,7 @@ use raft_golden::script::Script;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["raft", "snapshot", "membership", "space"], 79, || {
+    runner::check(&["raft", "snapshot", "membership", "space"], 82, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)
     });

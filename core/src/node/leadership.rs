@@ -2,7 +2,7 @@
 //!
 //! Leaves out elections. The crate `raft` holds them, and begins one in `Raft::tick` when the
 //! election timeout is over. If the leader's process has ended, that wait is needless: this file
-//! begins the election at once.
+//! begins the election at once. A leader whose removal is applied counts as ended, too.
 //!
 //! If only the leader's process ends, its machine closes the connections and refuses new ones
 //! (`dial` in `server/member/src/peers.rs` notices both). The follower with the lowest id then asks
@@ -103,7 +103,8 @@ impl Leadership {
         self.lost.is_some_and(|at| node.now.since(at) <= timeout)
     }
 
-    /// A peer's process has ended. If it was the leader, this member soon asks for votes.
+    /// A peer's process has ended, or the peer was removed. If it was the leader, this member soon asks
+    /// for votes.
     pub fn peer_ended(&mut self, node: &NodeContext<'_>, peer: MemberId, raft: &mut Raft) {
         if node.leader != Some(peer) {
             return;

@@ -15,7 +15,7 @@
 //!
 //! A leader that is to remove itself first hands over the leadership, and its successor proposes
 //! the removal. If a new leader already has its own removal in the log, it resigns when it applies
-//! that entry.
+//! that entry. Its followers begin an election as soon as they have applied the entry.
 //!
 //! A removed member runs on for some election timeouts before it halts. Until then it still votes
 //! and acknowledges entries. Another member may not know yet that the removal is committed. That

@@ -112,7 +112,7 @@ impl Node {
         self.repairs.health.is_lost()
     }
 
-    /// Whether damage keeps this member from being a candidate.
+    /// Whether damage or its removal keeps this member from being a candidate.
     pub fn is_unfit_to_lead(&self) -> bool {
         self.raft.is_unfit()
     }

@@ -214,6 +214,8 @@ impl Node {
     /// # Errors
     /// See [`Members::publish_start`](super::members::Members::publish_start).
     fn tick(&mut self, now: Instant, store: &impl Store, out: &mut Output) -> Result<(), Fault> {
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        self.raft.heed_refusal(self.disputes.is_removal_known_to_a_voter(&node));
         self.raft.tick();
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);

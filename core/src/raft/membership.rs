@@ -5,6 +5,10 @@
 //!  1. While a change that leaves two voters is unapplied, the leader appends no command. The former
 //!     voters could commit that command without one of the two. If the other then lost its log, it
 //!     would conclude that no majority has had the command (`node/repair/log.rs`).
+//!  2. A member with its own removal in its log *stands aside* when a voter refuses it as removed: it
+//!     neither leads nor campaigns. Otherwise the refusing voter would have no leader, and would get no
+//!     votes from the member's followers. The member stands aside for three election timeouts at most,
+//!     because the refusing voter may be damaged or cut off, and nobody else may be able to lead.
 //!
 //! Leaves out the effect of a change on the replicated tables, and the permission to ask for one.
 
@@ -98,6 +102,16 @@ pub(super) struct ChangeToPair {
     index: Option<Index>,
 }
 
+/// The state of law 2.
+#[derive(Debug, Default)]
+pub(super) struct StandAside {
+    is_active: bool,
+    /// The ticks for which this member has stood aside since its start.
+    ticks: usize,
+}
+
+const STAND_ASIDE_TIMEOUTS: usize = 3;
+
 impl Raft {
     /// Law 1: whether commands must wait.
     pub(crate) fn awaits_change(&self) -> bool {
@@ -156,12 +170,30 @@ impl Raft {
         self.raw.raft.lead_transferee.is_some()
     }
 
-    /// Ends the leadership of a leader that was removed. It first hands over to another voter, if
-    /// it can. It cannot go on: with each acknowledgement the crate looks up the leader's own
-    /// progress, and the removal has deleted that.
+    /// Ends the leadership of a leader that was removed. It first hands over to a voter whose log
+    /// reaches `removed_at`, if it can. A leader that has applied its removal cannot go on: with each
+    /// acknowledgement the crate looks up the leader's own progress, which the removal has deleted.
     pub fn resign(&mut self, removed_at: Index) {
         self.transfer_leadership(removed_at);
         self.call(|raw| raw.raft.become_follower(raw.raft.term, raft::INVALID_ID));
+    }
+
+    /// Follows law 2, once per tick. `is_refused` says whether a voter refuses this member as removed.
+    pub(crate) fn heed_refusal(&mut self, is_refused: bool) {
+        let own = MemberId(self.raw.raft.id);
+        self.stand_aside.is_active = is_refused
+            && self.stand_aside.ticks < STAND_ASIDE_TIMEOUTS * self.election_ticks
+            && !self.is_installing()
+            && self.unapplied_changes().iter().any(|change| removes(change, own));
+        self.stand_aside.ticks += usize::from(self.stands_aside());
+        if self.stands_aside() && !matches!(self.role(), Role::Follower | Role::Learner) {
+            self.resign(self.last().index);
+        }
+    }
+
+    /// Whether law 2 keeps this member from leading now.
+    pub(crate) fn stands_aside(&self) -> bool {
+        self.stand_aside.is_active
     }
 
     /// The last entry up to which a member's log is known to equal the leader's. `None` if this

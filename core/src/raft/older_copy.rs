@@ -221,9 +221,9 @@ impl Raft {
         self.older_copies.tail.take_if(|tail| *tail <= durable());
     }
 
-    /// Whether this member must not be a candidate.
+    /// Whether this member must not be a candidate, by law 3 or by law 2 of `membership.rs`.
     pub(crate) fn is_unfit(&self) -> bool {
-        self.older_copies.lacks_state || self.missing().is_some()
+        self.older_copies.lacks_state || self.stands_aside() || self.missing().is_some()
     }
 
     /// Keeps this member from being a candidate while it has no usable state.

@@ -6,7 +6,8 @@
 //! Leaves out which peers this member accepts ([`Admission`](crate::history::Admission)).
 //!
 //! Laws:
-//!  1. A member that leads, or hears a leader, has a majority on its side. No refusal stops it.
+//!  1. A member that leads, or hears a leader, has a majority on its side. No refusal stops it. A
+//!     refused leader with its own removal in its log resigns, though (`raft/membership.rs`).
 //!  2. A member stops if a majority of its voters has another history. If exactly half of them were
 //!     restored and this member was not, it stops, too.
 //!  3. A member stops as removed if so many voters say so that the rest is no majority. It believes
@@ -74,6 +75,9 @@ enum Dispute {
     /// It says that this member was removed.
     Removed { is_trusted: bool },
 }
+
+/// A peer that shares this member's past says that this member was removed.
+const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
 
 /// The end of a member.
 pub(in crate::node) enum Verdict {
@@ -262,6 +266,9 @@ impl Disputes {
         if state.applied.index < self.committed {
             return None; // the voters may still be those of the past
         }
+        if raft.stands_aside() {
+            self.doubted_since = None; // this member may still be needed as a leader
+        }
         self.weigh(node)
     }
 
@@ -334,7 +341,6 @@ impl Disputes {
         {
             return Some(Verdict::Halt(left_behind(node.member)));
         }
-        const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
         if count(|said| matches!(said, Dispute::Removed { .. })) >= majority
             || count(|said| *said == TRUSTED) >= half
         {
@@ -364,6 +370,13 @@ impl Disputes {
     pub fn is_removal_known_to_all(&self, node: &NodeContext<'_>) -> bool {
         let mut others = self.own.known.voters().filter(|voter| voter.id != node.member);
         others.all(|voter| matches!(self.dispute(node, &voter.id), Some(Dispute::Removed { .. })))
+    }
+
+    /// Whether a voter that shares this member's past has lately refused it as removed.
+    pub fn is_removal_known_to_a_voter(&self, node: &NodeContext<'_>) -> bool {
+        let has_refused = |id| self.contacts.get(id).is_some_and(|peer| peer.refusal.is_some());
+        let mut refusing = self.own.known.voters().filter(|voter| has_refused(&voter.id));
+        refusing.any(|voter| self.dispute(node, &voter.id) == Some(TRUSTED))
     }
 
     /// What a peer has held against this member lately.
