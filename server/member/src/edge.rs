@@ -150,6 +150,20 @@ impl Edge {
         Intake { connection, ..self.intake() }.ask(asked, inbox);
     }
 
+    /// As [`Edge::ask`], for the write that cleans up after a Lock or Campaign. This write does not wait
+    /// for its turn. A cancelled Lock call deletes its key, and its client may call again at another
+    /// edge. If the deletion came after that call, two clients could hold the lock. Not waiting makes
+    /// this race short, but does not rule it out.
+    pub(crate) fn clean_up(
+        &mut self,
+        now: Instant,
+        asked: CallQuery,
+        inbox: &mut Vec<DriverInput>,
+    ) {
+        self.tick(now);
+        self.intake().write_at_once(asked, inbox);
+    }
+
     /// Proposes an operation on behalf of the member itself.
     pub fn propose(&mut self, now: Instant, call: StreamId, op: Op, inbox: &mut Vec<DriverInput>) {
         self.tick(now);

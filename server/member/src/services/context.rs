@@ -98,6 +98,13 @@ impl CallContext {
         call
     }
 
+    /// As [`CallContext::ask_internal`], for a write that must not wait ([`Edge::clean_up`]).
+    pub fn clean_up(&mut self, by: Credential, query: Query) -> StreamId {
+        let call = self.new_internal_id();
+        self.submit(|edge, now, inbox| edge.clean_up(now, CallQuery { call, query, by }, inbox));
+        call
+    }
+
     /// Lets the edge make a request that is not part of a batch, and wakes the driver for it.
     pub fn submit(&mut self, request: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>)) {
         let now = self.now();

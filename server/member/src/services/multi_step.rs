@@ -194,6 +194,15 @@ impl MultiStepCall {
             Kind::Observe(_) | Kind::RangeStream(_) | Kind::Single(_) => None,
         }
     }
+
+    /// Whether the call has failed, and now deletes its key.
+    pub(super) fn is_cleaning_up(&self) -> bool {
+        match &self.kind {
+            Kind::Lock(lock) => lock.is_cleaning_up(),
+            Kind::Campaign(campaign) => campaign.is_cleaning_up(),
+            Kind::Observe(_) | Kind::RangeStream(_) | Kind::Single(_) => false,
+        }
+    }
 }
 
 impl Single {

@@ -122,7 +122,7 @@ impl MultiStepCalls {
             && let Some(query) = call.abandoned()
         {
             // Nobody reads the answer.
-            self.query_owners.insert(context.ask_internal(by, query), stream);
+            self.query_owners.insert(context.clean_up(by, query), stream);
         }
     }
 
@@ -168,7 +168,10 @@ impl MultiStepCalls {
 
     fn ask(&mut self, stream: StreamId, query: Query, context: &mut CallContext) {
         let Some(running) = self.running.get_mut(&stream) else { return };
-        let call = context.ask_internal(running.by.clone(), query);
+        let call = match running.call.is_cleaning_up() {
+            true => context.clean_up(running.by.clone(), query),
+            false => context.ask_internal(running.by.clone(), query),
+        };
         running.query = Some(call);
         self.query_owners.insert(call, stream);
     }

@@ -23,7 +23,8 @@
 //!  7. The window has a quarter of its size while a flood waits and another flow has lately used the
 //!     reserve. The flood loses some of its rate, and the other flow waits less.
 //!
-//! Lease renewals, reads, alarms and the calls of operators never wait here.
+//! Lease renewals, reads, alarms and the calls of operators never wait here. Neither does the write
+//! that cleans up after a cancelled or failed Lock or Campaign call.
 //!
 //! Price: the window also limits the rate of writes, to one window for each round trip. So it is up
 //! to four times as large where a single write is slow.

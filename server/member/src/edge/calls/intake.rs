@@ -181,6 +181,20 @@ impl Intake<'_> {
         }
     }
 
+    /// Passes a write to the driver without admission, even if the edge has too many calls.
+    pub fn write_at_once(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+        let op = match asked.query {
+            Query::Txn(txn) => Op::Txn(txn),
+            Query::Write(write) => self.calls.requests.op(write, self.config),
+            _ => return self.ask(asked, inbox),
+        };
+        let purpose = RequestPurpose::Write(asked.call);
+        match self.access.identify(&asked.by) {
+            Ok(identity) => self.calls.requests.send(identity, Ask::Propose(op), purpose, inbox),
+            Err(rejection) => self.calls.refuse(purpose, rejection),
+        }
+    }
+
     fn pass_to_driver(
         &mut self,
         by: &Credential,

@@ -160,3 +160,16 @@ fn the_members_own_writes_keep_their_order() {
     own(&mut rig, 21, Write::Put(put));
     assert_eq!(rig.passed().0, [0; 0], "the put does not pass the deletion");
 }
+
+#[test]
+fn the_deletions_of_cancelled_lock_calls_do_not_wait_for_a_flood() {
+    let mut rig = Rig::new(0, 64);
+    rig.flood();
+    for call in 100..300 {
+        let keys = KeyRange::from_wire(format!("lock/{call:x}").into(), Bytes::new());
+        let query = Query::Write(Write::DeleteRange(DeleteRange { keys, prev_kv: false }));
+        let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
+        rig.edge.clean_up(rig.now, asked, &mut rig.inbox);
+    }
+    assert_eq!(rig.passed().0, Vec::from_iter(100..300), "they exceed the reserve of a flow");
+}

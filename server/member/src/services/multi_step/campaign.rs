@@ -120,6 +120,10 @@ impl Campaign {
         self.wait.look()
     }
 
+    pub(super) fn is_cleaning_up(&self) -> bool {
+        matches!(self.stage, Stage::Withdraw(_))
+    }
+
     fn withdraw(&mut self, text: &'static str) -> Step {
         self.stage = Stage::Withdraw(text);
         Step::Ask(resign(self.key.clone(), self.wait.revision))

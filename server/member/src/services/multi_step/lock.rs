@@ -123,6 +123,10 @@ impl Lock {
         waits.then(|| delete(self.key.clone()))
     }
 
+    pub(super) fn is_cleaning_up(&self) -> bool {
+        matches!(self.stage, Stage::Release(_))
+    }
+
     fn release(&mut self, text: &'static str) -> Step {
         self.stage = Stage::Release(text);
         Step::Ask(delete(self.key.clone()))

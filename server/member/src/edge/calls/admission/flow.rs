@@ -3,8 +3,7 @@
 //! A Kubernetes API server sends all writes over few connections. So the first two folders of a key
 //! tell its flows apart. Writes that free space have flows of their own.
 //!
-//! The member's own writes are one flow, and so keep their order. A cancelled Lock call deletes its
-//! key. If the client's next Lock call passed that deletion, two clients could hold the lock.
+//! Writes without a connection, such as those of Lock and Unlock, are one flow and keep their order.
 //!
 //! Worked example: a put of 2,000 bytes to `/registry/events/default/a` belongs to the flow
 //! `/registry/events/`, and costs about 3,000.
