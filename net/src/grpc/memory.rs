@@ -16,11 +16,13 @@
 //!     backlog, and by one response for each stream for the unsent messages.
 //!
 //! Price: a connection that is not read delays all its calls, also its pings and lease renewals.
+//! The backlog counts neither reads nor calls whose answers wait for memory. The edge limits only the
+//! number of these calls.
 //!
 //! Worked example: the pools have 16 MiB. Eight connections each begin 50 puts of 1 MB. 17 of these
 //! arrive completely, and the first 64 KiB of the others. Each answer lets one more arrive.
 
-use holdfast_core::support::fair_queue::FairQueue;
+use holdfast_core::support::fair_queue::{FairQueue, Ticket};
 
 use crate::http2::{LargeRequest, MemoryUse};
 
@@ -98,8 +100,13 @@ impl Pools {
     }
 
     /// Queues a large request of a connection.
-    pub fn want(&mut self, connection: u64, request: LargeRequest) {
-        self.waiting.push((connection, ()), request.bytes as u64, (connection, request));
+    pub fn want(&mut self, connection: u64, request: LargeRequest) -> Ticket {
+        self.waiting.push((connection, ()), request.bytes as u64, (connection, request))
+    }
+
+    /// Removes a request that has ended, so that it does not use up its connection's turn.
+    pub fn withdraw(&mut self, ticket: Ticket) {
+        self.waiting.remove(ticket);
     }
 
     /// The next large request that may have a grant, with its connection.

@@ -168,6 +168,31 @@ fn a_client_that_stalls_in_many_requests_leaves_most_grants_to_others() {
 }
 
 #[test]
+fn cancelled_large_requests_do_not_use_up_the_turns_of_their_connection() {
+    run(async {
+        let keeper = keeper();
+        let (mut flood, mut impatient) = (connect(&keeper).await, connect(&keeper).await);
+        let large = vec![7; 100_000];
+        let _flood: Vec<_> = (0..200).map(|_| ask(&mut flood, PUT, &[], &large)).collect();
+        rest().await;
+        for _ in 0..50 {
+            let (_response, mut send) = open(&mut impatient, PUT, &[]);
+            send.send_data(framed(&large).slice(..1_000), false).expect("the stream is open");
+            rest().await;
+            send.send_reset(h2::Reason::CANCEL);
+        }
+        let _last = ask(&mut impatient, PUT, &[], &large[1..]);
+        for _ in 0..4 {
+            rest().await;
+            let (stream, _) = keeper.borrow_mut().puts.pop_front().expect("the pool is full");
+            let message = "ok".into();
+            keeper.borrow().streams.reply(Reply::Message { stream, message, last: true });
+        }
+        assert!(keeper.borrow().sizes().contains(&99_999));
+    });
+}
+
+#[test]
 fn a_watch_goes_on_beside_a_long_answer_of_its_connection() {
     run(async {
         let keeper = keeper();

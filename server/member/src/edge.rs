@@ -433,6 +433,11 @@ impl Edge {
         self.wake.clone()
     }
 
+    /// The calls whose answers have begun to wait for memory in the last turn.
+    pub(crate) fn last_starved(&self) -> &[StreamId] {
+        self.calls.last_starved()
+    }
+
     /// The delays of writes, for metrics.
     pub(crate) fn delays(&self) -> Delays {
         self.calls.delays()

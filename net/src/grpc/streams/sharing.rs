@@ -56,6 +56,15 @@ impl Streams {
         room.map_or(most, |room| room.min(most))
     }
 
+    /// Takes a call out of its connection's backlog, because its answer waits for memory.
+    #[doc(hidden)]
+    pub fn leave_backlog(&self, stream: StreamId) {
+        self.with_owner(stream, |shared, slot| {
+            shared.connection.borrow_mut().leave_backlog(slot);
+            shared.ring();
+        });
+    }
+
     /// How often clients were held back.
     #[doc(hidden)]
     pub fn delays(&self) -> TransportDelays {
@@ -73,9 +82,9 @@ impl Streams {
         let is_held_back = connection.is_held_back();
         pools.delays.backlogs += u64::from(is_held_back && !was_held_back);
         shared.counted.set((used, is_held_back));
-        while let Some(request) = connection.take_large_request(pools.incomplete_max()) {
-            pools.want(shared.number, request);
-        }
+        // New requests come first, so that the connection keeps its place in the queue.
+        connection.ask_for_grants(pools.incomplete_max(), |it| pools.want(shared.number, it));
+        connection.take_withdrawn().for_each(|ticket| pools.withdraw(ticket));
         drop(connection);
         self.give_grants(&mut pools, || timer.now());
     }

@@ -13,7 +13,8 @@
 //!     size share a flow, so a request of 100 KB does not wait behind hundreds of 1 MB.
 //!  3. The *backlog* is the memory of the writes that the services have not answered, apart from
 //!     grants. While it is at its limit, no frame is handled. Writes end at their timeout at the latest,
-//!     so the backlog always shrinks again.
+//!     so the backlog always shrinks again. A call whose answer waits for memory leaves the backlog,
+//!     because freeing that memory may need a WINDOW_UPDATE from this connection.
 //!  4. A stream that is *parked* counts as full until a message could leave at once, or until the
 //!     connection has *credit*: half of the bytes that the client takes. So a watch goes on beside a
 //!     long answer, but gets nothing from a client that does not read.
@@ -47,8 +48,9 @@ pub(in crate::http2) enum Grant {
     NotNeeded,
     /// The request waits for its turn within the connection.
     Wanted(Ticket),
-    /// The connection has asked for these bytes.
-    Asked(usize),
+    /// The connection has asked for these bytes. The ticket is its place in the pool's queue. A
+    /// message's length has 32 bits, and a wider type would enlarge every stream.
+    Asked(u32, Ticket),
     /// The bytes that count as granted. They are 0 after the grant has lapsed.
     Given(usize),
     /// The same, after the request is complete.
@@ -84,6 +86,8 @@ pub(super) struct Sharing {
     incomplete: usize,
     /// Large requests that were not taken yet, by the magnitude of their size.
     wanted: FairQueue<(), u32, LargeRequest>,
+    /// The pool's tickets of requests that have ended without a grant.
+    withdrawn: Vec<Ticket>,
     /// The grants, each with the time at which it lapses.
     grants: VecDeque<(Instant, LargeRequest)>,
     /// Parked streams that wait for the connection, not for their own window.
@@ -140,21 +144,30 @@ impl Connection {
         self.is_backlog_full() && !self.rest.is_empty()
     }
 
-    /// Takes the next large request that needs a grant, unless incomplete requests have
-    /// `incomplete_max` bytes already (law 2).
-    pub(crate) fn take_large_request(&mut self, incomplete_max: usize) -> Option<LargeRequest> {
-        let request =
-            (self.sharing.incomplete < incomplete_max).then(|| self.sharing.wanted.pop())??;
-        self.slab.get(request.slot)?.grant = Grant::Asked(request.bytes);
-        self.sharing.incomplete += request.bytes;
-        Some(request)
+    /// Passes large requests to `ask`, until incomplete requests have `incomplete_max` bytes (law 2).
+    pub(crate) fn ask_for_grants(
+        &mut self,
+        incomplete_max: usize,
+        mut ask: impl FnMut(LargeRequest) -> Ticket,
+    ) {
+        while self.sharing.incomplete < incomplete_max
+            && let Some(request) = self.sharing.wanted.pop()
+            && let Some(stream) = self.slab.get(request.slot)
+        {
+            stream.grant = Grant::Asked(request.bytes as u32, ask(request));
+            self.sharing.incomplete += request.bytes;
+        }
+    }
+
+    /// Takes the tickets of the requests that have ended without their grants.
+    pub(crate) fn take_withdrawn(&mut self) -> impl Iterator<Item = Ticket> {
+        self.sharing.withdrawn.drain(..)
     }
 
     /// Lets the client send the rest of a large request. False if its call has ended.
     pub(crate) fn grant(&mut self, now: Instant, request: LargeRequest) -> bool {
         let stream = self.slab.get(request.slot).filter(|stream| stream.id == request.id);
-        let Some(stream) = stream.filter(|stream| stream.grant == Grant::Asked(request.bytes))
-        else {
+        let Some(stream) = stream.filter(|stream| matches!(stream.grant, Grant::Asked(..))) else {
             return false;
         };
         stream.grant = Grant::Given(request.bytes);
@@ -186,7 +199,7 @@ impl Connection {
                 stream.recv_window += by;
                 frame::put_window(&mut self.out.bytes, stream.id, by as u32);
             }
-            Grant::Wanted(_) | Grant::Asked(_) | Grant::Given(_) | Grant::Used(_) => {}
+            Grant::Wanted(_) | Grant::Asked(..) | Grant::Given(_) | Grant::Used(_) => {}
         }
         true
     }
@@ -223,6 +236,12 @@ impl Connection {
         self.sharing.backlog += stream.backlog;
     }
 
+    /// Takes a call out of the backlog (law 3). It keeps its grant.
+    pub(crate) fn leave_backlog(&mut self, slot: u32) {
+        let Some(stream) = self.slab.get(slot) else { return };
+        self.sharing.backlog -= std::mem::take(&mut stream.backlog);
+    }
+
     /// Returns the memory of a call that is answered or has ended.
     #[inline]
     pub(super) fn uncount_call(&mut self, slot: u32) {
@@ -234,7 +253,10 @@ impl Connection {
                 self.sharing.incomplete -= bytes;
             }
             Grant::Used(bytes) => self.sharing.granted -= bytes,
-            Grant::Asked(bytes) => self.sharing.incomplete -= bytes,
+            Grant::Asked(bytes, ticket) => {
+                self.sharing.incomplete -= bytes as usize;
+                self.sharing.withdrawn.push(ticket);
+            }
             Grant::Wanted(ticket) => _ = self.sharing.wanted.remove(ticket),
             Grant::NotNeeded => {}
         }

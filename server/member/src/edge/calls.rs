@@ -160,6 +160,11 @@ impl Calls {
         self.admission.delays()
     }
 
+    /// The calls whose answers have begun to wait for memory in the last turn.
+    pub fn last_starved(&self) -> &[StreamId] {
+        self.reads.last_starved()
+    }
+
     /// Number of complete answers that were not taken.
     pub fn answers_len(&self) -> usize {
         self.answers.len()

@@ -225,3 +225,29 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     assert!(metric(&server, r#"holdfast_delays_total{reason="large_request"}"#) > 0);
     assert_eq!(metric(&server, "holdfast_refused_writes_total"), 0);
 }
+
+/// The requests exceed the connection's backlog, and their answers the memory for answers. The member
+/// must go on reading the connection, because only the client's window updates free that memory.
+#[tokio::test]
+async fn many_transactions_with_large_answers_on_one_connection_are_all_served() {
+    let flags =
+        ["--experimental-memory-bytes=67108864", "--experimental-answer-memory-bytes=1048576"];
+    let server = Server::start("backlog-and-answers", &flags).await;
+    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
+    let endpoint = endpoint.initial_connection_window_size(64 << 10);
+    let mut kv = pb::KvClient::new(endpoint.connect().await.expect("it listens"));
+    kv.put(put("a", &"v".repeat(80_000))).await.expect("is put");
+    let read = |key: &str| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestRange(get(key))),
+    };
+    let success = vec![read("a"), read(&"k".repeat(15_000))];
+    let txn = pb::TxnRequest { success, ..Default::default() };
+    let mut calls = JoinSet::new();
+    for _ in 0..600 {
+        let (mut kv, txn) = (kv.clone(), txn.clone());
+        calls.spawn(async move { kv.txn(txn).await.map(drop) });
+    }
+    for answer in calls.join_all().await {
+        answer.expect("no transaction is refused");
+    }
+}
