@@ -16,10 +16,10 @@
 //!  4. Dropping a hold or a part of it returns its memory.
 //!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it.
 //!  6. Answers that are [expected](Hold::expect) to exceed [`LARGE_BYTES`] have a *lane* of their own.
-//!     Laws 1 to 3 hold for each lane, in this one with half of max. So a page of a list never waits
-//!     for a huge answer. A large answer takes its expected size at once, and holds nothing while it
-//!     waits. Large answers begin in the order of their tickets. The other lane stays near max/2,
-//!     because its answers are small.
+//!     Laws 1 to 3 hold for each lane, in this one with max/4 in the place of max/2. So a page of a
+//!     list never waits for a huge answer. The other lane stays near max/2, because its answers are small.
+//!  7. A large answer takes its expected size at once, and holds nothing while it waits. Large answers
+//!     begin in the order of their tickets. The oldest may also grow while its lane stays within max/2.
 //!
 //! Buffers of sent answers are kept for other answers, up to max/64 in addition to the budget. A
 //! large list takes thousands of buffers. The sending thread would free them while the reading
@@ -64,7 +64,7 @@ pub const BUFFER_BYTES: usize = 64 << 10;
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The size of an answer from which on it uses the lane for large ones.
-const LARGE_BYTES: usize = 4 << 20;
+pub(super) const LARGE_BYTES: usize = 4 << 20;
 
 /// This bit is set in the tickets of large answers.
 #[doc(hidden)]
@@ -251,7 +251,9 @@ impl Hold {
         let alone = oldest && (books.complete == 0 || fits(books.complete + self.taken));
         let would_pass =
             is_large && self.taken == 0 && books.open.range(..ticket).any(|(_, held)| *held == 0);
-        let grows = alone || (!would_pass && fits(books.growing + books.complete));
+        let lane = books.growing + books.complete;
+        let fills_lane = oldest && lane.saturating_add(bytes) <= self.memory.0.max / 2;
+        let grows = alone || fills_lane || (!would_pass && fits(lane));
         if grows {
             self.taken += bytes;
             books.growing += bytes;
@@ -369,6 +371,21 @@ mod tests {
         assert!(first.cover(100 << 10) && !huge.cover(100 << 10) && !later.cover(100 << 10));
         drop(first);
         assert!(!later.cover(100 << 10) && huge.cover(100 << 10));
+    }
+
+    #[test]
+    fn a_large_answer_is_served_beside_an_unread_one_if_both_fit_into_half_of_the_budget() {
+        let memory = AnswerMemory::new(256 << 20);
+        let [mut unread, mut second, mut third] = [20 << 20, 60 << 20, 60 << 20].map(|expected| {
+            let mut hold = memory.hold();
+            hold.expect(100 << 10, || expected);
+            hold
+        });
+        assert!(unread.cover(20 << 20));
+        let _unread = unread.seal();
+        assert!(second.cover(60 << 20));
+        let _second = second.seal();
+        assert!(!third.cover(100 << 10));
     }
 
     #[test]

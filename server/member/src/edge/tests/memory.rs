@@ -161,3 +161,39 @@ fn who_waits_too_long_is_refused_and_gives_back_what_it_holds() {
     assert!(rig.settle().contains_key(&5));
     assert_eq!(rig.used(), 0);
 }
+
+/// An edge with these groups of keys, each given by its number of keys and the size of their values.
+fn rig_with_values(groups: &[(usize, usize)]) -> Rig {
+    let mut rig = Rig::with_limits(0, Limits::default());
+    let sizes = groups.iter().flat_map(|(keys, bytes)| std::iter::repeat_n(*bytes, *keys));
+    for (number, bytes) in sizes.enumerate() {
+        let Op::Put(small) = put(number) else { unreachable!("put puts") };
+        rig.apply(Op::Put(Put { value: vec![7; bytes].into(), ..small }));
+    }
+    rig
+}
+
+/// The memory that a list of all keys takes when it first needs some.
+fn first_taken_by_list(mut rig: Rig) -> usize {
+    rig.publish();
+    rig.ask(1, list());
+    while rig.used() == 0 {
+        assert!(rig.taken().is_empty(), "the list takes several turns");
+    }
+    rig.used()
+}
+
+#[test]
+fn a_few_large_values_at_the_beginning_do_not_make_a_list_large() {
+    let taken = first_taken_by_list(rig_with_values(&[(128, 10_000), (10_000, 1)]));
+    assert!(taken < 5 << 20, "{taken} bytes for a list of 2 MB");
+}
+
+#[test]
+fn deleted_keys_at_the_beginning_do_not_make_a_list_small() {
+    let mut rig = rig_with_values(&[(200, 1), (10_000, 1_000)]);
+    let keys = KeyRange::from_wire(key(0), key(200));
+    rig.apply(Op::DeleteRange(DeleteRange { keys, prev_kv: false }));
+    let taken = first_taken_by_list(rig);
+    assert!(taken >= 10_000_000, "{taken} bytes for a list of 10 MB");
+}
