@@ -137,12 +137,16 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
     if let Some(wal_dir) = order.config.wal_dir.as_ref().filter(|path| !is_free(path)) {
         return taken("wal-dir", wal_dir);
     }
+    let is_new = !data_dir.exists();
     let directory = DataDir::prepare(data_dir)?.with_log(order.config.wal_dir.as_deref());
     let made = make(order, &source, &directory, progress);
     if made.is_err() {
         // The folders were empty before, so only files of this call are lost. If the removal fails,
         // too, the caller still gets the first error.
         let _ = directory.discard();
+        if is_new {
+            let _ = fs::remove_dir(data_dir);
+        }
     }
     made
 }

@@ -106,8 +106,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let refused = |more: &[&str]| {
         let (succeeded, text) = run("util", &[&args[..], more].concat());
         assert!(!succeeded && text.starts_with("Error: "), "{text}");
-        let left = fs::read_dir(&data_dir).map_or(0, |entries| entries.count());
-        assert_eq!(left, 0, "{text}");
+        assert!(!data_dir.exists(), "{text}");
         text
     };
     // A byte in the middle of a large value. Only the checksum can reveal the change.
