@@ -3,6 +3,9 @@
 //!
 //! Law: if a wait fails, or its client stops waiting, the client's key is removed. A lock that is
 //! held ends with its lease or with Unlock.
+//!
+//! As in etcd, a call that is cancelled before its first write is answered may leave its key. A late
+//! deletion could remove the key of the client's next call, which may hold the lock by then.
 
 use bytes::Bytes;
 use holdfast_core::api::query::{Answer, AnswerBody, Query};
