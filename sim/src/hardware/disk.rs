@@ -490,8 +490,10 @@ impl State {
         }
     }
 
+    /// Fails if `more` bytes do not fit. A torn write can grow a file beyond the capacity. What needs
+    /// no space succeeds even then.
     fn reserve(&self, more: u64) -> io::Result<()> {
-        if self.used() + more > self.capacity {
+        if more > 0 && self.used() + more > self.capacity {
             let what = format!("{} of {} bytes are in use", self.used(), self.capacity);
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }

@@ -199,4 +199,6 @@ fn the_power_can_go_in_the_middle_of_blocking_work_and_space_can_run_out() {
     let error = disk.perform(op).expect_err("there is no room");
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
     disk.perform(write(0, 3, true)).expect("what does not grow still works");
+    disk.set_capacity(disk.used() - 1);
+    disk.perform(write(0, 4, true)).expect("also on a disk that is more than full");
 }
