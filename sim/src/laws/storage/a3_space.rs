@@ -6,7 +6,8 @@
 //!  1. Only puts, transactions with a put, and lease grants are refused for lack of space.
 //!  2. If a refused command is in the log, the alarm was raised at that point, or the command
 //!     exceeded the quota of the member that received it. If it is not in the log, the stored bytes
-//!     had at some time been high enough for that, or the member's disk had been full.
+//!     had at some time been high enough for that, or the member's disk had been full, or the alarm
+//!     was raised at some moment between the request and its answer.
 //!  3. A member does not confirm a command that exceeds its quota.
 //!  4. At the end of a run, a running member that has space again has cleared the alarm that it had
 //!     raised itself.
@@ -143,8 +144,14 @@ impl OnlyWhatAdds {
                 Some(op) => cost(&op),
                 None => 0,
             };
+            let was_raised = scene
+                .model
+                .alarms_between(record.steps_before, scene.model.steps().len())
+                .flatten()
+                .any(|alarm| alarm.kind == AlarmKind::NoSpace);
             return match cost {
                 0 => refused("and adds nothing".into()),
+                _ if was_raised => Ok(()),
                 _ if self.full.contains(&record.member) || crosses(cost, self.most) => Ok(()),
                 _ => refused(format!("with a quota of {quota:?} and at most {}", self.most)),
             };
@@ -199,4 +206,28 @@ fn counts(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), Strin
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::api::query::{Query, Write};
+
+    use super::*;
+    use crate::laws::trial::{Trial, plain};
+
+    #[test]
+    fn an_alarm_excuses_only_the_refusals_of_its_time() {
+        let (member, kind) = (MemberId(9), AlarmKind::NoSpace);
+        let mut trial = Trial::default();
+        trial.commit(Op::Alarm(AlarmOp::Raise { member, kind, automatic: false }));
+        let during = trial.ask(Query::Write(Write::Put(plain("a", "1"))));
+        trial.commit(Op::Alarm(AlarmOp::Clear { member, kind }));
+        let after = trial.ask(Query::Write(Write::Put(plain("a", "2"))));
+        let verdict = |op| {
+            let refused = Seen::Refused { op, rejection: Rejection::NoSpace };
+            trial.see(&mut OnlyWhatAdds::default(), &refused)
+        };
+        assert_eq!(verdict(during), Ok(()));
+        assert!(verdict(after).is_err());
+    }
 }
