@@ -117,6 +117,12 @@ impl Node {
         self.raft.is_unfit()
     }
 
+    /// Whether this member takes itself for removed, and so is no candidate.
+    #[doc(hidden)]
+    pub fn stands_aside(&self) -> bool {
+        self.raft.stands_aside()
+    }
+
     /// Begins to hand over the leadership. Returns false if this member does not lead, or if no other
     /// voter can take over.
     #[doc(hidden)]

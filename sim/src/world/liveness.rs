@@ -181,7 +181,11 @@ pub(super) fn check_campaign(
     // A learner or a removed member has no vote.
     let state = driver.engine().snapshot();
     let voteless = status.role == Role::Learner || machine::is_removed(&state, member_id(member));
-    let excused = applies || asked || node.is_installing() || voteless || node.is_unfit_to_lead();
+    let is_unfit = match node.stands_aside() {
+        true => cx.model().removed().contains(&member_id(member)),
+        false => node.is_unfit_to_lead(),
+    };
+    let excused = applies || asked || node.is_installing() || voteless || is_unfit;
     if status.term == term && status.role == Role::Follower && !excused {
         cx.broke("V1", format!("member {member} is told to campaign in {term} and does not"));
     }
