@@ -309,7 +309,7 @@ impl Machine {
 
     /// Checks alarms before permissions. But as in etcd, granting or revoking a lease first
     /// requires an identity, and a compaction first requires root.
-    fn permit(&mut self, view: &dyn View, command: &Command) -> Result<(), Rejection> {
+    pub(crate) fn permit(&mut self, view: &dyn View, command: &Command) -> Result<(), Rejection> {
         let first = match command.op {
             Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } => Some(Act::Identified),
             Op::Compact { .. } => Some(Act::Admin),

@@ -123,6 +123,8 @@ pub struct NodeConfig {
 enum IndexWaiter {
     /// A request of a client of this member.
     Request(RequestId),
+    /// A write that has arrived during a NOSPACE alarm (`node/space.rs`, law 4).
+    Write(RequestId),
     /// The archive ([`Input::Confirm`]).
     Archive,
     /// A lease question of this member, or one that another member has forwarded.

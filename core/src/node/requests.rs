@@ -13,6 +13,7 @@
 
 pub(super) mod admit;
 pub(super) mod by_sequence;
+pub(super) mod held;
 
 use super::NodeConfig;
 use crate::api::rejection::Rejection;

@@ -19,6 +19,10 @@
 //!     has succeeded. Room that an operator frees may suffice for a checkpoint, but not for the
 //!     log's next segment. The pause doubles from one election timeout to [`RETRY_PAUSE_MAX`],
 //!     because an attempt may rewrite files until the disk is full.
+//!  4. During an alarm, a member with free space refuses writes without proposing them, because
+//!     their entries would fill the log of a member whose disk is full. Each write first waits for
+//!     a read index, because the alarm may have been cleared in entries that this member lacks.
+//!     A write that has another error first, such as the CORRUPT alarm, is still proposed.
 //!
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
@@ -28,6 +32,7 @@ use std::time::Duration;
 
 use super::proposer::Proposer;
 use super::requests::Requests;
+use super::requests::held::HeldWrites;
 use super::{NodeConfig, NodeContext};
 use crate::api::alarm::{AlarmOp, crosses};
 use crate::api::rejection::Rejection;
@@ -62,6 +67,10 @@ pub(super) struct Space {
     is_alarm_wanted: bool,
     /// Requests that are refused when the alarm is raised.
     refused: BTreeSet<u64>,
+    /// Writes that have arrived during an alarm (law 4).
+    pub held: HeldWrites,
+    /// The held writes whose read index is applied.
+    pub decidable: Vec<RequestId>,
 }
 
 impl Space {
@@ -76,6 +85,8 @@ impl Space {
             quiet_until: Instant(0),
             is_alarm_wanted: false,
             refused: BTreeSet::new(),
+            held: HeldWrites::default(),
+            decidable: Vec::new(),
         }
     }
 
@@ -115,6 +126,11 @@ impl Space {
     /// then refused with [`Space::refuse`].
     pub fn has_no_room_for(&self, op: &Op, machine: &Machine) -> bool {
         (self.is_disk_full() && op.needs_space()) || self.exceeds_quota(op, machine.stored_bytes())
+    }
+
+    /// Whether only an alarm forbids an operation, so that it must wait for a read index (law 4).
+    pub fn must_confirm_alarm(&self, op: &Op, machine: &Machine) -> bool {
+        machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine)
     }
 
     /// Whether an operation exceeds the quota, if `stored` bytes are stored before it.
@@ -194,6 +210,12 @@ impl Space {
     /// Forgets a request whose deadline has passed. Returns whether it has waited for the alarm.
     pub fn forget(&mut self, sequence: u64) -> bool {
         self.refused.remove(&sequence)
+    }
+
+    /// Drops the held writes whose requests have timed out.
+    pub fn drop_late(&mut self, requests: &Requests) {
+        self.held.drop_late(requests);
+        self.decidable.retain(|id| requests.is_open(id.sequence));
     }
 
     fn is_quiet(&self, node: &NodeContext<'_>) -> bool {

@@ -119,6 +119,7 @@ impl Node {
             self.leases.send_questions(&node, &mut self.reads, out);
         }
         self.finish_reads(now, out);
+        self.decide_held_writes(store);
         if let Some(fault) = store.fault() {
             return Err(fault);
         }
@@ -295,6 +296,7 @@ impl Node {
                 IndexWaiter::Request(id) => {
                     self.requests.answer(id, Ok(self.response(Body::ReadIndex)));
                 }
+                IndexWaiter::Write(id) => self.space.decidable.push(id),
                 IndexWaiter::Archive => out.is_confirmed = true,
                 IndexWaiter::Lease(lease) => work.push(lease),
             }

@@ -160,6 +160,7 @@ pub enum Bug {
     WriteWindowIgnored = 280,
     FlowsIgnorePrefixes = 281,
     WritesWaitInOrder = 282,
+    RefusedWritesProposed = 283,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 144] = [
+pub const MUTANTS: [Mutant; 145] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
@@ -338,6 +338,8 @@ pub const MUTANTS: [Mutant; 144] = [
     row(Bug::FlowsIgnorePrefixes, "F1", 3, "all writes of a connection are one flow"),
     // A write that is too large for the reserve waits behind the flood.
     row(Bug::WritesWaitInOrder, "F1", 3, "waiting writes go in the order of their arrival"),
+    // A member with free space gets a put during the alarm of another member.
+    row(Bug::RefusedWritesProposed, "A3", 19, "writes that the alarm NOSPACE refuses are proposed"),
 ];
 
 /// The bugs in code that only the madsim world runs.

@@ -37,13 +37,11 @@
 //! Worked example, a limit of 64 MiB: a checkpoint begins at 16 MiB, and the disk is slow. At 48 MiB
 //! new puts wait. The checkpoint ends, 32 MiB are left, and the puts are proposed.
 
-use crate::api::rejection::Rejection;
-use crate::entry::codec;
 use crate::entry::command::Command;
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage};
 use crate::node::Node;
-use crate::node::requests::Requests;
+use crate::node::requests::held::HeldWrites;
 use crate::time::Instant;
 
 /// The unsaved bytes of a member, and the writes that wait until they are fewer.
@@ -56,9 +54,8 @@ pub(in crate::node) struct Unsaved {
     saving: u64,
     /// After a failed checkpoint, the time from which the bytes make the next one due.
     retry_from: Option<Instant>,
-    /// Writes that wait, each with its bytes in the log.
-    held: Vec<(Command, usize)>,
-    held_bytes: usize,
+    /// Writes that wait until [`Unsaved::release`].
+    pub held: HeldWrites,
     /// When they go on although no checkpoint has ended (law 3).
     held_until: Option<Instant>,
 }
@@ -109,8 +106,7 @@ impl Unsaved {
             bytes: 0,
             saving: 0,
             retry_from: None,
-            held: Vec::new(),
-            held_bytes: 0,
+            held: HeldWrites::default(),
             held_until: None,
         }
     }
@@ -159,23 +155,6 @@ impl Unsaved {
         self.bytes >= self.bytes_max
     }
 
-    /// Keeps a write until [`Unsaved::release`].
-    ///
-    /// # Errors
-    /// It is larger than a request may be, or too many bytes wait already.
-    pub fn hold(&mut self, command: Command, limits: &Limits) -> Result<(), Rejection> {
-        let bytes = codec::encoded_len(&command);
-        if bytes > limits.command_bytes_max() {
-            return Err(Rejection::RequestTooLarge);
-        }
-        if self.held_bytes + bytes > limits.queued_bytes_max {
-            return Err(Rejection::TooManyRequests);
-        }
-        self.held_bytes += bytes;
-        self.held.push((command, bytes));
-        Ok(())
-    }
-
     /// Takes out the writes that wait, if they need not wait any longer. Called in every turn.
     pub fn release(&mut self, now: Instant, is_disk_full: bool, limits: &Limits) -> Vec<Command> {
         let until = *self.held_until.get_or_insert(now + limits.request_timeout / 4);
@@ -183,13 +162,7 @@ impl Unsaved {
         if must_wait && !is_disk_full && !self.held.is_empty() {
             return Vec::new();
         }
-        (self.held_bytes, self.held_until) = (0, None);
-        self.held.drain(..).map(|(command, _)| command).collect()
-    }
-
-    /// Drops the writes whose requests have timed out.
-    pub fn drop_late(&mut self, requests: &Requests) {
-        self.held.retain(|(command, _)| requests.is_open(command.id.sequence));
-        self.held_bytes = self.held.iter().map(|(_, bytes)| bytes).sum();
+        self.held_until = None;
+        self.held.take_all()
     }
 }

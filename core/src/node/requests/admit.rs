@@ -14,6 +14,7 @@ use crate::node::fact::Fact;
 use crate::node::leases::LeaseQuestion;
 use crate::node::output::Output;
 use crate::node::{IndexWaiter, Node, NodeContext};
+use crate::store::View;
 use crate::time::Instant;
 
 impl Node {
@@ -28,6 +29,12 @@ impl Node {
         match ask {
             Ask::Propose(op @ Op::Member(_)) => {
                 self.members.admit_change(deadline, Command { id, identity, op });
+            }
+            Ask::Propose(op) if self.space.must_confirm_alarm(&op, &self.machine) => {
+                match self.space.held.hold(Command { id, identity, op }, &self.config.limits) {
+                    Ok(()) => self.reads.join(IndexWaiter::Write(id)),
+                    Err(rejection) => self.requests.answer(id, Err(rejection)),
+                }
             }
             Ask::Propose(op) => self.admit_command(Command { id, identity, op }),
             Ask::ReadIndex => self.reads.join(IndexWaiter::Request(id)),
@@ -63,11 +70,26 @@ impl Node {
             return self.space.refuse(id, &self.machine, &mut self.requests);
         }
         let admitted = match self.unsaved.is_high() && command.op.needs_space() {
-            true => self.unsaved.hold(command, &self.config.limits),
+            true => self.unsaved.held.hold(command, &self.config.limits),
             false => self.proposer.admit(&command, &self.config.limits),
         };
         if let Err(rejection) = admitted {
             self.requests.answer(id, Err(rejection));
+        }
+    }
+
+    /// Refuses or queues the writes that have arrived during a NOSPACE alarm, once their read index
+    /// is applied. Within an entry they wait, because no client may see that state.
+    pub(in crate::node) fn decide_held_writes(&mut self, view: &dyn View) {
+        if self.applier.is_within_entry() {
+            return;
+        }
+        for id in std::mem::take(&mut self.space.decidable) {
+            let Some(command) = self.space.held.take(id) else { continue };
+            match self.machine.permit(view, &command) {
+                Err(Rejection::NoSpace) => self.requests.answer(id, Err(Rejection::NoSpace)),
+                _ => self.admit_command(command),
+            }
         }
     }
 
@@ -157,9 +179,10 @@ impl Node {
         let requests = &self.requests;
         self.members.drop_late(now, requests);
         self.proposer.drop_late(requests);
-        self.unsaved.drop_late(requests);
+        self.unsaved.held.drop_late(requests);
+        self.space.drop_late(requests);
         self.reads.retain(|reader| match reader {
-            IndexWaiter::Request(id) => requests.is_open(id.sequence),
+            IndexWaiter::Request(id) | IndexWaiter::Write(id) => requests.is_open(id.sequence),
             IndexWaiter::Archive => true,
             IndexWaiter::Lease(work) => work.deadline > now,
         });

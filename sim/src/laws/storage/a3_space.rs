@@ -13,18 +13,22 @@
 //!     raised itself.
 //!  5. When a member has applied the whole log, it has the same alarms as the model. Its count of
 //!     stored bytes is at least the size of the readable data, and not much higher.
+//!  6. A member that has applied the alarm does not propose the puts that are sent to it afterwards,
+//!     as long as NOSPACE is the only kind of alarm.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::{Alarm, AlarmKind};
-use holdfast_core::id::MemberId;
+use holdfast_core::id::{Index, MemberId};
 use holdfast_core::machine;
+use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 
-use crate::clients::history::{OpId, Outcome};
+use crate::clients::history::{OpId, Outcome, Record};
+use crate::hardware::clock::Moment;
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::space::{cost, slack};
 
@@ -40,6 +44,8 @@ pub(in crate::laws) struct OnlyWhatAdds {
     /// member raises it again.
     raised_by_operator: BTreeSet<MemberId>,
     running: BTreeSet<usize>,
+    /// When each running member has last applied an alarm, and its entry.
+    alarmed: BTreeMap<usize, (Moment, Index)>,
 }
 
 /// Law 5 is checked for one of so many published states.
@@ -62,6 +68,11 @@ impl Checker for OnlyWhatAdds {
             }
             Seen::Stopped { member } => {
                 self.running.remove(member);
+                self.alarmed.remove(member);
+                Ok(())
+            }
+            Seen::Fact { member, fact: Fact::AlarmRaised { at, .. } } => {
+                self.alarmed.insert(*member, (scene.now, *at));
                 Ok(())
             }
             Seen::Settled => self.cleared(scene),
@@ -128,6 +139,17 @@ impl OnlyWhatAdds {
         Ok(())
     }
 
+    /// Whether law 6 forbids to propose a request, whose command is at `step` of the log.
+    fn knew_alarm(&self, scene: &Scene<'_>, record: &Record, step: usize) -> bool {
+        let Some((since, at)) = self.alarmed.get(&record.member) else { return false };
+        let Some(entry) = scene.log.get(at.0 as usize - 1) else { return false };
+        let is_only_no_space = |alarms: &BTreeSet<Alarm>| {
+            !alarms.is_empty() && alarms.iter().all(|alarm| alarm.kind == AlarmKind::NoSpace)
+        };
+        *since < record.invoked
+            && scene.model.alarms_between(entry.steps_after, step).all(is_only_no_space)
+    }
+
     fn refused(&self, scene: &Scene<'_>, id: OpId) -> Result<(), String> {
         scene.compared();
         let record = scene.history.record(id);
@@ -159,6 +181,9 @@ impl OnlyWhatAdds {
         let done = &scene.model.steps()[*step];
         let before = step.checked_sub(1).map_or(0, |before| scene.model.steps()[before].stored);
         match &done.verdict {
+            Err(_) if matches!(done.op, Op::Put(_)) && self.knew_alarm(scene, record, *step) => {
+                refused("and was proposed although the member knew of the alarm".into())
+            }
             Err(Rejection::NoSpace) => Ok(()),
             _ if crosses(cost(&done.op), before) => Ok(()),
             _ => refused(format!("with a quota of {quota:?}, {before} stored and no alarm")),
