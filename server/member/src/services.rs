@@ -327,7 +327,7 @@ impl Sessions {
         self.context.forget(stream);
     }
 
-    fn method_of(&self, stream: StreamId) -> Option<Method> {
+    pub(crate) fn method_of(&self, stream: StreamId) -> Option<Method> {
         self.context.calls.get(stream).map(|call| call.method)
     }
 }

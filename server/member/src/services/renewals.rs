@@ -5,12 +5,15 @@
 //!  2. After a refusal, further messages are ignored, as in etcd, whose handler has returned.
 //!  3. The first refusal is the stream's status. A stream that its client has half closed ends with
 //!     success, unless a renewal is refused.
+//!  4. A timeout ends the stream without waiting for later renewals. They may be stuck as well, and
+//!     the client needs a new stream to keep its other leases.
 //!
 //! Worked example: a client renews the leases 1 and 2, and may not renew 2. It gets the answer for
 //! lease 1, then the stream ends with the refusal.
 
 use bytes::Bytes;
 use holdfast_core::api::query::Answered;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::call::{Code, GrpcStatus, Method, StreamId};
 use holdfast_net::wire;
 
@@ -64,6 +67,14 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             let message = context.codec.encode_answer(&answer);
             context.send(stream, message, false);
             end_if_answered(stream, context);
+        }
+        Err(
+            late @ (Rejection::Timeout
+            | Rejection::TimeoutLeaderFail
+            | Rejection::TimeoutConnectionLost),
+        ) => {
+            renewals.unanswered = 0;
+            end_after_answers(stream, wire::status_of(late), context);
         }
         Err(rejection) => end_after_answers(stream, wire::status_of(rejection), context),
     }
