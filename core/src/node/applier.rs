@@ -29,6 +29,7 @@
 
 pub(super) mod ahead;
 pub(super) mod results;
+mod revocations;
 
 use std::collections::VecDeque;
 use std::vec::IntoIter;
@@ -44,6 +45,7 @@ use crate::machine::{self, Applied, LeaseChange, Machine};
 use crate::message::SnapshotMeta;
 use crate::mvcc::Budget;
 use crate::store::{Fault, Mark, Store};
+use revocations::Revocations;
 
 /// The committed entries that are not completely applied yet.
 pub(super) struct Applier {
@@ -62,6 +64,7 @@ pub(super) struct Applier {
     staged: Option<StagedSnapshot>,
     /// The entry that is applied in part waits while the store reads a value from the disk.
     pub awaits_value: bool,
+    revocations: Revocations,
 }
 
 /// A snapshot from a peer that is complete on this member's disk.
@@ -149,6 +152,7 @@ impl Applier {
             published,
             staged: None,
             awaits_value: false,
+            revocations: Revocations::default(),
         }
     }
 
@@ -245,6 +249,7 @@ impl Applier {
             self.bytes -= entry.data.len() as u64;
         }
         self.begun = None;
+        self.revocations = Revocations::default();
         self.set_published(published);
     }
 

@@ -158,6 +158,11 @@ impl Lessor {
         self.primary
     }
 
+    /// Whether [`Lessor::renew`] would confirm a renewal now.
+    pub(crate) fn can_renew(&self, now: Instant, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|lease| lease.deadline > now && lease.noted == Noted::No)
+    }
+
     /// A grant was applied.
     pub fn granted(&mut self, now: Instant, id: LeaseId, ttl: i64, granted: Index) {
         if self.primary {

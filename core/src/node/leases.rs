@@ -49,6 +49,13 @@ pub(super) struct WaitingQuestion {
     pub deadline: Instant,
 }
 
+impl WaitingQuestion {
+    /// The lease to renew; `None` if only its remaining time is wanted.
+    pub fn renewed_lease(&self) -> Option<LeaseId> {
+        self.question.renew.then_some(self.question.lease)
+    }
+}
+
 /// A question of this member that the leader, another member, has to answer.
 #[derive(Clone, Debug)]
 struct ForwardedQuestion {
@@ -301,8 +308,8 @@ impl Leases {
     /// Extends a lease whose renewal waits until its read index is applied. That may take long, and
     /// the lease must not expire meanwhile.
     pub fn hold(&mut self, now: Instant, work: &WaitingQuestion) {
-        if work.question.renew {
-            self.lessor.hold(now, work.question.lease);
+        if let Some(lease) = work.renewed_lease() {
+            self.lessor.hold(now, lease);
         }
     }
 

@@ -223,6 +223,7 @@ impl Node {
         self.disputes.tick();
         self.tend_repairs(now, out);
         self.expire_requests(now, out);
+        self.revisit_renewals();
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
         // A renewal may wait for longer than the TTL that it has added when it arrived.
@@ -301,6 +302,7 @@ impl Node {
                 IndexWaiter::Lease(lease) => work.push(lease),
             }
         }
+        work.append(&mut self.take_early_renewals(now));
         for reader in self.reads.confirmed() {
             if let IndexWaiter::Lease(work) = reader {
                 self.leases.hold(now, work);

@@ -124,6 +124,23 @@ impl<T> Reads<T> {
         self.indexed[shown..].iter().flat_map(|(_, readers)| readers)
     }
 
+    /// Lets [`Reads::confirmed`] return all its readers once more.
+    pub(crate) fn confirm_again(&mut self) {
+        self.confirmed_count = 0;
+    }
+
+    /// Shows `take` each reader that [`Reads::confirmed`] would return, with its read index. Removes
+    /// the readers for which `take` has a result, and returns these results.
+    pub(crate) fn take_early<U>(&mut self, mut take: impl FnMut(Index, &T) -> Option<U>) -> Vec<U> {
+        let mut taken = Vec::new();
+        let emptied = self.indexed.extract_if(self.confirmed_count.., |(index, readers)| {
+            readers.retain(|reader| take(*index, reader).map(|one| taken.push(one)).is_none());
+            readers.is_empty()
+        });
+        emptied.for_each(drop);
+        taken
+    }
+
     /// All readers whose read index is known but not applied yet.
     pub(crate) fn awaiting_apply(&self) -> impl Iterator<Item = &T> {
         self.indexed.iter().flat_map(|(_, readers)| readers)

@@ -16,8 +16,8 @@
 //! follower takes none.
 //!
 //! The limit is a quarter of the member's memory budget. With the default flags a checkpoint begins
-//! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads and
-//! lease renewals wait, too. The writers of all members slow down to the checkpoints of the leader
+//! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads
+//! wait, too. The writers of all members slow down to the checkpoints of the leader
 //! and of a majority. Requests that wait for their answers do not count: they have limits of their
 //! own.
 //!

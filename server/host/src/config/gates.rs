@@ -35,7 +35,7 @@ const GATES_COUNT: usize = 9;
 /// All gates, in the order of their names.
 pub const GATES: [Gate; GATES_COUNT] = [
     gate("CompactHashCheck", "ALPHA", false, ""),
-    gate("FastLeaseKeepAlive", "BETA", true, "a renewal waits for what the leader has committed"),
+    gate("FastLeaseKeepAlive", "BETA", true, "a renewal never waits long for other writes"),
     gate("InitialCorruptCheck", "ALPHA", false, ""),
     gate("LeaseCheckpoint", "ALPHA", false, "what is left of leases is always replicated"),
     gate("LeaseCheckpointPersist", "ALPHA", false, "what is left of leases is always stored"),
