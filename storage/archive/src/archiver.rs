@@ -323,6 +323,7 @@ impl Archiver {
         }
         self.timelines.set_births(&seen.births);
         self.time = seen.time;
+        self.find_expired();
         let soon = seen.now + self.pace.pause / 40;
         if self.leads && (!seen.is_current || seen.births.is_empty()) {
             // The leader knows its cluster's members for certain when it has applied an entry of

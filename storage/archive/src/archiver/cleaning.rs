@@ -3,8 +3,11 @@
 //! Only these tasks need a listing of the whole archive, which can take minutes. So their orders run beside
 //! the writes, and their failures delay no write.
 //!
-//! Law: snapshots are removed before their log, and old objects before new ones. So a member that
-//! stops in between leaves no gap.
+//! Laws:
+//!  1. Snapshots are removed before their log, and old objects before new ones. So a member that
+//!     stops in between leaves no gap.
+//!  2. The clock is read after the listing. A clock that was ahead may return during the listing.
+//!     With an earlier reading, the duration of that jump would count twice towards each age.
 //!
 //! Worked example: the hourly listing finds 2,500 expired objects. Three orders remove them.
 
@@ -24,6 +27,8 @@ const REMOVED_MAX: usize = 1000;
 /// The state of the removal of expired objects.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
+    /// A listing that waits for the next reading of the clock (law 2).
+    listed: Option<Catalog>,
     expired: VecDeque<Name>,
     is_under_way: bool,
     next: Instant,
@@ -57,14 +62,22 @@ impl Archiver {
         if let Some(history) = own.and_then(|own| catalog.history(own)) {
             self.find_gap(history);
         }
+        let (next, failures) = (now + self.pace.clean, self.cleaning.failures);
+        self.cleaning = Cleaning { listed: Some(catalog), next, failures, ..Cleaning::default() };
+    }
+
+    /// Finds the expired objects in the last listing. The clock must have been read just now.
+    pub(super) fn find_expired(&mut self) {
+        let Some(catalog) = self.cleaning.listed.take() else { return };
+        let own = self.timeline().filter(|_| self.timelines.still_owns(&catalog));
         let expired = own.and_then(|own| {
             let time = catalog.history(own)?.time_for_retention(self.retention, self.time);
             Some(catalog.expired(own, self.retention, time))
         });
-        let expired: VecDeque<Name> = expired.iter().flatten().map(|object| object.name).collect();
-        let failures = if expired.is_empty() { 0 } else { self.cleaning.failures };
-        let next = now + self.pace.clean;
-        self.cleaning = Cleaning { expired, is_under_way: false, next, failures };
+        self.cleaning.expired = expired.iter().flatten().map(|object| object.name).collect();
+        if self.cleaning.expired.is_empty() {
+            self.cleaning.failures = 0;
+        }
     }
 
     /// Reports a recent gap that no survey has shown, because a snapshot follows it.

@@ -34,6 +34,8 @@ struct Place {
     owners: Vec<Owner>,
     log: Vec<Entry>,
     seconds: u64,
+    /// The seconds by which all wall clocks are ahead.
+    ahead: u64,
     /// Whether a listing of the whole archive never ends.
     is_listing_endless: bool,
     refuses_deletes: bool,
@@ -59,7 +61,7 @@ impl Place {
     }
 
     fn time(&self) -> Time {
-        Time(self.seconds * 1000)
+        Time((self.seconds + self.ahead) * 1000)
     }
 
     fn append(&mut self, term: u64) {

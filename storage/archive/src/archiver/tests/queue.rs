@@ -197,6 +197,27 @@ fn failed_deletes_are_counted_and_delay_no_write() {
 }
 
 #[test]
+fn clocks_that_return_during_a_listing_remove_nothing_early() {
+    let (mut place, mut leader) = begun();
+    leader.archiver.retention = Retention { age: Some(100_000), bytes: None };
+    place.is_listing_endless = true;
+    while place.seconds < 110 {
+        place.ahead = if place.seconds < 50 { 0 } else { 7_200 };
+        (0..3).for_each(|_| place.append(1));
+        idle(&mut place, &mut leader, 1);
+    }
+    let history = place.history();
+    assert!((11_000..50_000).contains(&history.bases()[1].written.0), "the first is still needed");
+    // The clocks return, and another member writes the last piece again.
+    place.ahead = 0;
+    let (last, piece) = place.objects[&history.logs().last().unwrap().name.to_string()].clone();
+    place.put(last.name, last.bytes, piece);
+    leader.archiver.done(place.now(), Done::Listed(Ok(place.listed(None))));
+    idle(&mut place, &mut leader, 5);
+    assert_eq!(place.history().bases()[0].name, history.bases()[0].name);
+}
+
+#[test]
 fn only_a_leader_with_a_majority_records_that_the_archive_is_complete() {
     let (mut place, mut leader) = begun();
     let complete = |place: &Place| place.history().stretches()[0].last.time;
