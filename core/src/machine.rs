@@ -48,6 +48,8 @@ pub mod import;
 mod lease;
 mod ledger;
 mod member;
+#[doc(hidden)]
+pub mod mixed;
 pub(crate) mod precheck;
 mod put;
 pub mod rights;
@@ -146,6 +148,8 @@ pub struct Machine {
     written_bytes: u64,
     /// The command in progress.
     task: Option<Task>,
+    /// The form in which a mixed state applies the command in progress, if that is another one.
+    substitute: Option<mixed::rules::Substitute>,
     /// All alarms that are up, and whether the member concerned raised it itself.
     alarms: Vec<ActiveAlarm>,
     raised: Raised,
@@ -158,11 +162,12 @@ impl Machine {
         Machine {
             compaction_batch: limits.compaction_batch,
             compaction: Compaction::load(view),
-            room: DraftBuffer::new(view.mark()),
+            room: DraftBuffer::new(view),
             guard: Guard::load(view),
             ledger: Ledger::load(view),
             written_bytes: 0,
             task: None,
+            substitute: None,
             raised: alarm::raised(&alarms),
             alarms,
         }
@@ -218,12 +223,38 @@ impl Machine {
         out: &mut Applied,
         budget: &mut Budget,
     ) -> Result<bool, Fault> {
+        if !self.is_mixed() {
+            return self.advance_as_given((at, command), store, out, budget);
+        }
+        let substitute = match self.task {
+            Some(_) => self.substitute.take(),
+            None => self.begin_mixed(command, store),
+        };
+        let applied = substitute.as_ref().map_or(command, |substitute| &substitute.command);
+        let is_done = self.advance_as_given((at, applied), store, out, budget);
+        self.substitute = substitute;
+        if is_done == Ok(true) {
+            self.end_mixed(&command.op, store, out);
+        }
+        is_done
+    }
+
+    fn advance_as_given(
+        &mut self,
+        (at, command): (Position, &Command),
+        store: &mut impl Store,
+        out: &mut Applied,
+        budget: &mut Budget,
+    ) -> Result<bool, Fault> {
         let mut permitted = Ok(());
         if self.task.is_none() {
             out.events.clear();
             out.leases.clear();
             out.tokens.clear();
-            permitted = self.permit(&*store, command);
+            permitted = match self.room.mixed {
+                Some(mixed) => self.permit_as(mixed.release, &*store, command),
+                None => self.permit(&*store, command),
+            };
         }
         let mut task = self.task.take().unwrap_or_else(|| Task::new(&command.op));
         if permitted.is_ok() && self.drops_samples(&command.op, store, budget) {
@@ -366,6 +397,9 @@ impl Machine {
 /// Carries out a command that has only one step.
 fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, ReadError> {
     budget.spend(1, 0);
+    if let Some(decided) = mixed::rules::decide(draft, op) {
+        return Ok(decided?);
+    }
     Ok(match op {
         Op::Put(request) => {
             precheck::check_put(draft.view(), request)?;

@@ -71,6 +71,7 @@ mod leadership;
 pub mod lease_expiry;
 mod leases;
 mod members;
+mod mixed;
 pub mod output;
 mod proposer;
 mod ready;
@@ -178,6 +179,10 @@ pub struct Node {
     next_tick: Instant,
     last_turn: LastTurn,
     publication: NextPublication,
+    /// The configured limits, while `config` has those of a mixed cluster.
+    own_limits: Option<Limits>,
+    /// See [`Node::keep_entries_after`].
+    kept_after: Option<Index>,
 }
 
 impl Node {
@@ -215,7 +220,7 @@ impl Node {
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
         raft.start(losses.tail, losses.lacks_state)?;
         let retry_after = config.limits.election_timeout / 2;
-        Ok(Node {
+        let mut node = Node {
             machine: Machine::load(&config.limits, store),
             requests: Requests::new(&config),
             proposer: Proposer::new(&config),
@@ -237,15 +242,20 @@ impl Node {
             next_tick: now + config.limits.heartbeat,
             last_turn: LastTurn::default(),
             publication: NextPublication::default(),
+            own_limits: None,
+            kept_after: None,
             raft,
             config,
-        })
+        };
+        node.follow_rules(store);
+        Ok(node)
     }
 
     /// Takes one input, and adds effects to `out`: most of them at [`Input::Drained`].
     pub fn step(&mut self, now: Instant, input: Input, store: &mut impl Store, out: &mut Output) {
         match input {
             Input::Wake => {}
+            Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
             Input::Met(intro) => self.met(now, intro),
@@ -316,7 +326,9 @@ impl Node {
     /// Takes a reading of the wall clock, in milliseconds since 1970, before a turn. A leader puts
     /// it into the entries that it appends. Without a reading, entries have no time.
     pub fn set_wall_clock(&mut self, now: u64) {
-        self.proposer.dater.set(now);
+        if !self.is_mixed() {
+            self.proposer.dater.set(now);
+        }
     }
 
     /// Takes the request of a process without data to replace a member, before a turn.
@@ -446,6 +458,7 @@ impl Node {
         }
         self.state_is_usable();
         self.machine = Machine::load(&self.config.limits, store);
+        self.follow_rules(store);
         self.applier.restart(store.mark());
         self.leases.lessor.demote();
         self.checkpoints.restart(meta.at);
@@ -472,7 +485,8 @@ impl Node {
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
         }
-        if self.raft.connected(peer, hello) {
+        // A member of etcd does not tell the end of its log.
+        if !self.is_etcd(peer) && self.raft.connected(peer, hello) {
             out.facts.push(Fact::MatchedLowered { peer, last: hello.last });
         }
     }
@@ -486,6 +500,9 @@ impl Node {
         if !self.disputes.heard(now, from, &message) || is_fenced {
             return;
         }
+        let message =
+            if self.is_mixed() { self.filter_mixed(from, message) } else { Some(message) };
+        let Some(message) = message else { return };
         match message {
             Message::Raft(received) if self.has_no_memory_for(&received) => {}
             Message::Raft(received) => self.receive_raft(now, from, received),

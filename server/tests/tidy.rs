@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 21] = [
+const EDGES: [(&str, &str); 22] = [
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -23,17 +23,18 @@ const EDGES: [(&str, &str); 21] = [
     ("net", "core storage"),
     // Tests take certificates, folders and mock servers from the harness in `jepsen`.
     ("net/tls", "core jepsen net storage"),
+    ("net/border", "core etcdfile net"),
     ("net/client", "core net tls"),
-    ("server/member", "archive bolt core etcdfile net storage tls"),
-    ("server/host", "archive bolt client core etcdfile jepsen member net storage tls"),
-    ("server/cli", "archive bolt client core etcdfile host member net storage tls"),
+    ("server/member", "archive bolt border core etcdfile net storage tls"),
+    ("server/host", "archive bolt border client core etcdfile jepsen member net storage tls"),
+    ("server/cli", "archive bolt border client core etcdfile host member net storage tls"),
     ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
-    ("sim", "archive core member model net report storage"),
+    ("sim", "archive border core member model net report storage"),
     ("sim/madsim", "core host member net sim storage tls"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),
-    ("fuzz", "archive bolt core etcdfile host member model net sim storage tls"),
+    ("fuzz", "archive bolt border core etcdfile host member model net sim storage tls"),
     ("fuzz/run", ""),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net server storage"),

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! entry    := version:01 count:varint command * count
+//!           | version:02 original:bytes command              (from etcd, with the bytes of its entry)
 //! command  := member:u64le incarnation:u64le sequence:varint auth_revision:varint user:bytes op
 //! op       := 01 put | 02 delete | 03 txn | 04 revision:int          (put, delete, txn, compact)
 //!           | 05 lease:i64le ttl:int | 06 lease:i64le                (lease grant, lease revoke)
@@ -53,7 +54,7 @@
 //!  1. `decode_entry(encode_entry(c)) == c`. Decoded keys and values are slices of the entry's
 //!     buffer. Nothing is copied, and each slice keeps the whole buffer in memory.
 //!  2. Any bytes decode to commands or to a [`CodecError`]. There is no panic, recursion is at most
-//!     [`TXN_DEPTH_MAX`] deep, and memory stays within a constant factor of the input.
+//!     160 deep, and memory stays within a constant factor of the input.
 //!  3. An entry begins with the version of its encoding. A member that does not know the version
 //!     halts: with half of an entry applied, its data would differ from the other members'.
 //!  4. An entry of kind `ConfChange` has one command, a membership change. No other entry contains
@@ -82,8 +83,14 @@ pub use date::{time_of, with_time};
 /// Protobuf decoders stop at about 50, so no client reaches this limit.
 pub const TXN_DEPTH_MAX: usize = 64;
 
-/// The version of the encoding that this program writes and reads.
+/// The version of entries that a member of Holdfast makes.
 const VERSION: u8 = 1;
+
+/// The version of entries that keep the bytes from which they were translated.
+const WITH_ORIGINAL: u8 = 2;
+
+/// Deepest nesting of transactions in such an entry. etcd allows 129 levels by default.
+const ORIGINAL_DEPTH_MAX: usize = 160;
 
 /// Most bytes of an entry's head: its version and the count of commands.
 pub const HEAD_BYTES_MAX: usize = 11;
@@ -163,12 +170,38 @@ fn decode_any(data: &Bytes) -> Result<Vec<Command>, CodecError> {
     }
     let mut reader = decode::Reader::new(data);
     let version = reader.byte()?;
+    if version == WITH_ORIGINAL {
+        reader.bytes()?;
+        reader.depth_left = ORIGINAL_DEPTH_MAX;
+        let command = reader.command()?;
+        return reader.finish().map(|()| vec![command]);
+    }
     if version != VERSION {
         return Err(CodecError { offset: 0, problem: Problem::Version(version) });
     }
     let commands = reader.list(decode::Reader::command)?;
     reader.finish()?;
     Ok(commands)
+}
+
+/// Encodes a command of etcd's log together with its bytes there. `None` if it is nested too deeply.
+#[doc(hidden)]
+pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes> {
+    if matches!(&command.op, Op::Txn(txn) if !fits_depth(txn, ORIGINAL_DEPTH_MAX)) {
+        return None;
+    }
+    let mut writer = encode::Writer::appending(vec![WITH_ORIGINAL]);
+    writer.bytes(original);
+    writer.command(command);
+    Some(writer.finish().into())
+}
+
+/// The original bytes in an entry of [`encode_with_original`].
+#[doc(hidden)]
+pub fn original_of(data: &Bytes) -> Option<Bytes> {
+    let mut reader = decode::Reader::new(data);
+    reader.byte().ok().filter(|version| *version == WITH_ORIGINAL)?;
+    reader.bytes().ok()
 }
 
 fn can_be_encoded(command: &Command) -> bool {
@@ -222,7 +255,7 @@ impl fmt::Display for CodecError {
         match self.problem {
             Problem::Version(version) => write!(
                 f,
-                "entry codec version {version} is newer than this program's {VERSION}: upgrade it"
+                "entry codec version {version} is newer than this program's {WITH_ORIGINAL}: upgrade it"
             ),
             Problem::Truncated => write!(f, "the entry ends within an item at byte {offset}"),
             Problem::Number => write!(f, "a number of more than 64 bits at byte {offset}"),

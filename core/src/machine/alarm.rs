@@ -79,7 +79,7 @@ pub(super) fn perform(draft: &mut Draft<'_>, op: AlarmOp) -> Body {
     })
 }
 
-fn key_of(alarm: Alarm) -> Bytes {
+pub(super) fn key_of(alarm: Alarm) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_u64(alarm.member.0);
     key.put_u8(alarm.kind as u8);

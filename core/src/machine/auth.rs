@@ -134,7 +134,8 @@ fn authenticate(draft: &mut Draft<'_>, name: &str, token: &Secret, checked: u64)
         return Ok(AuthReply::Authenticated { token: Secret::default(), revision });
     }
     let mut whole = token.0.to_vec();
-    whole.extend_from_slice(format!(".{}", draft.applied().index.0).as_bytes());
+    let named = draft.applied().index.0 - u64::from(draft.mixed().is_some());
+    whole.extend_from_slice(format!(".{named}").as_bytes());
     let token = Secret(whole.into());
     let assigned = TokenChange::Assigned { user: name.to_owned(), token: token.clone() };
     draft.token_changed(assigned);
@@ -240,12 +241,26 @@ fn grant_permission(draft: &mut Draft<'_>, name: &str, permission: Option<&Permi
     }
     let mut role = known_role(draft, name)?;
     let range = |of: &Permission| (of.key.clone(), of.range_end.clone());
-    match role.permissions.binary_search_by_key(&range(permission), range) {
+    let place = match draft.mixed() {
+        Some(_) => place_in_etcd(&role.permissions, permission),
+        None => role.permissions.binary_search_by_key(&range(permission), range),
+    };
+    match place {
         Ok(place) => role.permissions[place].kind = permission.kind,
         Err(place) => role.permissions.insert(place, permission.clone()),
     }
     set_role(draft, name, &role);
     Ok(changed(draft))
+}
+
+/// The permission that etcd replaces by a new one, or the place at which it inserts the new one. etcd
+/// sorts a role by key alone, and looks only at the first permission with the key.
+fn place_in_etcd(list: &[Permission], new: &Permission) -> Result<usize, usize> {
+    let first = list.partition_point(|one| one.key < new.key);
+    match list.get(first) {
+        Some(one) if one.key == new.key && one.range_end == new.range_end => Ok(first),
+        _ => Err(list.partition_point(|one| one.key <= new.key)),
+    }
 }
 
 fn revoke_permission(draft: &mut Draft<'_>, name: &str, key: &Bytes, end: &Bytes) -> Done {
@@ -360,7 +375,7 @@ pub(super) fn encode_role(role: &Role) -> Bytes {
     out.into()
 }
 
-fn decode_role(value: &[u8]) -> Option<Role> {
+pub(super) fn decode_role(value: &[u8]) -> Option<Role> {
     let [VERSION, rest @ ..] = value else { return None };
     let mut rest = rest;
     let count = take_varint(&mut rest)?;

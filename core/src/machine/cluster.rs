@@ -54,7 +54,7 @@ pub fn initial_members(view: &dyn View) -> Option<Vec<Member>> {
     Some(found)
 }
 
-fn encode_all(members: &[Member]) -> Bytes {
+pub(super) fn encode_all(members: &[Member]) -> Bytes {
     let mut out = Vec::new();
     for member in members {
         let value = encode(member);
@@ -86,7 +86,7 @@ pub(super) fn publish(draft: &mut Draft<'_>, id: MemberId, name: &str, client_ur
 
 const VERSION: u8 = 1;
 
-const GENESIS: &[u8] = b"genesis";
+pub(super) const GENESIS: &[u8] = b"genesis";
 
 pub(super) fn key_of(id: MemberId) -> Bytes {
     Bytes::copy_from_slice(&id.0.to_be_bytes())

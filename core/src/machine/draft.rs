@@ -18,6 +18,7 @@
 
 use bytes::Bytes;
 
+use super::mixed::Mixed;
 use crate::api::auth::TokenChange;
 use crate::api::kv::{KeyValue, key_slice};
 use crate::api::response::Event;
@@ -33,12 +34,18 @@ use crate::support::arena::Arena;
 pub(super) struct DraftBuffer {
     pub(super) batch: Batch,
     pairs: Arena,
+    /// Set while the state is mixed.
+    pub(super) mixed: Option<Mixed>,
 }
 
 impl DraftBuffer {
     /// For drafts on a state at `mark`.
-    pub(super) fn new(mark: Mark) -> DraftBuffer {
-        DraftBuffer { batch: Batch::new(mark), pairs: Arena::default() }
+    pub(super) fn new(view: &dyn View) -> DraftBuffer {
+        DraftBuffer {
+            batch: Batch::new(view.mark()),
+            pairs: Arena::default(),
+            mixed: Mixed::of(view),
+        }
     }
 }
 
@@ -192,6 +199,11 @@ impl<'a> Draft<'a> {
     /// The command's position in the log.
     pub(super) fn applied(&self) -> Position {
         self.mark.applied
+    }
+
+    /// Set if the state is mixed.
+    pub(super) fn mixed(&self) -> Option<Mixed> {
+        self.room.mixed
     }
 
     fn write(&mut self, key: Bytes, row: Row, record: Record) {

@@ -216,7 +216,7 @@ impl Guard {
 
     /// Checks law 5. A missing lease has no keys. There may be millions of keys, so this looks only
     /// at the first key of each allowed range.
-    fn lease(&mut self, view: &dyn View, who: &Identity, id: LeaseId) -> Decision {
+    pub(super) fn lease(&mut self, view: &dyn View, who: &Identity, id: LeaseId) -> Decision {
         if lease_ttl(view, id).is_none() || self.admin(view, who).is_ok() {
             return Ok(());
         }

@@ -21,9 +21,12 @@ use super::cluster::{self, genesis};
 use super::compact::{PROGRESS_KEY, cursor_row, target_of};
 use super::lease::{attachment, key_of, row_of};
 use super::ledger::{Delta, Ledger, record_bytes};
+use super::mixed::{Mixed, merged};
 use crate::api::alarm::LEASE_OVERHEAD;
 use crate::api::auth::{AuthState, Role, User};
 use crate::api::kv::{KeyValue, key_slice};
+use crate::api::membership::Version;
+use crate::api::response::Alarm;
 use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
@@ -157,18 +160,9 @@ impl Import {
 
     /// Adds a role. etcd can have several permissions for one range, and grants their union. They
     /// become one permission.
-    pub fn role(&mut self, store: &mut dyn Store, name: &str, mut role: Role) {
-        let range = |one: &crate::api::auth::Permission| (one.key.clone(), one.range_end.clone());
-        role.permissions.sort_by_key(range);
-        role.permissions.dedup_by(|later, kept| {
-            let is_same = range(later) == range(kept);
-            if is_same {
-                kept.kind = kept.kind.union(later.kind);
-            }
-            is_same
-        });
+    pub fn role(&mut self, store: &mut dyn Store, name: &str, role: Role) {
         let name = Bytes::copy_from_slice(name.as_bytes());
-        self.set(store, Table::Roles, name, encode_role(&role));
+        self.set(store, Table::Roles, name, encode_role(&merged(role)));
     }
 
     /// Ends the import.
@@ -225,6 +219,38 @@ impl Import {
         self.batch.renew(store.mark());
         self.batch.push(Change::Set { table, key, value });
         store.absorb(&mut self.batch);
+    }
+}
+
+/// The parts of etcd's database that only a member of etcd's own cluster needs.
+#[doc(hidden)]
+pub struct MixedParts {
+    pub mixed: Mixed,
+    pub version: Option<Version>,
+    pub alarms: Vec<Alarm>,
+    /// The roles by name, with their permissions as etcd lists them.
+    pub roles: Vec<(Bytes, Role)>,
+}
+
+impl MixedParts {
+    /// Makes the state of a finished import a mixed one.
+    pub fn add_to(self, store: &mut dyn Store) {
+        let (mut batch, mut ledger) = (Batch::new(store.mark()), Ledger::load(store));
+        ledger.drop_digest();
+        batch.push(ledger.row());
+        batch.push(self.mixed.row());
+        batch.push(Change::Clear { table: Table::Meta, key: Bytes::from_static(cluster::GENESIS) });
+        let mut set = |table, (key, value)| batch.push(Change::Set { table, key, value });
+        if let Some(version) = self.version {
+            set(Table::Meta, super::member::version_row(version));
+        }
+        for alarm in self.alarms {
+            set(Table::Alarms, (super::alarm::key_of(alarm), Bytes::new()));
+        }
+        for (name, role) in self.roles {
+            set(Table::Roles, (name, encode_role(&role)));
+        }
+        store.absorb(&mut batch);
     }
 }
 

@@ -175,6 +175,11 @@ impl Ledger {
         self.digest = Some(0);
     }
 
+    /// Ends the digest, for a mixed state.
+    pub(super) fn drop_digest(&mut self) {
+        self.digest = None;
+    }
+
     /// The row to store.
     pub(super) fn row(&self) -> Change {
         let mut value = BytesMut::with_capacity(41);

@@ -10,7 +10,7 @@
 //!  1. The id of a removed member is never used again.
 //!  2. The last voter cannot be removed.
 //!  3. A member's first birth counts; a later one changes nothing.
-//!  4. The cluster's version never falls.
+//!  4. The cluster's version never falls, unless the state is mixed (`machine/mixed.rs`).
 //!
 //! Worked example: `Add n4` when n4 was removed once is refused with "member not found", as etcd
 //! words it.
@@ -152,9 +152,14 @@ pub(super) fn start(draft: &mut Draft<'_>, id: MemberId, record: Started) {
 /// Raises the cluster's version.
 pub(super) fn decide_version(draft: &mut Draft<'_>, version: Version) {
     if cluster_version(draft.view()).is_none_or(|before| before < version) {
-        let value = Bytes::copy_from_slice(&[version.major, version.minor]);
-        draft.set(Table::Meta, Bytes::from_static(CLUSTER_VERSION), value);
+        let (key, value) = version_row(version);
+        draft.set(Table::Meta, key, value);
     }
+}
+
+/// The row of `Table::Meta` with the cluster's version.
+pub(super) fn version_row(version: Version) -> (Bytes, Bytes) {
+    (Bytes::from_static(CLUSTER_VERSION), Bytes::copy_from_slice(&[version.major, version.minor]))
 }
 
 fn check_add(

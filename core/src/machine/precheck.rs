@@ -143,7 +143,7 @@ pub(super) fn check_put(view: &dyn View, put: &Put) -> Result<(), Rejection> {
 
 /// In a transaction a negative revision is not the newest one, as it is in other ranges. It is
 /// refused if it is below the compacted revision, which is -1 before the first compaction.
-fn check_range(view: &dyn View, range: &Range) -> Result<(), Rejection> {
+pub(super) fn check_range(view: &dyn View, range: &Range) -> Result<(), Rejection> {
     let mark = view.mark();
     match range.revision {
         0 => Ok(()),

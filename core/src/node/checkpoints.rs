@@ -76,6 +76,8 @@ pub(super) struct CheckpointContext<'a> {
     /// A physical compaction has more to remove.
     pub is_compacting: bool,
     pub is_disk_full: bool,
+    /// A member of etcd needs the entries after this one.
+    pub kept_after: Option<Index>,
 }
 
 /// Records that nobody can read any more.
@@ -235,6 +237,7 @@ impl Checkpoints {
         let is_unwanted = state.is_disk_full || raft.is_alone();
         let kept = if is_unwanted { 0 } else { state.limits.catchup_entries };
         let upto = Index(at.index.0.saturating_sub(kept));
+        let upto = state.kept_after.filter(|_| !is_unwanted).map_or(upto, |kept| upto.min(kept));
         if upto >= raft.log().first() {
             raft.log_mut().purge(upto);
             out.effects.push(Effect::Purge { upto });

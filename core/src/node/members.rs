@@ -252,6 +252,11 @@ impl Members {
         self.connected.contains_key(&peer)
     }
 
+    /// Whether a peer has connected over Holdfast's protocol in this run. A member of etcd names no incarnation.
+    pub(super) fn is_of_holdfast(&self, peer: MemberId) -> bool {
+        self.greetings.get(&peer).is_some_and(|hello| hello.incarnation.0 != 0)
+    }
+
     /// Whether messages to a peer would be dropped. A node that was never told of any connection
     /// assumes that they arrive.
     pub(super) fn is_lost(&self, peer: MemberId) -> bool {
@@ -358,7 +363,8 @@ impl Members {
             if matches!(next.origin, Origin::Other(asked) if asked != Term(0) && asked != term) {
                 continue; // the member that has forwarded it proposes it again
             }
-            let is_permitted = context.machine.permits(&next.command, context.store);
+            let is_permitted =
+                context.machine.is_mixed() || context.machine.permits(&next.command, context.store);
             let is_term_new =
                 context.now.since(self.term_begun) <= context.config.limits.election_timeout;
             let checked = match next.is_checked || !is_permitted {
@@ -603,6 +609,8 @@ fn refuse(waiting: AskedChange, error: ChangeError, requests: &mut Requests, out
     let RequestId { member: to, sequence, incarnation } = waiting.command.id;
     match waiting.origin {
         Origin::ThisMember => requests.answer(waiting.command.id, Err(why)),
+        // A member of etcd has no message for a refusal.
+        Origin::Other(_) if to == MemberId(0) => {}
         Origin::Other(_) => {
             let message = Message::ChangeRefused(ChangeRefused { sequence, incarnation, why });
             out.effects.push(Effect::Send { to, message });

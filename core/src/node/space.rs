@@ -157,6 +157,8 @@ impl Space {
         let is_wanted = std::mem::take(&mut self.is_alarm_wanted)
             || !self.refused.is_empty()
             || self.is_disk_full();
+        // A learner beside members of etcd must not stop their writes (`node/mixed.rs`).
+        let is_wanted = is_wanted && !(machine.is_mixed() && node.role == Role::Learner);
         if !is_wanted || self.is_alarm_raised(machine) || self.is_quiet(node) {
             return;
         }

@@ -234,7 +234,9 @@ impl Node {
         }
         let has_corrupt_alarm = self.machine.raised().corrupt;
         self.leases.expire(&node, has_corrupt_alarm, &mut self.proposer, out);
-        self.leases.note(&node, &mut self.proposer);
+        if !self.is_mixed() {
+            self.leases.note(&node, &mut self.proposer);
+        }
         if let Some(oldest) = self.appends.oldest() {
             let (proposer, raft) = (&mut self.proposer, &mut self.raft);
             if let Some(to) = self.leadership.offer(&node, oldest, proposer, raft) {
@@ -243,7 +245,7 @@ impl Node {
         }
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leases.send_questions(&node, &mut self.reads, out);
-        if self.lacks_state() {
+        if self.lacks_state() || self.is_mixed() {
             return Ok(());
         }
         self.replacements.tend(&node, (&self.members, store), &mut self.proposer, &mut self.raft);
@@ -338,6 +340,7 @@ impl Node {
             compacted: store.mark().compacted,
             is_compacting: self.machine.compaction_pending(),
             is_disk_full: self.space.is_disk_full(),
+            kept_after: self.kept_after,
         }
     }
 }

@@ -77,6 +77,9 @@ pub struct Log {
     fetches: RefCell<Fetches>,
     /// A member needs a later checkpoint than the present one.
     stale: Cell<bool>,
+    /// The entry of the switch from etcd, or 0. A member that has joined later does not begin with
+    /// etcd's first state. So it needs a snapshot with this entry, even if the log still has entry 1.
+    pub(crate) switched: Index,
 }
 
 impl Log {
@@ -95,6 +98,7 @@ impl Log {
             unreadable: 0,
             fetches: RefCell::default(),
             stale: Cell::new(false),
+            switched: Index(0),
         };
         log.append(&entries);
         log
@@ -287,6 +291,9 @@ impl Storage for Log {
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
+        if low == 1 && self.switched.0 > 0 {
+            return Err(Error::Store(StorageError::Compacted));
+        }
         if low < self.first || low < self.cached && low <= self.unreadable {
             return Err(Error::Store(StorageError::Compacted));
         }
@@ -321,7 +328,7 @@ impl Storage for Log {
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let at = self.checkpoint.at.index.0;
         let mut included = self.checkpoint.voters.iter().chain(&self.checkpoint.learners);
-        if !included.any(|member| member.0 == to) || at < self.unreadable {
+        if !included.any(|member| member.0 == to) || at < self.unreadable.max(self.switched.0) {
             self.stale.set(true);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }

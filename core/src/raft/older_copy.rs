@@ -208,6 +208,11 @@ impl Raft {
         self.older_copies.tail
     }
 
+    /// The last lost entry that a leader has named in this run, or zero.
+    pub(crate) fn named_loss(&self) -> Position {
+        self.older_copies.named
+    }
+
     /// No entry after this position was committed with this member's acknowledgement, or can be.
     pub(crate) fn lower_tail(&mut self, to: Position) {
         self.older_copies.tail = self.older_copies.tail.map(|tail| tail.min(to));

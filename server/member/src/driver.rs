@@ -43,6 +43,7 @@ use holdfast_storage::wal::Wal;
 use recovery::{Booted, old_copy};
 
 mod archiving;
+mod etcd_peers;
 mod fetches;
 mod formats;
 mod interface;
@@ -90,6 +91,7 @@ pub struct Driver {
     repairs: Repairs,
     log_care: LogCare,
     shipments: Shipments,
+    etcd_shipments: etcd_peers::EtcdShipments,
     /// The error of the disk, and the time until which this leader tries to hand over before it stops.
     failure: Option<(Fault, Instant)>,
     /// The snapshot that is being installed, and the number of the log batch that must be durable
@@ -133,6 +135,7 @@ impl Driver {
             repairs,
             log_care: LogCare::new(saved_tail, peers, now),
             shipments: Shipments::default(),
+            etcd_shipments: Default::default(),
             failure: None,
             installing: None,
             postponed: false,
@@ -169,6 +172,7 @@ impl Driver {
             }
             self.tend_log();
             self.tend_repairs(now);
+            self.keep_log_for_etcd(now);
         }
         self.mend(now);
         while let Some(to) = self.shipments.take_due(now) {
@@ -288,6 +292,9 @@ impl Driver {
                 let events = self.engine.transfer(from, transfer, ops, transfers);
                 self.learn(now, events)?;
             }
+            DriverInput::Message {
+                message: Message::Repair(Repair::AskRecords { .. }), ..
+            } if self.node.is_mixed() => {}
             DriverInput::Message {
                 from,
                 message:
@@ -479,6 +486,9 @@ impl Driver {
     /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
     fn ship(&mut self, now: Instant, to: MemberId, meta: &SnapshotMeta, term: Term) {
         self.shipments.begun(to);
+        if self.node.is_etcd(to) {
+            return self.ship_to_etcd(now, to, term);
+        }
         if !self.formats.reads(to, self.engine.checkpoint_formats()) {
             if self.formats.begins_to_wait(to) {
                 let cause = "it has an older release; the files are being converted for it";

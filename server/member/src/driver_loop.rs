@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use holdfast_core::api::request::{Ask, Request};
 use holdfast_core::message::Message;
-use holdfast_core::node::fact::Fact;
+
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
 use holdfast_net::grpc::LoopTimer;
@@ -108,10 +108,16 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     });
     around.after_routing(output, &edge_warnings);
     around.send_answers();
-    // An empty store in place of a lost state must not reach the archive.
-    if !driver.node().lacks_state() {
+    if may_archive(driver) {
         around.with_archive(|archive| archive.tend(now, driver));
     }
+}
+
+/// Whether the archive works. An empty store in place of a lost state must not reach it. Neither must the
+/// log of a mixed cluster, because a restore applies entries by Holdfast's rules.
+#[doc(hidden)]
+pub fn may_archive(driver: &Driver) -> bool {
+    !driver.node().lacks_state() && !driver.node().is_mixed()
 }
 
 /// The parts of a member around its driver.
@@ -212,7 +218,7 @@ impl<R: Runtime> Worker<R> {
     /// The latest time for the next turn, even if no event arrives.
     fn deadline(&self, driver: &Driver) -> Instant {
         let archive = self.archive.as_ref().map_or(Instant::NEVER, |one| one.borrow().deadline());
-        let archive = if driver.node().lacks_state() { Instant::NEVER } else { archive };
+        let archive = if may_archive(driver) { archive } else { Instant::NEVER };
         driver.deadline().min(self.sessions.borrow().deadline()).min(archive)
     }
 
@@ -259,9 +265,10 @@ struct WorkerTurn<'a, R: Runtime> {
 impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
     fn carry_out(&mut self, driver: &mut Driver) -> Instant {
         let Worker { peers, runtime, .. } = self.worker;
-        if driver.output.facts.iter().any(|fact| matches!(fact, Fact::SnapshotInstalled { .. })) {
+        if driver.output.orders.iter().any(|order| matches!(order, DriverOrder::Membership(_))) {
             peers.learn_genesis(&driver.engine().snapshot());
         }
+        peers.etcd().inspect(|links| links.after_turn(driver));
         self.worker.carry_out(&mut driver.output.orders, self.writes);
         self.times.ended = runtime.now();
         peers.set_hello(driver.hello());

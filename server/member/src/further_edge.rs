@@ -36,6 +36,7 @@ use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::border::Comparisons;
 use crate::config::{MemberConfig, edge_config, sessions_config, streams};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, Helpers};
@@ -163,6 +164,7 @@ pub struct EdgeSeed {
     config: MemberConfig,
     snapshot: Snapshot,
     pages: UnboundedSender<PageRequest>,
+    pub(crate) comparisons: Comparisons,
 }
 
 impl EdgeSeed {
@@ -179,6 +181,7 @@ impl EdgeSeed {
             config: config.clone(),
             snapshot: snapshot.clone(),
             pages: pages.sender.clone(),
+            comparisons: Comparisons::default(),
         };
         (1..=config.further_edges).map(seed).collect()
     }
@@ -201,14 +204,15 @@ pub struct EdgeWorker<R: Runtime> {
 impl<R: Runtime> EdgeWorker<R> {
     /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
-        let EdgeSeed { number, mailboxes, config, snapshot, pages } = seed;
+        let EdgeSeed { number, mailboxes, config, snapshot, pages, comparisons } = seed;
         let worker = u8::try_from(number).expect("the configuration bounds the edges");
         let streams = Rc::new(streams(&config, worker).counting(mailboxes.tallies.clone()));
         let edge = Edge::new(edge_config(&config, number), snapshot, helpers);
         let bell = mailboxes.clone();
         let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());
-        let sessions =
+        let mut sessions =
             Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake));
+        *sessions.comparisons() = comparisons;
         let spans = config.spans.clone();
         let seed = config.boot.seed ^ number as u64;
         let spans = spans.map(|sink| Spans::new(sink, seed, &streams));

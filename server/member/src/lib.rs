@@ -9,6 +9,8 @@
 pub mod archive;
 pub mod auth;
 pub mod backup;
+#[doc(hidden)]
+pub mod border;
 pub mod config;
 pub mod driver;
 pub mod driver_loop;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
 use holdfast_core::machine;
+use holdfast_core::machine::mixed::Mixed;
 use holdfast_core::message::PeerHello;
 use holdfast_core::store::{Fault, View};
 use holdfast_net::grpc::{GrpcOptions, Services, Streams};
@@ -183,7 +184,11 @@ impl<R: Runtime> Member<R> {
 
     /// Takes the parts of the further edges. The caller runs these edges.
     pub fn take_further(&self) -> Vec<EdgeSeed> {
-        self.seeds.take()
+        let mut seeds = self.seeds.take();
+        for seed in &mut seeds {
+            seed.comparisons = self.sessions.borrow_mut().comparisons().clone();
+        }
+        seeds
     }
 
     /// The limit for a listener of this member. Each connection takes one of `places`.
@@ -346,8 +351,9 @@ impl<R: Runtime> Member<R> {
         let is_open = || {
             let sessions = self.sessions.borrow();
             let (view, own) = (sessions.view(), &self.config.boot.member);
+            let records_birth = self.has_birth && Mixed::of(view.snapshot()).is_none();
             machine::cluster_version(view.snapshot()).is_none()
-                || (self.has_birth && !machine::started(view.snapshot()).contains_key(own))
+                || (records_birth && !machine::started(view.snapshot()).contains_key(own))
         };
         while is_open() && self.runtime.now() < until {
             self.runtime.sleep(VERSION_LOOK).await;

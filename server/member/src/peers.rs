@@ -13,6 +13,7 @@
 //! history is refused, and is told the reason. The core learns of every handshake and every refusal,
 //! and decides whether this member must stop.
 
+mod etcd;
 mod pages;
 mod registry;
 mod secure;
@@ -43,6 +44,8 @@ use crate::driver::DriverInput;
 use crate::identity::Hex;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
+#[doc(hidden)]
+pub use etcd::EtcdLinks;
 #[doc(hidden)]
 pub use pages::{Duplex, PeerPages};
 use secure::Unreached;
@@ -146,6 +149,7 @@ pub struct Peers {
     strangers: Strangers,
     /// Answers HTTP requests.
     pages: OnceCell<Box<dyn PeerPages>>,
+    etcd: OnceCell<Rc<dyn EtcdLinks>>,
     wake: Rc<dyn Fn()>,
     /// For URLs with `https`.
     credentials: OnceCell<Arc<Credentials>>,
@@ -175,6 +179,7 @@ impl Peers {
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
             pages: OnceCell::new(),
+            etcd: OnceCell::new(),
             wake,
             credentials: OnceCell::new(),
             observer,
@@ -201,6 +206,9 @@ impl Peers {
 
     /// Queues a message. Drops it if the peer is unknown or not connected, or if its queue is full.
     pub fn send(&self, to: MemberId, message: Message) {
+        if let Some(links) = self.etcd_for(to) {
+            return links.send(to, message);
+        }
         let queues = self.queues.borrow();
         let Some(queue) = queues.get(&to) else { return };
         let bytes = weight(&message);
@@ -219,18 +227,19 @@ impl Peers {
 
     /// Number of connected peers.
     pub fn connected(&self) -> usize {
-        self.queues.borrow().values().filter(|queue| queue.connected.get()).count()
+        self.queues.borrow().keys().filter(|peer| self.is_connected(**peer)).count()
     }
 
     /// Whether this peer is connected.
     pub fn is_connected(&self, peer: MemberId) -> bool {
         self.queues.borrow().get(&peer).is_some_and(|queue| queue.connected.get())
+            || self.etcd().is_some_and(|links| links.is_connected(peer))
     }
 
     /// Visits the counters of all peers, with the peer's id and whether it is connected.
     pub fn tallies(&self, visit: &mut dyn FnMut(MemberId, &PeerTally, bool)) {
         for (peer, queue) in &*self.queues.borrow() {
-            visit(*peer, &queue.tally, queue.connected.get());
+            visit(*peer, &queue.tally, self.is_connected(*peer));
         }
     }
 
@@ -270,6 +279,7 @@ impl Peers {
                         places = vec![place.clone()];
                     }
                 }
+                places.retain(|_| peers.etcd_for(peer).is_none());
                 for place in places {
                     let stream = match peers.reach(&runtime, peer, &place).await {
                         Ok(stream) => stream,
@@ -603,7 +613,9 @@ impl Peers {
         }
     }
 
-    fn tell(&self, event: DriverInput) {
+    /// Passes an input to the next turn of the driver.
+    #[doc(hidden)]
+    pub fn tell(&self, event: DriverInput) {
         self.inbox.borrow_mut().push(event);
         (self.wake)();
     }

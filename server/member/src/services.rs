@@ -148,7 +148,19 @@ impl Sessions {
 
     /// Asks a query from inside the process (health checks).
     pub fn query(&mut self, query: Query) -> oneshot::Receiver<Answered> {
-        self.own.expect_answer(self.context.ask_internal(Credential::System, query))
+        self.query_as(Credential::System, query)
+    }
+
+    /// Like [`Sessions::query`], with the permissions of a user.
+    #[doc(hidden)]
+    pub fn query_as(&mut self, by: Credential, query: Query) -> oneshot::Receiver<Answered> {
+        self.own.expect_answer(self.context.ask_internal(by, query))
+    }
+
+    /// The comparisons with etcd that these services report.
+    #[doc(hidden)]
+    pub fn comparisons(&mut self) -> &mut crate::border::Comparisons {
+        &mut self.context.comparisons
     }
 
     /// Proposes an operation on behalf of the member itself.

@@ -94,7 +94,7 @@ impl World {
         let has_work = edges.first.is_woken() || edges.has_offered();
         let archive_deadline = archive
             .as_ref()
-            .filter(|_| !driver.node().lacks_state())
+            .filter(|_| holdfast_member::driver_loop::may_archive(driver))
             .map_or(Instant::NEVER, Archive::deadline);
         let deadline = driver.deadline().min(edges.first.deadline()).min(archive_deadline);
         let of_driver = cluster[member].clock.when(if has_work { now } else { deadline });

@@ -33,7 +33,7 @@ pub(super) type Read<T> = Result<T, CodecError>;
 pub(super) struct Reader<'a> {
     data: &'a Bytes,
     at: usize,
-    depth_left: usize,
+    pub(super) depth_left: usize,
 }
 
 impl<'a> Reader<'a> {

@@ -21,10 +21,8 @@ impl Node {
     /// Takes a client's request. A refused request is answered at the end of the turn.
     pub(in crate::node) fn admit(&mut self, now: Instant, request: Request) {
         let Request { id, identity, ask, deadline } = request;
-        let is_proposal = matches!(ask, Ask::Propose(_));
-        self.requests.add(id.sequence, OpenRequest { deadline, is_proposal });
-        if self.requests.len() > self.config.limits.pending_commands_max {
-            return self.requests.answer(id, Err(Rejection::TooManyRequests));
+        if !self.open_request(id, deadline, matches!(ask, Ask::Propose(_))) {
+            return;
         }
         match ask {
             Ask::Propose(op @ Op::Member(_)) => {
@@ -59,6 +57,21 @@ impl Node {
         }
     }
 
+    /// Notes a request. Returns `false` if it is refused because too many are open.
+    pub(in crate::node) fn open_request(
+        &mut self,
+        id: RequestId,
+        deadline: Instant,
+        is_proposal: bool,
+    ) -> bool {
+        self.requests.add(id.sequence, OpenRequest { deadline, is_proposal });
+        let has_room = self.requests.len() <= self.config.limits.pending_commands_max;
+        if !has_room {
+            self.requests.answer(id, Err(Rejection::TooManyRequests));
+        }
+        has_room
+    }
+
     fn ask_lease(&mut self, now: Instant, id: RequestId, question: LeaseQuestion) {
         let context = NodeContext::new(now, &self.config, &self.raft);
         self.leases.take_question(&context, id, question, &mut self.reads);
@@ -86,8 +99,13 @@ impl Node {
         }
         for id in std::mem::take(&mut self.space.decidable) {
             let Some(command) = self.space.held.take(id) else { continue };
-            match self.machine.permit(view, &command) {
+            match self.machine.admits(view, &command) {
                 Err(Rejection::NoSpace) => self.requests.answer(id, Err(Rejection::NoSpace)),
+                Err(rejection) if self.is_mixed() => self.requests.answer(id, Err(rejection)),
+                // The change is dropped when its request times out.
+                _ if matches!(command.op, Op::Member(_)) => {
+                    self.members.admit_change(Instant::NEVER, command)
+                }
                 _ => self.admit_command(command),
             }
         }

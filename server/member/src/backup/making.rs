@@ -75,7 +75,16 @@ impl Making {
     /// # Errors
     /// The state does not fit into the format.
     pub fn new(snapshot: Snapshot) -> Result<Making, Rejection> {
-        let plan = Plan::new(&state::of(&snapshot)).map_err(impossible)?;
+        let content = state::of(&snapshot);
+        Making::with_content(snapshot, &content)
+    }
+
+    /// Like [`Making::new`], with this content beside the keys.
+    pub(crate) fn with_content(
+        snapshot: Snapshot,
+        content: &holdfast_etcdfile::State,
+    ) -> Result<Making, Rejection> {
+        let plan = Plan::new(content).map_err(impossible)?;
         let stage = Stage::Planning(all(&snapshot), plan);
         Ok(Making {
             snapshot,

@@ -39,7 +39,8 @@ pub struct BootConfig {
     pub limits: Limits,
     /// Seeds the node and the engine.
     pub seed: u64,
-    /// The members that a new cluster starts with. Ignored if there is data.
+    /// The members that a new cluster starts with. Ignored if there is data. A member of a cluster of etcd
+    /// starts without any, because etcd's log adds them.
     pub genesis: Vec<Member>,
     /// Options of the log.
     pub wal: WalOptions,
@@ -173,6 +174,9 @@ fn create(
         members.map(|member| member.id).collect()
     };
     let meta = SnapshotMeta { at: Position::default(), voters: ids(false), learners: ids(true) };
-    let genesis = machine::genesis(&config.genesis);
+    let genesis = match config.genesis.is_empty() {
+        true => machine::mixed::genesis(),
+        false => machine::genesis(&config.genesis),
+    };
     Engine::create(disk, identity, config.engine.clone(), genesis, meta)
 }

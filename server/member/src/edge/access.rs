@@ -18,6 +18,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Identity;
 use holdfast_core::id::Index;
 use holdfast_core::machine::guard::{Act, Guard, KeyReader};
+use holdfast_core::machine::mixed::Mixed;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 
@@ -33,6 +34,8 @@ const VERIFIED_MAX: usize = 1024;
 pub(super) struct Access {
     guard: Guard,
     tokens: Tokens,
+    /// Whether a simple token names the entry before its own, as in etcd.
+    is_mixed: bool,
     /// Random bytes, the wall clock, and slow cryptography.
     pub vault: Box<dyn CryptoWorker>,
     now: Instant,
@@ -69,7 +72,13 @@ impl Access {
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
-        Access { guard: Guard::load(view), tokens, vault, now: Instant(0) }
+        Access {
+            guard: Guard::load(view),
+            tokens,
+            is_mixed: Mixed::of(view).is_some(),
+            vault,
+            now: Instant(0),
+        }
     }
 
     /// Advances the time to `now`.
@@ -80,6 +89,7 @@ impl Access {
     /// Takes a new state, with the changes of tokens.
     pub(super) fn published(&mut self, view: &dyn View, changes: &[TokenChange], restored: bool) {
         self.guard.refresh(view);
+        self.is_mixed = (self.is_mixed || restored) && Mixed::of(view).is_some();
         if let Tokens::Simple(simple) = &mut self.tokens {
             if restored {
                 simple.clear();
@@ -98,6 +108,7 @@ impl Access {
         match (by, &self.tokens) {
             (Credential::Token(token), Tokens::Simple(_)) if self.guard.state().enabled => {
                 tokens::assigned_at(&token.0)
+                    .map(|named| Index(named.0.saturating_add(self.is_mixed.into())))
             }
             _ => None,
         }

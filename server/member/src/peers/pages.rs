@@ -2,11 +2,12 @@
 //!
 //! Laws: (1) with TLS, a request arrives only after the same handshake and checks as a member's
 //! greeting; (2) its connection counts among those whose other end has not identified itself, and
-//! ends within [`SILENCE`](super::SILENCE).
+//! ends within [`SILENCE`].
 //!
 //! Worked example: a script sends `GET /members`. No member's greeting begins with a letter, so the
 //! request is answered, and the connection is closed.
 
+use std::cell::Cell;
 use std::pin::Pin;
 
 use holdfast_net::runtime::Runtime;
@@ -14,7 +15,7 @@ use holdfast_net::sniff::{PREFACE, Sniffed, sniff};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::strangers::Stranger;
-use super::{ONE_TOO_MANY, Peers, within};
+use super::{ONE_TOO_MANY, Peers, SILENCE};
 
 /// A connection of any kind.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
@@ -30,6 +31,17 @@ pub trait PeerPages {
         io: &'a mut dyn Duplex,
         first: &'a [u8],
     ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>>;
+
+    /// Like [`PeerPages::answer`], but calls `identified` if the other end is an etcd of this cluster. The
+    /// limits of law 2 end then.
+    fn serve<'a>(
+        &'a self,
+        io: &'a mut dyn Duplex,
+        first: &'a [u8],
+        _identified: &'a dyn Fn(),
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>> {
+        self.answer(io, first)
+    }
 }
 
 impl Peers {
@@ -58,9 +70,19 @@ impl Peers {
         stranger: &Stranger<'_>,
     ) {
         let Some(pages) = self.pages.get() else { return };
+        let is_member = Cell::new(false);
+        let identified = || {
+            is_member.set(true);
+            stranger.leave();
+        };
+        let late = async {
+            runtime.sleep(SILENCE).await;
+            !is_member.get()
+        };
         let warning = tokio::select! {
             biased;
-            answered = within(runtime, pages.answer(io, first)) => answered.flatten(),
+            warning = pages.serve(io, first, &identified) => warning,
+            true = late => None,
             () = stranger.displaced() => Some(ONE_TOO_MANY.to_owned()),
         };
         if let Some(warning) = warning {

@@ -49,6 +49,7 @@ impl Peers {
             }
             !gone
         });
+        self.etcd().inspect(|links| links.update(&membership));
         self.set_membership(membership);
     }
 

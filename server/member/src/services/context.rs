@@ -18,6 +18,7 @@ use super::SessionsConfig;
 use super::calls::{CallState, OpenCall, OpenCalls};
 use super::codec::Codec;
 use crate::auth::Credential;
+use crate::border::Comparisons;
 use crate::driver::DriverInput;
 use crate::edge::{CallQuery, Edge};
 
@@ -34,6 +35,7 @@ pub(super) struct CallContext {
     pub edge: Edge,
     pub calls: OpenCalls,
     pub codec: Codec,
+    pub comparisons: Comparisons,
     /// The edge's requests for the next turn of the driver.
     inbox: Vec<DriverInput>,
     wake: Rc<dyn Fn()>,
@@ -49,6 +51,7 @@ impl CallContext {
             edge,
             calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),
             codec: Codec::new(config.origin, config.limits),
+            comparisons: Comparisons::default(),
             inbox: Vec::new(),
             wake: config.wake,
             clock: config.clock,

@@ -4,11 +4,15 @@
 //! answer, which is encoded and sent as the call's last message.
 
 use bytes::Bytes;
+use holdfast_border::report::{Addition, Question, Report};
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
+use holdfast_core::machine::mixed::Mixed;
 use holdfast_net::call::{Method, StreamId};
+use holdfast_net::payload::Payload;
 use holdfast_net::wire::{self, Origin};
+use prost::Message;
 
 use super::calls::CallState;
 use super::context::CallContext;
@@ -29,6 +33,8 @@ pub(super) struct LoggedRequest {
     /// The length of the whole message.
     pub len: usize,
     pub only_reads: bool,
+    /// Whether a Status call asks for the report of a take-over.
+    wants_report: bool,
 }
 
 impl UnaryCalls {
@@ -59,8 +65,14 @@ impl UnaryCalls {
         };
         let is_read_only_txn = matches!(&query, Query::Txn(txn) if txn.is_read_only());
         let only_reads = is_read_only_txn || method == Method::Range;
+        let wants_report = method == Method::Status
+            && Question::decode(&message[..]).is_ok_and(|it| it.wants_report);
         let (len, prefix) = (message.len(), logged_prefix(method, message));
-        context.open(call, method, CallState::Unary(LoggedRequest { prefix, len, only_reads }));
+        context.open(
+            call,
+            method,
+            CallState::Unary(LoggedRequest { prefix, len, only_reads, wants_report }),
+        );
         if is_read_only_txn {
             context.calls.streams().set_reading(call);
         } else if let Query::Write(Write::LeaseGrant { ttl, .. }) = &query {
@@ -78,7 +90,10 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
     let Some(call) = context.calls.close(stream) else { return };
     match answered {
         Ok(answer) => {
-            let message = context.codec.encode_answer(&answer);
+            let mut message = context.codec.encode_answer(&answer);
+            if matches!(call.state, CallState::Unary(LoggedRequest { wants_report: true, .. })) {
+                message = with_report(&message, context);
+            }
             context.calls.log_if_slow(stream, &call, Some((&answer, message.len())));
             context.send(stream, message, true);
         }
@@ -87,6 +102,18 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             context.end(stream, wire::status_of(rejection));
         }
     }
+}
+
+/// An encoded status, followed by the report of a take-over.
+fn with_report(status: &Payload, context: &CallContext) -> Payload {
+    let mixed = Mixed::of(context.edge.snapshot());
+    let report = Report {
+        is_mixed: mixed.is_some(),
+        is_downgrading: mixed.is_some_and(|mixed| mixed.downgrade.is_some()),
+        ..context.comparisons.lock().expect("nothing panics with the lock").clone()
+    };
+    let addition = Addition { report: Some(report) }.encode_to_vec();
+    status.pieces().flatten().copied().chain(addition).collect::<Bytes>().into()
 }
 
 /// The part of a KV request that is kept for the log until its call is over. A large message is not

@@ -6,12 +6,15 @@
 //! Worked example: a put is identified and becomes a request. A linearizable range is gathered for
 //! the next read index. A serializable range is read at once.
 
+use holdfast_border::report::SWITCH_TARGET;
 use holdfast_core::api::auth::AuthQuery;
-use holdfast_core::api::query::{AnswerBody, Header, Query, Write};
+use holdfast_core::api::query::{AnswerBody, Downgrade, Header, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::id::{Index, MemberId, Revision};
+use holdfast_core::machine;
 use holdfast_core::machine::guard::Act;
+use holdfast_core::machine::mixed::{Mixed, Note};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
 use holdfast_net::call::{ConnectionId, StreamId};
@@ -93,9 +96,7 @@ impl Intake<'_> {
             Query::MemberList { linearizable } => {
                 return self.take_read(reading(Read::Members), !linearizable);
             }
-            Query::Downgrade(asked) => {
-                return self.take_read(reading(Read::Downgrade(asked)), false);
-            }
+            Query::Downgrade(asked) => return self.downgrade(Caller { call, by }, asked, inbox),
             // Only the leader knows the remaining times of leases. Other members list the leases in
             // the order of their state.
             Query::LeaseLeases if self.state.is_leader() => {
@@ -269,6 +270,31 @@ impl Intake<'_> {
         if self.may(call, by, Act::Identified) {
             let body = AnswerBody::Status(maintenance::status(self.state, self.config.quota));
             self.calls.answers.answer(call, self.state.source().header, body);
+        }
+    }
+
+    /// Takes a Downgrade call. In a mixed cluster, one target stands for the switch.
+    fn downgrade(&mut self, caller: Caller, asked: Downgrade, inbox: &mut Vec<DriverInput>) {
+        let (Caller { call, by }, view) = (caller, self.state.snapshot());
+        let mixed = Mixed::of(view);
+        match asked {
+            Downgrade::Enable(target) if target == SWITCH_TARGET && mixed.is_some() => {
+                if self.may(call, &by, Act::Admin) {
+                    let switch =
+                        Note::Switch(machine::membership(view).members.into_keys().collect());
+                    self.pass_to_driver(
+                        &by,
+                        RequestPurpose::Write(call),
+                        Ask::Propose(switch.op()),
+                        inbox,
+                    );
+                }
+            }
+            // Only a member of etcd can cancel the downgrade that it has begun.
+            Downgrade::Cancel if mixed.is_some_and(|mixed| mixed.downgrade.is_some()) => {
+                self.calls.answers.refuse(call, Rejection::DowngradeUnsupported);
+            }
+            _ => self.take_read(PendingRead { call, by, read: Read::Downgrade(asked) }, false),
         }
     }
 

@@ -1,0 +1,133 @@
+//! What a node does differently while its cluster may have members of etcd (`machine/mixed.rs`).
+//!
+//! Laws:
+//!  1. An entry has one command and no time, because etcd's entries have no room for more.
+//!  2. The node publishes no birth, notes no remaining times of leases, clears no alarm, replaces no
+//!     member, and answers no question of a repair.
+//!  3. A learner raises no alarm, and tells no hash to a peer. So it cannot stop its cluster.
+//!  4. A command that Holdfast's rules refuse stays out of the log. The refusal waits for a read index,
+//!     because this member may lack the entry that has allowed the command.
+//!
+//! Worked example: 40 puts arrive in one turn, and become 40 entries in one log batch. After the switch
+//! they would be one entry.
+
+use super::{IndexWaiter, Node};
+use crate::api::rejection::Rejection;
+use crate::api::request::{Ask, Request};
+use crate::api::status::Role;
+use crate::entry::command::Command;
+use crate::entry::{Entry, codec};
+use crate::id::{Index, MemberId, Position};
+use crate::limits::Limits;
+use crate::machine::mixed::{self, Note};
+use crate::message::repair::Repair;
+use crate::message::{Message, RaftKind, RaftMessage};
+use crate::store::View;
+use crate::time::Instant;
+
+impl Node {
+    /// Whether the cluster may have members of etcd.
+    #[doc(hidden)]
+    pub fn is_mixed(&self) -> bool {
+        self.own_limits.is_some()
+    }
+
+    /// Whether a peer counts as a member of etcd: it has not connected over Holdfast's protocol.
+    #[doc(hidden)]
+    pub fn is_etcd(&self, peer: MemberId) -> bool {
+        self.is_mixed() && !self.members.is_of_holdfast(peer)
+    }
+
+    /// Keeps the entries after an index in the log, unless the disk is full. A member of etcd needs
+    /// them after its snapshot, and would otherwise get one whole snapshot after the other.
+    #[doc(hidden)]
+    pub fn keep_entries_after(&mut self, index: Option<Index>) {
+        self.kept_after = index;
+    }
+
+    /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
+    pub(super) fn follow_rules(&mut self, view: &dyn View) {
+        self.raft.log_mut().switched = mixed::switched_at(view).unwrap_or_default();
+        if let Some(own) = self.own_limits.take() {
+            self.config.limits = own;
+        }
+        if self.machine.is_mixed() {
+            let limits = Limits {
+                entry_commands_max: 1,
+                lease_checkpoint_batch: 1,
+                sticky_no_space: true,
+                auto_replace: false,
+                ..self.config.limits.clone()
+            };
+            self.own_limits = Some(std::mem::replace(&mut self.config.limits, limits));
+            self.proposer.dater = Default::default();
+        }
+    }
+
+    /// Takes a client's request, by law 4.
+    pub(super) fn admit_mixed(&mut self, now: Instant, request: Request, view: &dyn View) {
+        let Request { id, identity, ask: Ask::Propose(op), deadline } = request else {
+            return self.admit(now, request);
+        };
+        let command = Command { id, identity, op };
+        let has_stranger = matches!(Note::of(&command.op), Some(Note::Switch(ids))
+            if !ids.iter().all(|id| *id == self.config.member || self.members.is_of_holdfast(*id)));
+        if !has_stranger && self.machine.admits(view, &command).is_ok() {
+            let Command { identity, op, .. } = command;
+            return self.admit(now, Request { id, identity, ask: Ask::Propose(op), deadline });
+        }
+        if !self.open_request(id, deadline, true) {
+            return;
+        }
+        let held = match has_stranger {
+            true => Err(Rejection::Unhealthy),
+            false => self.space.held.hold(command, &self.config.limits),
+        };
+        match held {
+            Ok(()) => self.reads.join(IndexWaiter::Write(id)),
+            Err(rejection) => self.requests.answer(id, Err(rejection)),
+        }
+    }
+
+    /// Adapts a peer's message to a mixed cluster. `None` if it is dropped.
+    pub(super) fn filter_mixed(&self, from: MemberId, message: Message) -> Option<Message> {
+        match message {
+            Message::Repair(Repair::AskEntries { .. } | Repair::AskState { .. }) => None,
+            Message::HashAsk(_) if self.raft.role() == Role::Learner => None,
+            Message::Raft(mut proposal) if proposal.kind == RaftKind::Propose => {
+                proposal.entries = proposal.entries.into_iter().flat_map(single_commands).collect();
+                Some(Message::Raft(proposal))
+            }
+            Message::Raft(raft) if self.is_etcd(from) => self.heed_loss(raft).map(Message::Raft),
+            message => Some(message),
+        }
+    }
+
+    /// A leader of etcd commits only entries that the receiver has acknowledged. So a higher commit index
+    /// shows that this log has lost entries (`raft/older_copy.rs`). That leader never sends them again,
+    /// and would answer each refused append with the same append. A snapshot or the next leader helps.
+    fn heed_loss(&self, mut message: RaftMessage) -> Option<RaftMessage> {
+        let last = self.raft.last().index;
+        if message.kind == RaftKind::Heartbeat
+            && message.commit > last
+            && message.commit_term.0 == 0
+        {
+            message.log =
+                Position { term: message.term, index: std::mem::take(&mut message.commit) };
+        }
+        let named = self.raft.named_loss();
+        let is_futile = named.term == message.term && last < named.index.min(message.log.index);
+        (message.kind != RaftKind::Append || !is_futile).then_some(message)
+    }
+}
+
+/// Divides a forwarded entry by law 1. Its sender may have applied the switch before this leader.
+fn single_commands(entry: Entry) -> Vec<Entry> {
+    match codec::decode_entry(&entry.data) {
+        Ok(commands) if commands.len() > 1 => {
+            let single = |command| Entry { data: codec::encode_entry(&[command]), ..entry };
+            commands.into_iter().map(single).collect()
+        }
+        _ => vec![entry],
+    }
+}

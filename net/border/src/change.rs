@@ -1,0 +1,89 @@
+//! Translates changes of the members, by the laws of `entry.rs`.
+//!
+//! etcd numbers an update 2 and a new learner 3. The crate `raft` would take them for a new learner and
+//! a new voter.
+//!
+//! Worked example: `Promote n7` becomes kind 0 with `{"holdfast":"…","id":7,"isPromote":true}`. etcd
+//! ignores the first key, which has Holdfast's entry in base64.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::entry::codec;
+use holdfast_core::entry::command::Command;
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::mixed::Release;
+use holdfast_etcdfile::MemberChange as Logged;
+use prost::Message;
+use serde_json::{Value, json};
+
+use crate::raftpb::{ConfChange, FOREIGN_ID};
+
+const ADD_VOTER: i32 = 0;
+const REMOVE: i32 = 1;
+const UPDATE: i32 = 2;
+const ADD_LEARNER: i32 = 3;
+
+/// The most bytes of a change. Parsed JSON needs many times the memory of its text.
+const CHANGE_BYTES_MAX: usize = 4 << 20;
+
+pub(crate) fn from_etcd(
+    data: &Bytes,
+    release: Release,
+    learners_max: u64,
+) -> Result<Bytes, String> {
+    if data.len() > CHANGE_BYTES_MAX {
+        return Err(format!("a change of members has {} bytes", data.len()));
+    }
+    let logged = ConfChange::decode(data.clone()).map_err(|error| error.to_string())?;
+    let id =
+        Some(MemberId(logged.member)).filter(|id| id.0 != 0).ok_or("it changes the member 0")?;
+    let context: Value = serde_json::from_slice(&logged.context).unwrap_or_default();
+    let own = context["holdfast"].as_str().and_then(|text| STANDARD.decode(text).ok());
+    if let Some(own) = own
+        .map(Bytes::from)
+        .filter(|own| codec::original_of(own).is_none() && to_etcd(own).as_ref() == Ok(data))
+    {
+        return Ok(own);
+    }
+    let change = match Logged::decode(data)? {
+        Logged::Add(member) => MemberChange::Add {
+            id,
+            peer_urls: member.peer_urls,
+            is_learner: logged.kind == ADD_LEARNER,
+            learners_max,
+        },
+        Logged::Promote(_) => MemberChange::Promote { id },
+        Logged::Update(_, peer_urls) => MemberChange::Update { id, peer_urls },
+        Logged::Remove(_) => MemberChange::Remove { id },
+    };
+    let command = Command {
+        id: release.request(logged.id),
+        identity: Identity::SYSTEM,
+        op: Op::Member(change),
+    };
+    Ok(codec::encode_with_original(&command, data).expect("it is no transaction"))
+}
+
+pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
+    let Command { id, op, .. } = codec::decode_change(data).map_err(|error| error.to_string())?;
+    let Op::Member(change) = op else { return Err("it changes no member".into()) };
+    let member = change.id().0;
+    let (kind, mut context) = match change {
+        MemberChange::Add { peer_urls, is_learner, .. } => {
+            let kind = if is_learner { ADD_LEARNER } else { ADD_VOTER };
+            (kind, json!({ "peerURLs": peer_urls, "isLearner": is_learner }))
+        }
+        MemberChange::Promote { .. } => (ADD_VOTER, json!({ "isPromote": true })),
+        MemberChange::Update { peer_urls, .. } => (UPDATE, json!({ "peerURLs": peer_urls })),
+        MemberChange::Remove { .. } => (REMOVE, json!({})),
+        MemberChange::ForceNew { .. } => return Err("it forces a new cluster".into()),
+    };
+    context["id"] = member.into();
+    context["holdfast"] = STANDARD.encode(data).into();
+    // A leader encodes a forwarded change anew. The etcd that has forwarded it waits for its own id.
+    let id = Release::of_request(id).map_or(FOREIGN_ID, |_| id.sequence);
+    Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
+}

@@ -1,0 +1,192 @@
+//! Translates the entries of etcd's log into entries of Holdfast, and back.
+//!
+//! Laws:
+//!  1. An entry of etcd returns to etcd with the same bytes. So a leader of Holdfast cannot make two
+//!     etcds differ. The translation keeps the original, unless its command gives these bytes again.
+//!  2. An entry of Holdfast returns from etcd with the same bytes. A field that etcd ignores has the id
+//!     of a change of keys, or the whole entry of any other command.
+//!  3. etcd gets only requests that it knows, because another one ends it at every start. A command
+//!     that changes nothing in etcd travels as a question for the status of authentication.
+//!
+//! Worked example: `22 06 0a 01 62 12 01 32 a2 06 02 08 07` is etcd's request 7, a put of "b". It becomes
+//! the command `put b=2` of member 0 with the sequence number 7.
+
+use bytes::Bytes;
+use holdfast_core::api::auth::{AuthOp, ROOT, Secret};
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
+use holdfast_core::limits::Limits;
+use holdfast_core::machine::mixed::{Note, Release};
+use holdfast_net::wire::decode_logged;
+use prost::Message;
+use prost::encoding::message;
+
+use crate::request::{self, DowngradeInfo, Login, VersionText};
+use crate::{change, raftpb};
+
+/// The most bytes of a translated entry: those of the largest request that Holdfast itself takes.
+const ENTRY_BYTES_MAX: usize = 32 << 20;
+
+/// The flags that decide how etcd applies an entry. All members must have the same ones.
+#[derive(Clone, Copy, Debug)]
+pub struct Flags {
+    pub lease_ttl_min: i64,
+    pub learners_max: u64,
+}
+
+impl Flags {
+    /// The flags of this member.
+    pub fn of(limits: &Limits) -> Flags {
+        Flags { lease_ttl_min: limits.lease_ttl_min(), learners_max: limits.learners_max }
+    }
+}
+
+/// The fields of an `InternalRaftRequest` that [`decode_logged`] leaves out.
+#[derive(Clone, PartialEq, Message)]
+struct Envelope {
+    #[prost(message, optional, tag = "100")]
+    header: Option<Header>,
+    #[prost(message, optional, tag = "1012")]
+    login: Option<Login>,
+    #[prost(message, optional, tag = "1300")]
+    version: Option<VersionText>,
+    #[prost(message, optional, tag = "1302")]
+    downgrade: Option<DowngradeInfo>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Header {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    user: Bytes,
+    #[prost(uint64, tag = "3")]
+    auth_revision: u64,
+    /// Member, incarnation and sequence number of a request of Holdfast.
+    #[prost(fixed64, repeated, tag = "2000")]
+    own_id: Vec<u64>,
+    #[prost(bytes = "bytes", tag = "2001")]
+    own_entry: Bytes,
+}
+
+/// Translates an entry that an etcd of this release has sent.
+///
+/// # Errors
+/// The entry is damaged, of an unknown kind, too large, or nested too deeply.
+pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
+    let (kind, data) = match entry.kind {
+        raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Bytes::new()),
+        raftpb::NORMAL => (EntryKind::Normal, translate(&entry.data, release, flags)?),
+        raftpb::CONF_CHANGE => {
+            (EntryKind::ConfChange, change::from_etcd(&entry.data, release, flags.learners_max)?)
+        }
+        other => return Err(format!("it has the unknown kind {other}")),
+    };
+    if data.len() > ENTRY_BYTES_MAX {
+        return Err(format!("it needs {} bytes, and the limit is {ENTRY_BYTES_MAX}", data.len()));
+    }
+    Ok(Entry { at: Position::new(entry.index, entry.term), kind, data })
+}
+
+/// Translates an entry for an etcd.
+///
+/// # Errors
+/// The entry is from after the switch.
+pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, String> {
+    let is_normal = entry.kind == EntryKind::Normal;
+    let data = match codec::original_of(&entry.data) {
+        Some(original) => original,
+        None if !is_normal => change::to_etcd(&entry.data)?,
+        None => match &codec::decode_entry(&entry.data).map_err(|error| error.to_string())?[..] {
+            [] => Bytes::new(),
+            [command] => encode(command, &entry.data),
+            _ => return Err("it has several commands".into()),
+        },
+    };
+    let kind = if is_normal { raftpb::NORMAL } else { raftpb::CONF_CHANGE };
+    Ok(raftpb::Entry { kind, term: entry.at.term.0, index: entry.at.index.0, data })
+}
+
+fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, String> {
+    let mut envelope = Envelope::decode(data.clone()).map_err(|error| error.to_string())?;
+    let header = envelope.header.take().unwrap_or_default();
+    let (identity, op, id) = if header.own_entry.is_empty() {
+        let (identity, op) = operation(data, envelope, flags)?;
+        let id = match header.own_id[..] {
+            [member, run, sequence] => {
+                RequestId { member: MemberId(member), incarnation: Incarnation(run), sequence }
+            }
+            _ => release.request(header.id),
+        };
+        (if identity == root() { Identity::SYSTEM } else { identity }, op, id)
+    } else {
+        let commands = codec::decode_entry(&header.own_entry).map_err(|error| error.to_string())?;
+        let [Command { id, identity, op }] =
+            commands.try_into().map_err(|_| "it has several commands")?;
+        (identity, op, id)
+    };
+    let command = Command { id, identity, op };
+    if codec::encoded_len(&command) != usize::MAX {
+        let plain = codec::encode_entry(std::slice::from_ref(&command));
+        if encode(&command, &plain) == *data {
+            return Ok(plain);
+        }
+    }
+    codec::encode_with_original(&command, data).ok_or_else(|| "it is nested too deeply".into())
+}
+
+/// The user and the operation of a request of etcd.
+fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity, Op), String> {
+    let version =
+        |text: &str| Release::parse(text).map(Release::version).ok_or("it has an invalid version");
+    let op = match envelope {
+        Envelope { login: Some(Login { user, token }), .. } => {
+            let user = String::from_utf8_lossy(&user).into_owned();
+            Op::Auth(AuthOp::Authenticate { user, token: Secret(token), checked: 0 })
+        }
+        Envelope { version: Some(set), .. } => Op::ClusterVersion(version(&set.text)?),
+        Envelope { downgrade: Some(set), .. } => {
+            Note::Downgrade(set.is_enabled.then(|| version(&set.target)).transpose()?).op()
+        }
+        // Since 3.5, only the unused password of a user without one reaches the log without a hash.
+        _ => match decode_logged(data, &mut |_| Secret::default()) {
+            Ok(Some((identity, Op::LeaseGrant { id, ttl }))) => {
+                return Ok((identity, Op::LeaseGrant { id, ttl: ttl.max(flags.lease_ttl_min) }));
+            }
+            Ok(Some(request)) => return Ok(request),
+            Ok(None) => Note::Nothing.op(),
+            // etcd 3.6 logs names that are not UTF-8, even for a client without permission. Such a client
+            // must not stop this member. If the request has an effect, the comparison of users shows it.
+            Err(why) if why.contains("UTF-8") => Note::Nothing.op(),
+            Err(why) => return Err(why),
+        },
+    };
+    Ok((Identity::default(), op))
+}
+
+/// The request of etcd for the only command of `entry`.
+fn encode(command: &Command, entry: &Bytes) -> Bytes {
+    let Command { id, identity, op } = command;
+    let Identity { user, auth_revision } =
+        if identity.is_system() { root() } else { identity.clone() };
+    let mut header = Header { id: raftpb::FOREIGN_ID, user, auth_revision, ..Header::default() };
+    match op {
+        _ if Release::of_request(*id).is_some() => header.id = id.sequence,
+        Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) => {
+            header.own_id = vec![id.member.0, id.incarnation.0, id.sequence]
+        }
+        _ => header.own_entry = entry.clone(),
+    }
+    let mut out = Vec::with_capacity(entry.len() + header.encoded_len() + 16);
+    request::encode(op, &mut out);
+    message::encode(100, &header, &mut out);
+    out.into()
+}
+
+/// The cluster's own identity in etcd's terms. The user root exists while authentication is on, and
+/// this revision is never too old.
+fn root() -> Identity {
+    Identity { user: Bytes::from_static(ROOT.as_bytes()), auth_revision: u64::MAX }
+}

@@ -1,0 +1,26 @@
+//! The border between Holdfast and the members of etcd in a mixed cluster. It does no I/O.
+//!
+//! ```text
+//! bytes ── stream ──► raftpb::Message ── message ──► RaftMessage ──► the core
+//!                          └─ raftpb::Entry ── entry ──► Entry with one command
+//! ```
+//!
+//! Members of Holdfast use their own protocol among themselves, also in a mixed cluster. [`steps`] plans
+//! a take-over from each member's [`report`]. `net/border/PEER.md` describes what Holdfast adds to
+//! etcd's messages.
+//!
+//! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/border.rs`), and the
+//! rules by which etcd applies a command (`core/src/machine/mixed/rules.rs`).
+//!
+//! The crate is internal: any release may change it.
+#![doc(hidden)]
+
+mod change;
+pub mod entry;
+pub mod members;
+pub mod message;
+pub mod raftpb;
+pub mod report;
+mod request;
+pub mod steps;
+pub mod stream;

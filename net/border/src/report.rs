@@ -1,0 +1,48 @@
+//! What a member of Holdfast tells `ctl takeover`. It travels in the call Status, which learners serve.
+//!
+//! etcd ignores the question, so an answer without a report is from etcd.
+//!
+//! Worked example: the request `80 7d 01` gets the usual status, followed by a [`Report`] in field 2000.
+
+use prost::Message;
+
+/// The target of a Downgrade call that asks for the switch. etcd refuses it as a wrong version.
+pub const SWITCH_TARGET: &str = "holdfast";
+
+/// A request for the status.
+#[derive(Clone, PartialEq, Message)]
+pub struct Question {
+    #[prost(bool, tag = "2000")]
+    pub wants_report: bool,
+}
+
+/// What a member adds to its status.
+#[derive(Clone, PartialEq, Message)]
+pub struct Addition {
+    #[prost(message, optional, tag = "2000")]
+    pub report: Option<Report>,
+}
+
+/// The state of a member, and its comparisons with etcd since its start.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Report {
+    #[prost(bool, tag = "1")]
+    pub is_mixed: bool,
+    #[prost(bool, tag = "2")]
+    pub is_downgrading: bool,
+    /// The hashes of all keys that were equal to an etcd's.
+    #[prost(uint64, tag = "3")]
+    pub equal_hashes: u64,
+    /// The revision of the last of them.
+    #[prost(int64, tag = "4")]
+    pub equal_revision: i64,
+    /// The comparisons that found equal members, leases, users and roles.
+    #[prost(uint64, tag = "5")]
+    pub equal_tables: u64,
+    /// The first difference, with its revision. Empty if there was none.
+    #[prost(string, tag = "6")]
+    pub difference: String,
+    /// Why the last comparison was not complete. Empty if it was.
+    #[prost(string, tag = "7")]
+    pub obstacle: String,
+}

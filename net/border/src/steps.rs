@@ -1,0 +1,226 @@
+//! Plans the next step of a take-over, or of the way back, from the members alone.
+//!
+//! Laws:
+//!  1. A step changes at most one voter.
+//!  2. A voter is removed only from an even number of voters, which survives no more failures than the
+//!     odd number below it. So a cluster that begins with an even number ends with one voter more.
+//!  3. Only the removal of a learner is possible with an alarm, a downgrade, an unhealthy member, a
+//!     release before 3.6, or fewer than three voters.
+//!  4. A learner of Holdfast gets its vote only after a complete comparison with etcd. After a
+//!     difference the steps only lead back.
+//!  5. Holdfast is given the leadership when it has most of the votes.
+//!
+//! Worked example, three etcds: add h1, promote h1, remove e3, add h2, promote h2, remove e2, let h1
+//! lead, add h3, promote h3, remove e1, switch.
+
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::mixed::Release;
+
+use crate::report::Report;
+
+/// The program of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    Etcd,
+    Holdfast,
+}
+
+/// How a member has answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// It was added, and has never started.
+    Unstarted,
+    /// It does not answer, for this reason.
+    Silent(String),
+    Etcd(Release),
+    Holdfast(Report),
+}
+
+/// A member, as the operator sees it.
+#[derive(Clone, Debug)]
+pub struct Seen {
+    pub id: MemberId,
+    /// Its name for messages.
+    pub name: String,
+    pub is_learner: bool,
+    pub condition: Condition,
+    /// Whether it follows the leader, and has applied what was committed when the survey began.
+    pub is_current: bool,
+}
+
+/// A cluster, as the operator sees it.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub members: Vec<Seen>,
+    pub leader: Option<MemberId>,
+    pub alarms: Vec<String>,
+    pub is_downgrading: bool,
+}
+
+/// One step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Add a learner for the wanted program.
+    Add,
+    /// The operator must start this learner.
+    Start(MemberId),
+    Promote(MemberId),
+    Remove(MemberId),
+    MoveLeader(MemberId),
+    Switch,
+    /// All members run the wanted program.
+    Done,
+}
+
+impl Seen {
+    /// The member's program, if it has answered.
+    pub fn program(&self) -> Option<Program> {
+        match self.condition {
+            Condition::Etcd(_) => Some(Program::Etcd),
+            Condition::Holdfast(_) => Some(Program::Holdfast),
+            Condition::Unstarted | Condition::Silent(_) => None,
+        }
+    }
+
+    /// The report of a member of Holdfast.
+    pub fn report(&self) -> Option<&Report> {
+        if let Condition::Holdfast(report) = &self.condition { Some(report) } else { None }
+    }
+
+    /// The difference from etcd that the member has found.
+    pub fn difference(&self) -> Option<&str> {
+        self.report().map(|report| report.difference.as_str()).filter(|text| !text.is_empty())
+    }
+
+    fn check_health(&self) -> Result<(), String> {
+        let name = &self.name;
+        match &self.condition {
+            Condition::Unstarted if self.is_learner => Ok(()),
+            Condition::Unstarted => {
+                Err(format!("member {name} has never started: start it, or remove it"))
+            }
+            Condition::Silent(why) => {
+                Err(format!("member {name} does not answer ({why}): start it, or remove it"))
+            }
+            Condition::Etcd(release) if *release < Release::OLDEST => Err(format!(
+                "member {name} runs etcd {release}: upgrade all members to 3.6 or 3.7 first"
+            )),
+            _ if !self.is_current => {
+                Err(format!("member {name} lags behind the leader: wait until it has caught up"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Survey {
+    /// The next step towards a cluster of `goal`. `chosen` is the member that the operator wants the step
+    /// to remove or to let lead, or a learner that the operator is about to start.
+    ///
+    /// # Errors
+    /// No step is possible now. The text says why, and what to do.
+    pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
+        if self.members.iter().filter_map(Seen::report).any(|report| !report.is_mixed) {
+            return if goal == Program::Holdfast { Ok(Step::Done) } else { Err(SWITCHED.into()) };
+        }
+        let mut learners = self.members.iter().filter(|member| member.is_learner);
+        let is_unwanted = |learner: &&Seen| match learner.program() {
+            Some(program) => program != goal,
+            None if learner.condition == Condition::Unstarted => {
+                goal == Program::Etcd && chosen != Some(learner.id)
+            }
+            None => goal == Program::Etcd,
+        };
+        if goal == Program::Etcd && self.members.iter().all(|member| member.program() == Some(goal))
+        {
+            return Ok(Step::Done);
+        }
+        let unwanted = learners.clone().find(is_unwanted);
+        if unwanted.is_none() || goal == Program::Holdfast {
+            self.check(goal)?;
+        }
+        match (unwanted, learners.next()) {
+            (Some(learner), _) => Ok(Step::Remove(learner.id)),
+            (None, Some(learner)) => promotion(learner, self.voters(Program::Etcd).is_empty()),
+            (None, None) => self.step_of_voters(goal, chosen),
+        }
+    }
+
+    /// Laws 3 and 4.
+    fn check(&self, goal: Program) -> Result<(), String> {
+        let voters = self.members.iter().filter(|member| !member.is_learner).count();
+        let mut differences =
+            self.members.iter().filter_map(|it| Some((&it.name, it.difference()?)));
+        if let Some((name, difference)) = differences.next().filter(|_| goal == Program::Holdfast) {
+            return Err(format!(
+                "member {name} differs from etcd: {difference}. Keep its data directory, and go back"
+            ));
+        }
+        if voters < 3 {
+            return Err(format!(
+                "the steps need three voters, and the cluster has {voters}. {TOO_FEW}"
+            ));
+        }
+        if let Some(alarm) = self.alarms.first() {
+            return Err(format!(
+                "an alarm is active ({alarm}): remove its cause, and run `alarm disarm`"
+            ));
+        }
+        if self.is_downgrading {
+            return Err("a downgrade is under way: finish it, or run `downgrade cancel`".into());
+        }
+        self.leader.ok_or("the cluster has no leader: wait for the election")?;
+        self.members.iter().try_for_each(Seen::check_health)
+    }
+
+    fn step_of_voters(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
+        let other = if goal == Program::Etcd { Program::Holdfast } else { Program::Etcd };
+        let (new, old) = (self.voters(goal), self.voters(other));
+        if old.is_empty() {
+            return Ok(Step::Switch);
+        }
+        let Some(first) = new.first() else { return Ok(Step::Add) };
+        let leads = |member: &&Seen| Some(member.id) == self.leader;
+        let pick = |among: &[&Seen]| among.iter().map(|it| it.id).find(|id| Some(*id) == chosen);
+        let hand_over = Step::MoveLeader(pick(&new).unwrap_or(first.id));
+        if (new.len() + old.len()) % 2 == 1 {
+            let is_due = old.iter().any(leads) && (goal == Program::Etcd || new.len() > old.len());
+            return Ok(if is_due { hand_over } else { Step::Add });
+        }
+        let preferred =
+            old.iter().max_by_key(|it| (it.difference().is_some(), !leads(it), &it.name));
+        let leaving = match chosen {
+            Some(_) => pick(&old)
+                .ok_or("the next step removes a voter of the other program: choose one of those")?,
+            None => preferred.expect("there are old voters").id,
+        };
+        if Some(leaving) != self.leader {
+            return Ok(Step::Remove(leaving));
+        }
+        let heir = old.iter().find(|it| !leads(it)).filter(|_| goal == Program::Holdfast);
+        Ok(heir.map_or(hand_over, |heir| Step::MoveLeader(heir.id)))
+    }
+
+    fn voters(&self, program: Program) -> Vec<&Seen> {
+        self.members.iter().filter(|it| !it.is_learner && it.program() == Some(program)).collect()
+    }
+}
+
+fn promotion(learner: &Seen, is_without_etcd: bool) -> Result<Step, String> {
+    match &learner.condition {
+        Condition::Unstarted => Ok(Step::Start(learner.id)),
+        Condition::Holdfast(report)
+            if !is_without_etcd && report.equal_hashes.min(report.equal_tables) == 0 =>
+        {
+            let why = if report.obstacle.is_empty() { "wait for it" } else { &report.obstacle };
+            Err(format!("member {} has not finished a comparison with etcd: {why}", learner.name))
+        }
+        _ => Ok(Step::Promote(learner.id)),
+    }
+}
+
+const SWITCHED: &str = "the cluster uses Holdfast's own log, so no etcd can join it. Only a snapshot leads \
+    back: run `snapshot save`, and restore the file with etcd's `etcdutl snapshot restore`";
+
+const TOO_FEW: &str = "A shadow works all the same: add it with `member add --learner`. To move, stop etcd, and \
+    let Holdfast import the stopped data directory (docs/BACKUP.md)";

@@ -1,0 +1,229 @@
+//! Converts snapshots between etcd's database file and Holdfast's files, for a mixed cluster.
+//!
+//! A database from etcd is imported on a scratch disk. [`Imported`] then offers the new files to the
+//! member, as a leader of Holdfast would. So the member verifies and installs them like any snapshot.
+//!
+//! Laws:
+//!  1. A snapshot for etcd has the published state, which may be later than the one that Raft has asked for.
+//!  2. A database is refused if its members differ from those of its message, or if it has later entries.
+//!
+//! Price: the data of a snapshot from etcd are written three times, and lie twice on the disk for a while.
+//!
+//! Worked example: etcd's leader sends its database at 90@5. The import writes a manifest, two value
+//! files and a page file. The member asks for them chunk by chunk, and installs the state at 90@5.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use holdfast_border::report::Report;
+use holdfast_border::{members, raftpb};
+use holdfast_core::api::auth::Role;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::response::{Alarm, AlarmKind, Member};
+use holdfast_core::id::{MemberId, Position, Term};
+use holdfast_core::machine;
+use holdfast_core::machine::import::MixedParts;
+use holdfast_core::machine::mixed::{Mixed, Release};
+use holdfast_core::message::{SnapshotMeta, Transfer};
+use holdfast_core::store::View;
+use holdfast_etcdfile::{Database, Downgrade, ReadAt, State};
+use holdfast_storage::disk::{Disk, FileName};
+use holdfast_storage::engine::Import;
+use holdfast_storage::snapshot::Snapshot;
+
+use crate::backup::making::Making;
+use crate::backup::state;
+use crate::restore::{NewState, database};
+
+/// The bytes of a chunk: whole disk blocks.
+const CHUNK_BYTES: u64 = 2 << 20;
+
+/// The most members of a snapshot. A superblock has room for no more.
+const MEMBERS_MAX: usize = 400;
+
+/// The results of the comparisons with etcd, which all edges of a member report.
+pub type Comparisons = Arc<Mutex<Report>>;
+
+/// A snapshot that a leader must send to an etcd.
+pub struct Shipment {
+    pub from: MemberId,
+    pub to: MemberId,
+    pub term: Term,
+    pub state: Snapshot,
+}
+
+impl Shipment {
+    /// The snapshot's message, and the maker of its database. The last piece is a checksum, and is not sent.
+    ///
+    /// # Errors
+    /// The state does not fit into etcd's format.
+    pub fn begin(self) -> Result<(raftpb::Message, Making), Rejection> {
+        let version = machine::cluster_version(&self.state);
+        let target = Mixed::of(&self.state).and_then(|mixed| mixed.downgrade);
+        let content = State {
+            cluster_version: version.map(|version| version.to_string()),
+            storage_version: version
+                .filter(|it| *it >= Release::OLDEST.version())
+                .map(|it| it.to_string()),
+            downgrade: target.map(|it| Downgrade { target_version: it.to_string(), enabled: true }),
+            ..state::of(&self.state)
+        };
+        let members = content
+            .conf_state
+            .clone()
+            .map(|it| raftpb::ConfState { voters: it.voters, learners: it.learners });
+        let Position { term, index } = self.state.mark().applied;
+        let snapshot = raftpb::Snapshot {
+            data: members::old_store(&machine::membership(&self.state), version).into(),
+            metadata: Some(raftpb::Metadata { members, index: index.0, term: term.0 }),
+        };
+        let message = raftpb::Message {
+            kind: raftpb::SNAPSHOT,
+            from: self.from.0,
+            to: self.to.0,
+            term: self.term.0,
+            snapshot: Some(snapshot),
+            ..raftpb::Message::default()
+        };
+        Ok((message, Making::with_content(self.state, &content)?))
+    }
+}
+
+/// A snapshot of etcd in Holdfast's files.
+pub struct Imported {
+    disk: Arc<dyn Disk>,
+    meta: SnapshotMeta,
+    term: Term,
+    files: Vec<(FileName, u64)>,
+}
+
+impl Imported {
+    /// Imports the database that has followed `message`. `store` is empty, and writes to `disk`.
+    ///
+    /// # Errors
+    /// The database is damaged or does not fit the message, or the disk fails.
+    pub fn new(
+        (message, release): (&raftpb::Message, Release),
+        file: &impl ReadAt,
+        (mut store, disk): (Import, Arc<dyn Disk>),
+    ) -> Result<Imported, String> {
+        let database = Database::open(file).map_err(|error| error.to_string())?;
+        let content = database.state().map_err(|error| error.to_string())?;
+        let (meta, members) = described(message, &content)?;
+        let new = NewState {
+            at: meta.at,
+            members: &members,
+            removed: &content.members_removed,
+            bump: None,
+        };
+        database::import(&database, &content, &new, &mut store, &mut |_, _| ())?;
+        mixed_parts(&content, release).add_to(&mut store);
+        store.finish(meta.clone()).map_err(|fault| fault.to_string())?;
+        let all = disk.list("data").map_err(|error| error.to_string())?;
+        let of_kind =
+            |kind| all.iter().filter(move |(file, _)| file.name().ends_with(kind)).cloned();
+        let files = [".manifest", ".values", ".pages"].into_iter().flat_map(of_kind).collect();
+        Ok(Imported { disk, meta, term: Term(message.term), files })
+    }
+
+    /// The snapshot's last entry.
+    pub fn at(&self) -> Position {
+        self.meta.at
+    }
+
+    /// The message that begins or continues the transfer with this number.
+    pub fn offer(&self, number: u64) -> Transfer {
+        let files = self.files.iter().map(|(file, len)| (file.name().to_owned(), *len)).collect();
+        Transfer::Offer { number, meta: self.meta.clone(), term: self.term, files }
+    }
+
+    /// Whether a member that asks for this file has all files, and has verified them.
+    pub fn is_complete(&self, file: u32) -> bool {
+        file as usize >= self.files.len()
+    }
+
+    /// Reads the chunk that the member has asked for. `None` at the end of a file.
+    ///
+    /// # Errors
+    /// The scratch disk fails.
+    pub fn chunk(&self, number: u64, file: u32, offset: u64) -> Result<Option<Transfer>, String> {
+        let Some((name, len)) = self.files.get(file as usize).filter(|(_, len)| offset < *len)
+        else {
+            return Ok(None);
+        };
+        let mut data = vec![0; (len - offset).min(CHUNK_BYTES) as usize];
+        self.disk.read(name, offset, &mut data).map_err(|error| format!("{name}: {error}"))?;
+        Ok(Some(Transfer::Chunk { number, file, offset, data: data.into() }))
+    }
+}
+
+/// Checks law 2. Returns the description of the snapshot, and its members.
+fn described(
+    message: &raftpb::Message,
+    content: &State,
+) -> Result<(SnapshotMeta, Vec<Member>), String> {
+    let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.clone());
+    let raftpb::Metadata { members, index, term } =
+        metadata.ok_or("its message describes no snapshot")?;
+    let is_sound =
+        index > 0 && (1..=message.term).contains(&term) && index.max(message.term) < 1 << 62;
+    if !is_sound || content.consistent_index > index {
+        return Err(format!(
+            "its database ends with entry {}, and its message names {index}@{term}",
+            content.consistent_index
+        ));
+    }
+    let raftpb::ConfState { voters, learners } = members.unwrap_or_default();
+    let sorted = |mut ids: Vec<u64>| {
+        ids.sort_unstable();
+        ids.into_iter().map(MemberId).collect::<Vec<_>>()
+    };
+    let (counted, listed) = (
+        sorted([&voters[..], &learners].concat()),
+        sorted(content.members.iter().map(|it| it.id).collect()),
+    );
+    let is_valid = !voters.is_empty()
+        && listed.len() <= MEMBERS_MAX
+        && listed.is_sorted_by(|a, b| a < b)
+        && !listed.contains(&MemberId(0));
+    if counted != listed || !is_valid {
+        return Err("its database lists other members than its message".into());
+    }
+    // Before 3.6.12, an update of its URLs marks a learner as a voter in the database.
+    let members = content.members.iter().cloned().map(|member| Member {
+        id: MemberId(member.id),
+        is_learner: learners.contains(&member.id),
+        name: member.name,
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
+    });
+    let members = members.collect();
+    Ok((
+        SnapshotMeta {
+            at: Position::new(index, term),
+            voters: sorted(voters),
+            learners: sorted(learners),
+        },
+        members,
+    ))
+}
+
+fn mixed_parts(content: &State, release: Release) -> MixedParts {
+    let version = |text: &String| Release::parse(text).map(Release::version);
+    let downgrade = content.downgrade.as_ref().filter(|downgrade| downgrade.enabled);
+    let alarms = content.alarms.iter().filter_map(|alarm| {
+        let kind = [AlarmKind::NoSpace, AlarmKind::Corrupt]
+            .into_iter()
+            .find(|kind| *kind as i32 == alarm.kind)?;
+        Some(Alarm { member: MemberId(alarm.member), kind })
+    });
+    let roles = content.roles.iter().map(|role| {
+        (Bytes::copy_from_slice(&role.name), Role { permissions: database::permissions_of(role) })
+    });
+    MixedParts {
+        mixed: Mixed { release, downgrade: downgrade.and_then(|it| version(&it.target_version)) },
+        version: content.cluster_version.as_ref().and_then(version),
+        alarms: alarms.collect(),
+        roles: roles.collect(),
+    }
+}

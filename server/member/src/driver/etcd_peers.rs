@@ -1,0 +1,59 @@
+//! The driver's part in the snapshots for members of etcd. The caller of the driver sends them.
+//!
+//! Law: the log keeps the entries after such a snapshot while it is sent, and for [`CATCH_UP`] longer.
+//!
+//! Worked example: Raft wants a snapshot for n2, which has not greeted as a member of Holdfast. The caller
+//! takes a [`Shipment`] of the state at 90@5, and reports its end a minute later. Entry 91 is still there.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_core::id::{Index, MemberId, Term};
+use holdfast_core::node::input::Input;
+use holdfast_core::store::View;
+use holdfast_core::time::Instant;
+
+use super::Driver;
+use crate::border::Shipment;
+
+/// The time for an etcd to load a snapshot, and to fetch the entries after it.
+const CATCH_UP: Duration = Duration::from_secs(120);
+
+/// The snapshots for members of etcd.
+#[derive(Default)]
+pub(super) struct EtcdShipments {
+    wanted: Vec<Shipment>,
+    /// The last entry of each peer's snapshot, and until when the log keeps the later ones.
+    kept: BTreeMap<MemberId, (Index, Instant)>,
+}
+
+impl Driver {
+    /// Takes the snapshots to send after a turn. [`Driver::shipped_to_etcd`] must follow for each.
+    #[doc(hidden)]
+    pub fn take_shipments(&mut self) -> Vec<Shipment> {
+        std::mem::take(&mut self.etcd_shipments.wanted)
+    }
+
+    /// Reports the end of such a transfer, between two turns.
+    #[doc(hidden)]
+    pub fn shipped_to_etcd(&mut self, now: Instant, to: MemberId, complete: bool) {
+        let until = if complete { now + CATCH_UP } else { now };
+        self.etcd_shipments.kept.entry(to).and_modify(|kept| kept.1 = until);
+        if self.shipments.ended(now, to, complete) {
+            self.known.push_back(Input::Shipped { to, complete });
+        }
+    }
+
+    pub(super) fn ship_to_etcd(&mut self, now: Instant, to: MemberId, term: Term) {
+        let state = self.engine.snapshot();
+        self.etcd_shipments.kept.insert(to, (state.mark().applied.index, Instant::NEVER));
+        self.etcd_shipments.wanted.push(Shipment { from: self.member, to, term, state });
+        self.keep_log_for_etcd(now);
+    }
+
+    pub(super) fn keep_log_for_etcd(&mut self, now: Instant) {
+        let kept = &mut self.etcd_shipments.kept;
+        kept.retain(|_, (_, until)| *until > now);
+        self.node.keep_entries_after(kept.values().map(|(index, _)| *index).min());
+    }
+}
