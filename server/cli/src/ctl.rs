@@ -159,6 +159,7 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
         Action::MemberUpdate => member::update(session).await,
         Action::MemberPromote => member::promote(session).await,
         Action::MemberReplace => commands::replace::run(session).await,
+        Action::Takeover(goal) => commands::takeover::run(session, goal).await,
         Action::MakeMirror => mirror::run(session).await,
         Action::Downgrade(action) => maintenance::downgrade(session, action).await,
         Action::Version | Action::Options | Action::Completion | Action::Help => Ok(()),

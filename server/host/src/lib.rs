@@ -5,6 +5,7 @@
 //! `holdfast-member` on real disks and sockets. [`restore`] makes a data directory from a backup.
 
 pub mod archive;
+mod border;
 pub mod config;
 pub mod datadir;
 pub mod discovery;

@@ -403,6 +403,12 @@ async fn member_identity(
     }
     let place = config.data_dir.display().to_string();
     let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
+    if config.initial_cluster_state == ClusterState::Existing
+        && config.initial_flaw.is_none()
+        && let Some(found) = join::etcd::identity(config, network).await.map_err(refused)?
+    {
+        return Ok(found);
+    }
     if config.limits.auto_replace && config.initial_flaw.is_none() {
         if config.initial_cluster_state == ClusterState::New {
             join::check_founder(config, network.runtime).await.map_err(refused)?;

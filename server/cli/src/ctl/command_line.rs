@@ -12,6 +12,7 @@ pub mod completion;
 mod help;
 mod table;
 
+use holdfast_border::steps::Program;
 use holdfast_client::exit::Exit;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
@@ -98,6 +99,9 @@ pub enum Action {
     Options,
     /// Replaces a member that has lost its data.
     MemberReplace,
+    /// `takeover status`, or a step towards a cluster of one program.
+    #[doc(hidden)]
+    Takeover(Option<Program>),
 }
 
 /// A command or a group of commands.

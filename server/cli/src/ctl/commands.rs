@@ -11,5 +11,6 @@ pub mod maintenance;
 pub mod member;
 pub mod mirror;
 pub(super) mod replace;
+pub(super) mod takeover;
 pub mod txn;
 pub mod watch;

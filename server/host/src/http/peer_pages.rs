@@ -4,7 +4,8 @@
 //! ([`holdfast_member::peers`]).
 //!
 //! Laws: (1) the answers are etcd's, and need neither a quorum nor a login; (2) a connection has one
-//! request; (3) requests of etcd's own peer protocol are refused with the reason.
+//! request; (3) requests of etcd's own peer protocol are refused with the reason. In a mixed
+//! cluster, [`crate::border`] answers those requests, and keeps their connections open.
 //!
 //! Worked example: `GET /members` is answered with
 //! `[{"id":1,"peerURLs":["http://a:2380"],"name":"a","clientURLs":["http://a:2379"]}]`.
@@ -20,6 +21,7 @@ use holdfast_core::id::ClusterId;
 use holdfast_member::peers::{Duplex, PeerPages};
 use holdfast_member::telemetry::notation::timestamp;
 use http::{HeaderValue, Request, StatusCode};
+use http_body_util::Either;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -28,6 +30,7 @@ use tokio::io::AsyncReadExt;
 
 use super::member_pages::MemberProbe;
 use super::{HEAD_BYTES_MAX, HEADERS_MAX, PLAIN, Reply, error, only_get, path, typed, version};
+use crate::border::{Border, Visit};
 
 /// The beginnings of the paths that only members of etcd use.
 const OF_ETCD: [&str; 5] =
@@ -42,6 +45,7 @@ const SHOWN_CHARS_MAX: usize = 64;
 pub(crate) struct PeerPort {
     pub probe: Rc<MemberProbe>,
     pub cluster: ClusterId,
+    pub border: Rc<Border>,
 }
 
 impl PeerPages for PeerPort {
@@ -50,27 +54,48 @@ impl PeerPages for PeerPort {
         io: &'a mut dyn Duplex,
         first: &'a [u8],
     ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>> {
+        self.serve(io, first, &|| ())
+    }
+
+    fn serve<'a>(
+        &'a self,
+        io: &'a mut dyn Duplex,
+        first: &'a [u8],
+        identified: &'a dyn Fn(),
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>> {
         Box::pin(async move {
-            let warning = Cell::new(None);
-            let service = service_fn(|mut request| {
-                let reply = path::normalize(&mut request, false).or_else(|| self.page(&request));
-                let reply = reply.unwrap_or_else(|| {
-                    let (reply, why) = refusal(request.uri().path());
-                    warning.set(Some(why));
-                    reply
-                });
-                std::future::ready(Ok::<_, Infallible>(reply))
+            let (warning, visit) = (&Cell::new(None), &Visit::new(&self.border, identified));
+            let service = service_fn(|mut request| async move {
+                let mut reply = match path::normalize(&mut request, false) {
+                    None if visit.takes(&request) => {
+                        visit.answer(request, || self.member_list()).await.map(Either::Left)
+                    }
+                    moved => moved
+                        .or_else(|| self.page(&request))
+                        .unwrap_or_else(|| {
+                            let (reply, why) = refusal(request.uri().path());
+                            warning.set(Some(why));
+                            reply
+                        })
+                        .map(Either::Right),
+                };
+                if !visit.stays_open() {
+                    reply.headers_mut().insert("connection", HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(reply)
             });
             let (reader, writer) = tokio::io::split(io);
             let io = TokioIo::new(tokio::io::join(first.chain(reader), writer));
             let connection = http1::Builder::new()
                 .half_close(true)
-                .keep_alive(false)
                 .max_buf_size(HEAD_BYTES_MAX)
                 .max_headers(HEADERS_MAX)
                 .serve_connection(io, service);
             // An error of the connection concerns only its client.
-            drop(connection.await);
+            tokio::select! {
+                _ = connection => {}
+                () = visit.abandoned() => {}
+            }
             warning.take()
         })
     }
@@ -89,10 +114,20 @@ impl PeerPort {
         })
     }
 
-    fn members(&self) -> Reply {
+    fn member_list(&self) -> String {
         let members: Vec<String> = self.probe.members().iter().map(member_json).collect();
-        let list = format!("[{}]\n", members.join(","));
-        let mut reply = typed(StatusCode::OK, "application/json", list);
+        format!("[{}]\n", members.join(","))
+    }
+
+    fn members(&self) -> Reply {
+        // A joining etcd takes the first list that it gets, so a member that has not caught up tells none.
+        if self.border.is_joining() {
+            return error(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this member does not know its cluster yet",
+            );
+        }
+        let mut reply = typed(StatusCode::OK, "application/json", self.member_list());
         let cluster = HeaderValue::try_from(format!("{:x}", self.cluster.0));
         reply.headers_mut().insert("x-etcd-cluster-id", cluster.expect("digits are a value"));
         reply

@@ -13,6 +13,8 @@
 //! Worked example: b is started with `a=http://h:1,b=http://h:2` and `existing`. a answers that the
 //! cluster is c9, with a at h:1 and an unnamed member n77 at h:2. So b is n77 of c9.
 
+pub(super) mod etcd;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -203,9 +203,9 @@ impl RealMachine {
             metrics,
             archive: config.archive.clone(),
         };
-        let source = config.local_address();
+
         let ended =
-            supervisor::run_until_stopped(disk.clone(), process, source, log, control).await;
+            supervisor::run_until_stopped(disk.clone(), process, Some(config), log, control).await;
         if let Some(exporter) = exporter {
             exporter.finish();
         }

@@ -1,7 +1,6 @@
 //! Runs a member with the real disk and the real network. Also has the event loop and the signals of
 //! a process.
 
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -32,7 +31,8 @@ use crate::archive::keys::PublicKeys;
 use crate::archive::location;
 use crate::archive::location::{ArchiveLocation, Kind};
 use crate::archive::uploader::ArchiveThread;
-use crate::config::{ArchiveFlags, HttpFlags};
+use crate::border::Border;
+use crate::config::{ArchiveFlags, Config, HttpFlags};
 use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
 use crate::http::client_ports::ClientHttp;
@@ -163,11 +163,12 @@ pub(super) async fn until_signal(
     }
 }
 
-/// Runs a member on `disk` until an order or a fault ends it. It dials its peers from `source`.
+/// Runs a member on `disk` until an order or a fault ends it. `flags` has the address from which it
+/// dials its peers, and its certificates for the client URLs of etcds.
 pub(super) async fn run_until_stopped(
     disk: Arc<FileDisk>,
     config: ProcessConfig,
-    source: Option<IpAddr>,
+    flags: Option<&Config>,
     observer: Rc<dyn Observer>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
@@ -189,7 +190,9 @@ pub(super) async fn run_until_stopped(
         opened.map_err(|cause| Fault::new("opening the archive", url, cause))
     });
     let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
-    let runtime = TokioRuntime::new().reusing_ports(config.reuse_port).dialling_from(source);
+    let runtime = TokioRuntime::new()
+        .reusing_ports(config.reuse_port)
+        .dialling_from(flags.and_then(Config::local_address));
     let tls = config.member.tls.clients.clone();
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
@@ -204,7 +207,8 @@ pub(super) async fn run_until_stopped(
     let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
     let probe = Rc::new(probe.with_readiness(member.readiness()));
     let cluster = member.config.boot.cluster;
-    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster }));
+    let border = Border::start(&member, flags.map(|flags| flags.tls.clone()));
+    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster, border }));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));

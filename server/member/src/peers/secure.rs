@@ -49,6 +49,17 @@ impl Peers {
         }
     }
 
+    /// Connects to a peer's address for another protocol. Warns if TLS fails.
+    #[doc(hidden)]
+    pub async fn connect<R: Runtime>(
+        &self,
+        runtime: &R,
+        peer: MemberId,
+        place: &str,
+    ) -> Option<MaybeTls<R::Stream>> {
+        self.reach(runtime, peer, place).await.ok()
+    }
+
     /// Connects to an address, with TLS if it wants that. Warns if TLS fails.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 //! Worked example: `endpoint` has the shared flag `--cluster` and three commands; `status` has no
 //! flag of its own.
 
+use holdfast_border::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Action, Command, NAME};
@@ -21,7 +22,16 @@ pub const SECTIONS: [(&str, &[&str]); 5] = [
     ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
     (
         "Cluster maintenance commands",
-        &["alarm", "defrag", "downgrade", "endpoint", "member", "move-leader", "snapshot"],
+        &[
+            "alarm",
+            "defrag",
+            "downgrade",
+            "endpoint",
+            "member",
+            "move-leader",
+            "snapshot",
+            "takeover",
+        ],
     ),
     ("Concurrency commands", &["elect", "lock"]),
     ("Authentication commands", &["auth", "role", "user"]),
@@ -118,6 +128,7 @@ pub const ROOT: Command = Command {
         )
         .details(PUT),
         group("snapshot", "Saves a member's data", NONE, SNAPSHOT),
+        group("takeover", "Moves a running cluster of etcd to Holdfast", NONE, TAKEOVER),
         leaf(
             "txn",
             "[options]",
@@ -308,6 +319,48 @@ const LEASE: &[Command] = &[
     leaf("revoke", "<leaseID>", "Ends a lease and deletes its keys", NONE, Action::LeaseRevoke),
     leaf("timetolive", "<leaseID> [options]", "Shows a lease", TTL_FLAGS, Action::LeaseTimeToLive),
 ];
+
+const TAKEOVER: &[Command] = &[
+    leaf(
+        "back",
+        "[options]",
+        "Does one step back to etcd",
+        STEP_FLAGS,
+        Action::Takeover(Some(Program::Etcd)),
+    )
+    .details(STEPS),
+    leaf(
+        "next",
+        "[options]",
+        "Does the next step towards Holdfast",
+        NEXT_FLAGS,
+        Action::Takeover(Some(Program::Holdfast)),
+    )
+    .details(STEPS),
+    leaf(
+        "status",
+        "",
+        "Shows the members of both kinds, their comparisons, and the next step",
+        NONE,
+        Action::Takeover(None),
+    ),
+];
+
+const NEXT_FLAGS: &[Flag] = &[
+    Flag::switch("confirm-switch", "Allows the last step, after which no etcd can join"),
+    Flag::switch("dry-run", "Tells the step, and changes nothing"),
+    Flag::text("member", "", "Name or id of the voter to remove, or to give the leadership"),
+    Flag::text("name", "", "Name of a new member"),
+    Flag::text("peer-urls", "", "Peer URLs of a new member, with commas between"),
+    Flag::text("client-urls", "", "Client URLs of a new member, with commas between"),
+];
+
+const STEP_FLAGS: &[Flag] = NEXT_FLAGS.split_at(1).1;
+
+const STEPS: &str = "\
+A step adds a learner, promotes it, removes a member, or moves the leadership. The command checks all members at their
+client URLs before and after the step. It prints the command that starts a new learner. The members show which steps are
+done, so an interrupted command loses nothing. docs/TAKEOVER.md has the whole way. etcdctl does not have this command.";
 
 const MEMBER: &[Command] = &[
     leaf("add", "<memberName> [options]", "Adds a member", MEMBER_ADD_FLAGS, Action::MemberAdd),

@@ -1,0 +1,294 @@
+//! The commands `takeover status`, `takeover next` and `takeover back`.
+//!
+//! Leaves out which step is next (`net/border/src/steps.rs`).
+//!
+//! Laws:
+//!  1. A run does at most one step. Each attempt at it follows a new survey that gives the same step.
+//!  2. A run succeeds when a survey shows the step as done, and all voters have caught up.
+//!  3. The switch needs `--confirm-switch`, and equal hashes of all members.
+//!
+//! Worked example: `next` wants to remove e3. etcd refuses, because h1 has been connected for less than 5 s.
+//! The command tries again until e3 is no member.
+
+mod survey;
+mod words;
+
+use std::time::Duration;
+
+use holdfast_border::report::SWITCH_TARGET;
+use holdfast_border::steps::{Program, Seen, Step};
+use holdfast_client::client::{Failure, text};
+use holdfast_client::exit::Exit;
+use holdfast_client::method as pb;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::MemberId;
+use holdfast_host::config::MemberUrl;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use crate::ctl::client::Client;
+use crate::ctl::flags::Flags;
+use crate::ctl::print::Format;
+use crate::ctl::{Session, say};
+use survey::Cluster;
+
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// How long a step is tried and checked. etcd changes no members within 5 s of a new connection.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The member that a step adds.
+struct Newcomer {
+    name: String,
+    peer_urls: Vec<String>,
+    client_urls: Vec<String>,
+}
+
+/// A step, with all that the operator has said about it.
+struct Order {
+    goal: Program,
+    step: Step,
+    chosen: Option<MemberId>,
+    newcomer: Option<Newcomer>,
+}
+
+pub async fn run(mut session: Session, goal: Option<Program>) -> Result<(), Exit> {
+    if !session.operands().is_empty() {
+        return Err(Exit::new(Exit::BAD_ARGS, "takeover commands take only flags: see --help"));
+    }
+    let client = Client::of(&mut session).await?;
+    match (goal, client.settings.printer.format) {
+        (Some(goal), Format::Simple) => advance(&client, goal, &session.invocation.flags).await,
+        (None, format @ (Format::Simple | Format::Table | Format::Json)) => {
+            let cluster = Cluster::survey(&client).await?;
+            let shown = if format == Format::Json {
+                words::json(&cluster)
+            } else {
+                words::status(&cluster)
+            };
+            say(shown.as_bytes())?;
+            match cluster.survey.members.iter().find_map(Seen::difference) {
+                Some(_) => Err(refused("a member of Holdfast differs from etcd")),
+                None => Ok(()),
+            }
+        }
+        _ => Err(Exit::new(
+            Exit::BAD_ARGS,
+            "this command lacks that output format: `takeover status` has json",
+        )),
+    }
+}
+
+async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Exit> {
+    let newcomer = Newcomer::of(flags)?;
+    let cluster = Cluster::survey(client).await?;
+    let chosen = match text(flags.bytes("member"))?.trim() {
+        "" => newcomer.as_ref().and_then(|new| cluster.learner_at(&new.peer_urls)),
+        name => Some(cluster.find(name).map_err(refused)?),
+    };
+    let step = cluster.survey.step(goal, chosen).map_err(refused)?;
+    let order = Order { goal, step, chosen, newcomer };
+    order.check(&cluster)?;
+    let start = |cluster| {
+        order
+            .newcomer
+            .as_ref()
+            .filter(|_| matches!(step, Step::Add | Step::Start(_)))
+            .map(|new| words::start_command(cluster, goal, new))
+            .unwrap_or_default()
+    };
+    let described = words::step(&cluster, goal, step);
+    if flags.switch("dry-run") || matches!(step, Step::Start(_) | Step::Done) {
+        return say(
+            format!("Step: {described}.\n{}Nothing was changed.\n", start(&cluster)).as_bytes()
+        );
+    }
+    if step == Step::Add && order.newcomer.is_none()
+        || step == Step::Switch && !flags.switch("confirm-switch")
+    {
+        return Err(refused(format!("the next step is: {described}")));
+    }
+    say(format!("Step: {described}.\n").as_bytes())?;
+    let after = order.carry_out(cluster.client_of_voters(client)?, cluster.clone()).await?;
+    say(format!("Done.\n{}{}", start(&after), words::outlook(&after, goal, step)).as_bytes())
+}
+
+impl Newcomer {
+    fn of(flags: &Flags) -> Result<Option<Newcomer>, Exit> {
+        let wrong = |why: String| Exit::new(Exit::BAD_ARGS, why);
+        match ["name", "peer-urls", "client-urls"].map(|flag| flags.bytes(flag).is_empty()) {
+            [true, true, true] => return Ok(None),
+            [false, false, false] => {}
+            _ => {
+                return Err(wrong(
+                    "a new member needs all of --name, --peer-urls and --client-urls".into(),
+                ));
+            }
+        }
+        let urls = |flag| -> Result<Vec<String>, Exit> {
+            let url = |url: &str| MemberUrl::parse(url.trim()).map(|url| url.to_string());
+            text(flags.bytes(flag))?
+                .split(',')
+                .map(|one| url(one).map_err(|why| wrong(format!("--{flag}: {why}"))))
+                .collect()
+        };
+        let name = text(flags.bytes("name"))?;
+        if name.contains(|one: char| ",=&;%+".contains(one) || one.is_control()) {
+            return Err(wrong(format!(
+                "--initial-cluster cannot list the name {name:?}: choose a simpler one"
+            )));
+        }
+        Ok(Some(Newcomer {
+            name,
+            peer_urls: urls("peer-urls")?,
+            client_urls: urls("client-urls")?,
+        }))
+    }
+}
+
+impl Order {
+    /// Refuses flags that show that the operator expects another step.
+    fn check(&self, cluster: &Cluster) -> Result<(), Exit> {
+        let shares = |new: &Newcomer, old: &pb::Member| {
+            old.name == new.name || old.peer_ur_ls.iter().any(|url| new.peer_urls.contains(url))
+        };
+        let fits = match (self.step, &self.newcomer) {
+            (Step::Add, Some(new)) if cluster.members.iter().any(|old| shares(new, old)) => {
+                return Err(refused("another member has that name, or one of those peer URLs"));
+            }
+            (Step::Add, _) | (Step::Switch, None) => self.chosen.is_none(),
+            (Step::Start(id), Some(new)) => cluster.learner_at(&new.peer_urls) == Some(id),
+            (_, Some(_)) => false,
+            (Step::Start(id) | Step::Promote(id) | Step::Remove(id), None) => {
+                self.chosen.is_none_or(|chosen| chosen == id)
+            }
+            (Step::MoveLeader(id), None) => {
+                [None, Some(id), cluster.survey.leader].contains(&self.chosen)
+            }
+            (Step::Done, None) => true,
+        };
+        let step = words::step(cluster, self.goal, self.step);
+        if fits {
+            Ok(())
+        } else {
+            Err(refused(format!("the flags do not fit the next step, which is: {step}")))
+        }
+    }
+
+    /// Laws 1 and 2. Returns the last survey.
+    async fn carry_out(&self, client: Client, mut cluster: Cluster) -> Result<Cluster, Exit> {
+        if self.step == Step::Switch {
+            cluster.compare_hashes(&client).await?;
+        }
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let is_well = |member: &&Seen| member.is_learner || member.is_current;
+            let why = if self.is_done(&cluster) {
+                let Some(ill) = cluster.survey.members.iter().find(|it| !is_well(it)) else {
+                    return Ok(cluster);
+                };
+                format!("the step is done, but member {} is not healthy", ill.name)
+            } else {
+                // An election must not change the choice of a member.
+                let chosen = if let Step::Remove(id) | Step::MoveLeader(id) = self.step {
+                    Some(id)
+                } else {
+                    None
+                };
+                let steps =
+                    [self.chosen, chosen].map(|chosen| cluster.survey.step(self.goal, chosen));
+                match steps {
+                    _ if steps.contains(&Ok(self.step)) => self.attempt(&client, &cluster).await?,
+                    [Ok(_), _] => {
+                        return Err(refused(
+                            "the cluster has changed meanwhile: see `takeover status`",
+                        ));
+                    }
+                    [Err(why), _] => why,
+                }
+            };
+            cluster = loop {
+                if Instant::now() > end {
+                    return Err(refused(format!(
+                        "{why}. See `takeover status` before the next step"
+                    )));
+                }
+                sleep(PAUSE).await;
+                if let Ok(cluster) = Cluster::survey(&client).await {
+                    break cluster;
+                }
+            };
+        }
+    }
+
+    fn is_done(&self, cluster: &Cluster) -> bool {
+        let mut members = cluster.survey.members.iter();
+        match self.step {
+            Step::Add => self
+                .newcomer
+                .as_ref()
+                .is_some_and(|new| cluster.learner_at(&new.peer_urls).is_some()),
+            Step::Promote(id) => members.any(|member| member.id == id && !member.is_learner),
+            Step::Remove(id) => members.all(|member| member.id != id),
+            Step::MoveLeader(id) => cluster.survey.leader == Some(id),
+            Step::Switch => members.filter_map(Seen::report).any(|report| !report.is_mixed),
+            Step::Start(_) | Step::Done => true,
+        }
+    }
+
+    /// Asks the leader for the step. Returns what to report if no later survey shows the step as done.
+    async fn attempt(&self, client: &Client, cluster: &Cluster) -> Result<String, Exit> {
+        let leader = cluster.survey.leader.and_then(|id| cluster.client_of(client, id).ok());
+        let asked = leader.unwrap_or_else(|| client.restarted());
+        let answer = match self.step {
+            Step::Add => {
+                let peer_ur_ls =
+                    self.newcomer.iter().flat_map(|new| new.peer_urls.clone()).collect();
+                asked
+                    .ask(&pb::MEMBER_ADD, &pb::MemberAddRequest { peer_ur_ls, is_learner: true })
+                    .await
+                    .map(drop)
+            }
+            Step::Promote(id) => asked
+                .ask(&pb::MEMBER_PROMOTE, &pb::MemberPromoteRequest { id: id.0 })
+                .await
+                .map(drop),
+            Step::Remove(id) => {
+                asked.ask(&pb::MEMBER_REMOVE, &pb::MemberRemoveRequest { id: id.0 }).await.map(drop)
+            }
+            Step::MoveLeader(id) => asked
+                .ask(&pb::MOVE_LEADER, &pb::MoveLeaderRequest { target_id: id.0 })
+                .await
+                .map(drop),
+            Step::Switch => {
+                let action = pb::downgrade_request::DowngradeAction::Enable.into();
+                asked
+                    .ask(
+                        &pb::DOWNGRADE,
+                        &pb::DowngradeRequest { action, version: SWITCH_TARGET.into() },
+                    )
+                    .await
+                    .map(drop)
+            }
+            Step::Start(_) | Step::Done => Ok(()),
+        };
+        match answer {
+            Ok(()) => Ok("the cluster has taken the step, but could not be checked".into()),
+            Err(failure) if may_pass(&failure) => {
+                Ok(format!("the step may have failed: {}", failure.status.message()))
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+}
+
+fn may_pass(failure: &Failure) -> bool {
+    let passing =
+        [Rejection::LearnerNotReady, Rejection::NotLeader, Rejection::TimeoutLeaderTransfer];
+    matches!(failure.status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        || passing.iter().any(|why| why.text() == failure.status.message())
+}
+
+fn refused(why: impl Into<String>) -> Exit {
+    Exit::new(Exit::ERROR, why.into())
+}

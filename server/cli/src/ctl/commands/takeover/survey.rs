@@ -1,0 +1,269 @@
+//! Asks all members of a cluster for their state, at their client URLs.
+//!
+//! Law: a member is current if it applies within [`CATCH_UP`] what any member had committed at the first
+//! question. A fixed number of entries would be too strict under load, and too lax without.
+//!
+//! Worked example: the leader has committed entry 9,000, and h1 has applied 8,950. Its lag is 50. It has
+//! applied 9,400 when it is asked again, so it is current.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_border::report::{Question, Report};
+use holdfast_border::steps::{Condition, Seen, Survey};
+use holdfast_client::client::text;
+use holdfast_client::exit::Exit;
+use holdfast_client::method as pb;
+use holdfast_client::options::Caller;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::mixed::Release;
+use holdfast_net::proto::stub::Rpc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::{PAUSE, refused};
+use crate::ctl::client::Client;
+use crate::ctl::settings::Settings;
+
+const CATCH_UP: Duration = Duration::from_secs(3);
+
+/// The longest wait for the hash of a large store.
+const HASH_PATIENCE: Duration = Duration::from_secs(600);
+
+const STATUS: Rpc<Question, Status> = Rpc::new(pb::STATUS.path);
+
+/// The fields of a `StatusResponse` that a survey needs, and Holdfast's addition.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Status {
+    #[prost(message, required, tag = "1")]
+    header: pb::ResponseHeader,
+    #[prost(string, tag = "2")]
+    version: String,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+    #[prost(uint64, tag = "5")]
+    committed: u64,
+    #[prost(uint64, tag = "6")]
+    term: u64,
+    #[prost(uint64, tag = "7")]
+    applied: u64,
+    #[prost(string, repeated, tag = "8")]
+    errors: Vec<String>,
+    #[prost(message, required, tag = "13")]
+    downgrade: pb::DowngradeInfo,
+    #[prost(message, optional, tag = "2000")]
+    report: Option<Report>,
+}
+
+/// A cluster at one moment.
+#[derive(Clone)]
+pub(super) struct Cluster {
+    pub members: Vec<pb::Member>,
+    pub survey: Survey,
+    /// The entries that each member had not applied at the first question.
+    pub lags: BTreeMap<MemberId, u64>,
+    revision: i64,
+}
+
+impl Cluster {
+    pub async fn survey(client: &Client) -> Result<Cluster, Exit> {
+        let mut members = list(client).await?;
+        members.sort_by(|a, b| (a.is_learner, &a.name).cmp(&(b.is_learner, &b.name)));
+        let client = &with_token(client).await?;
+        let mut answers = statuses(client, members.iter()).await;
+        let committed =
+            answers.values().flatten().map(|status| status.committed).max().unwrap_or(0);
+        let lags = answers.iter().filter_map(|(id, it)| {
+            Some((MemberId(*id), committed.saturating_sub(it.as_ref().ok()?.applied)))
+        });
+        let (lags, end) = (lags.collect(), Instant::now() + CATCH_UP);
+        let is_current = |status: &Status| status.applied >= committed && status.leader != 0;
+        while Instant::now() < end && !answers.values().flatten().all(is_current) {
+            sleep(PAUSE).await;
+            let behind = members
+                .iter()
+                .filter(|it| answers[&it.id].as_ref().is_ok_and(|it| !is_current(it)));
+            answers.extend(statuses(client, behind).await);
+        }
+        let seen = members.iter().map(|member| Seen {
+            id: MemberId(member.id),
+            name: if member.name.is_empty() {
+                format!("{:x}", member.id)
+            } else {
+                member.name.escape_debug().to_string()
+            },
+            is_learner: member.is_learner,
+            condition: condition(member, &answers[&member.id]),
+            is_current: answers[&member.id].as_ref().is_ok_and(is_current),
+        });
+        let all = || answers.values().flatten();
+        let leader = all().filter(|it| it.leader == it.header.member_id).max_by_key(|it| it.term);
+        let alarms: BTreeSet<&String> =
+            all().flat_map(|it| &it.errors).filter(|it| it.contains("alarm")).collect();
+        let survey = Survey {
+            members: seen.collect(),
+            leader: leader.map(|status| MemberId(status.leader)),
+            alarms: alarms
+                .into_iter()
+                .map(|alarm| alarm.trim().escape_debug().to_string())
+                .collect(),
+            is_downgrading: all().any(|it| {
+                it.downgrade.enabled || it.report.as_ref().is_some_and(|it| it.is_downgrading)
+            }),
+        };
+        let revision = all().map(|status| status.header.revision).min().unwrap_or(0);
+        Ok(Cluster { members, survey, lags, revision })
+    }
+
+    /// The member with this name or id.
+    pub fn find(&self, name: &str) -> Result<MemberId, String> {
+        let named: Vec<_> = self
+            .members
+            .iter()
+            .filter(|it| it.name == name || u64::from_str_radix(name, 16) == Ok(it.id))
+            .collect();
+        match named[..] {
+            [member] => Ok(MemberId(member.id)),
+            _ => Err(format!(
+                "{} members are called {name:?}: take an id from `takeover status`",
+                named.len()
+            )),
+        }
+    }
+
+    /// The learner with one of these peer URLs.
+    pub fn learner_at(&self, urls: &[String]) -> Option<MemberId> {
+        let found = self
+            .members
+            .iter()
+            .find(|it| it.is_learner && it.peer_ur_ls.iter().any(|url| urls.contains(url)));
+        found.map(|member| MemberId(member.id))
+    }
+
+    /// The client URLs of all voters.
+    pub fn endpoints(&self) -> Vec<String> {
+        self.members
+            .iter()
+            .filter(|it| !it.is_learner)
+            .flat_map(|it| it.client_ur_ls.clone())
+            .collect()
+    }
+
+    /// A client of all voters. The step may remove the only endpoint that the operator has named.
+    pub fn client_of_voters(&self, client: &Client) -> Result<Client, Exit> {
+        client_at(client, self.endpoints())
+    }
+
+    pub fn client_of(&self, client: &Client, id: MemberId) -> Result<Client, Exit> {
+        client_at(
+            client,
+            self.members
+                .iter()
+                .filter(|it| it.id == id.0)
+                .flat_map(|it| it.client_ur_ls.clone())
+                .collect(),
+        )
+    }
+
+    /// Checks that all members have the same keys. No etcd is left to compare with.
+    pub async fn compare_hashes(&self, client: &Client) -> Result<(), Exit> {
+        let (mut asked, revision) = (JoinSet::new(), self.revision);
+        for member in &self.survey.members {
+            let client = self.client_of(client, member.id)?.until(Instant::now() + HASH_PATIENCE);
+            asked.spawn(
+                async move { client.ask(&pb::HASH_KV, &pb::HashKvRequest { revision }).await },
+            );
+        }
+        let hashes = asked.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
+        let hashes = hashes.map_err(|failure| {
+            failure.exit(Exit::ERROR, |why| {
+                format!("the hashes were not compared ({why}): run the command again")
+            })
+        })?;
+        if hashes.iter().any(|one| one.compact_revision != hashes[0].compact_revision) {
+            return Err(refused(
+                "a compaction came between the members' hashes: write a key, and run the command again",
+            ));
+        }
+        match hashes.iter().all(|one| one.hash == hashes[0].hash) {
+            true => Ok(()),
+            false => Err(refused(format!(
+                "the members differ at revision {revision}: see `endpoint hashkv --cluster`"
+            ))),
+        }
+    }
+}
+
+fn client_at(client: &Client, endpoints: Vec<String>) -> Result<Client, Exit> {
+    Client::new(Settings { endpoints, ..client.settings.from_now() })
+}
+
+/// The members. A learner or a removed member among the endpoints cannot tell them.
+async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
+    let mut others = 1..client.settings.endpoints.len();
+    loop {
+        match client
+            .restarted()
+            .ask(&pb::MEMBER_LIST, &pb::MemberListRequest { linearizable: true })
+            .await
+        {
+            Ok(list) => return Ok(list.members),
+            Err(_) if others.next().is_some() => client.move_on(),
+            Err(failure)
+                if failure.status.message() == Rejection::NotSupportedForLearner.text() =>
+            {
+                return Err(refused(
+                    "a learner does not list the members: name a voter in --endpoints",
+                ));
+            }
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+}
+
+/// A client with a token in place of the password. A learner serves no login, but takes a voter's token.
+async fn with_token(client: &Client) -> Result<Client, Exit> {
+    let Caller::User(name, password) = &client.settings.caller else { return Ok(client.clone()) };
+    let request = pb::AuthenticateRequest { name: text(name)?, password: text(&password.0)? };
+    let caller = match client.restarted().ask_idempotent(&pb::AUTHENTICATE, &request).await {
+        Ok(answer) => Caller::Token(answer.token.as_str().into()),
+        Err(failure) if failure.status.message() == Rejection::AuthNotEnabled.text() => {
+            Caller::Nobody
+        }
+        Err(failure) => return Err(failure.into()),
+    };
+    Client::new(Settings { caller, ..client.settings.from_now() })
+}
+
+async fn statuses(
+    client: &Client,
+    members: impl Iterator<Item = &pb::Member>,
+) -> BTreeMap<u64, Result<Status, String>> {
+    let mut asked = JoinSet::new();
+    for member in members {
+        let (id, client) = (member.id, client_at(client, member.client_ur_ls.clone()));
+        asked.spawn(async move {
+            let Ok(client) = client else {
+                return (id, Err("it has no usable client URL".to_owned()));
+            };
+            let answer = match client.ask(&STATUS, &Question { wants_report: true }).await {
+                Ok(status) if status.header.member_id == id => Ok(status),
+                Ok(_) => Err("another member answers at its client URL".to_owned()),
+                Err(failure) => Err(failure.status.message().escape_debug().to_string()),
+            };
+            (id, answer)
+        });
+    }
+    asked.join_all().await.into_iter().collect()
+}
+
+fn condition(member: &pb::Member, answer: &Result<Status, String>) -> Condition {
+    match answer {
+        Ok(Status { report: Some(report), .. }) => Condition::Holdfast(report.clone()),
+        Ok(status) => Release::parse(&status.version)
+            .map_or(Condition::Silent("it names no version".into()), Condition::Etcd),
+        Err(_) if member.client_ur_ls.is_empty() => Condition::Unstarted,
+        Err(why) => Condition::Silent(why.clone()),
+    }
+}

@@ -1,0 +1,198 @@
+//! Sends the core's messages to an etcd. Questions about leases and hashes become HTTP requests.
+//!
+//! Laws:
+//!  1. A question that the core repeats is not sent while its first request is under way.
+//!  2. A promotion is proposed only if the learner answers a linearizable read. etcd's leader checks a
+//!     learner only for its own API, and takes any proposal.
+//!
+//! Worked example: a client renews lease 7 here, and an etcd leads. `POST /leases` returns 404, so the core
+//! hears that the lease is missing.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_border::message::to_etcd;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::Op;
+use holdfast_core::entry::{EntryKind, codec};
+use holdfast_core::id::{Index, MemberId, RequestId, Revision};
+use holdfast_core::message::{
+    ChangeRefused, HashAnswer, HashOutcome, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind,
+    RaftMessage,
+};
+use holdfast_core::mvcc::hash::KvHash;
+use holdfast_member::driver::DriverInput;
+use holdfast_net::proto::etcdserverpb as pb;
+use http::{Method, StatusCode};
+use prost::Message as _;
+use serde_json::{Value, json};
+use tokio::task::spawn_local;
+
+use super::Border;
+use super::client::{SILENCE, success, whole, within};
+use super::link::Link;
+
+/// The numbers of the questions that are under way to one etcd.
+pub(super) type OpenCalls = RefCell<BTreeSet<u64>>;
+
+const OPEN_CALLS_MAX: usize = 16_384;
+
+/// The longest wait for a hash. etcd reads its whole database for one.
+const HASH_PATIENCE: Duration = Duration::from_secs(600);
+
+/// The page that a member answers after a linearizable read.
+pub(super) const LINEARIZABLE: &str = "/downgrade/enabled";
+
+/// The body of `/leases/internal`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct TimeQuestion {
+    #[prost(message, required, tag = "1")]
+    pub inner: pb::LeaseTimeToLiveRequest,
+}
+
+/// Its answer.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct TimeAnswer {
+    #[prost(message, required, tag = "1")]
+    pub inner: pb::LeaseTimeToLiveResponse,
+}
+
+pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
+    match message {
+        Message::Raft(message) => match (to_etcd(&message), promotion(&message)) {
+            (Err(why), _) => border.warn(message.to, &why),
+            (Ok(message), None) => link.send(message),
+            (Ok(message), Some((RequestId { incarnation, sequence, .. }, learner))) => {
+                ask(border, link, sequence, async move |border, link| {
+                    let why =
+                        check_learner(border, learner).await.map(|()| link.send(message)).err()?;
+                    Some(Message::ChangeRefused(ChangeRefused { sequence, incarnation, why }))
+                });
+            }
+        },
+        Message::LeaseAsk(question) => {
+            ask(border, link, question.number, async move |border, link| {
+                let outcome = within(SILENCE, lease(border, link, question))
+                    .await
+                    .unwrap_or(LeaseOutcome::NotLeader);
+                Some(Message::LeaseAnswer(LeaseAnswer { number: question.number, outcome }))
+            })
+        }
+        Message::HashAsk(question) => {
+            ask(border, link, question.number, async move |border, link| {
+                let (outcome, revision) = hash(border, link, question.revision).await.ok()?;
+                Some(Message::HashAnswer(HashAnswer { number: question.number, revision, outcome }))
+            })
+        }
+        Message::Transfer(answer) => {
+            drop(border.receiving.borrow().as_ref().map(|answers| answers.try_send(answer)))
+        }
+        Message::LeaseAnswer(_)
+        | Message::HashAnswer(_)
+        | Message::ChangeRefused(_)
+        | Message::Repair(_) => {}
+    }
+}
+
+/// Asks in a task of its own, by law 1, and passes the answer to the core.
+fn ask(
+    border: &Rc<Border>,
+    link: &Rc<Link>,
+    number: u64,
+    call: impl AsyncFnOnce(&Border, &Link) -> Option<Message> + 'static,
+) {
+    let mut open = link.calls.borrow_mut();
+    if open.len() < OPEN_CALLS_MAX && open.insert(number) {
+        let (border, link) = (border.clone(), link.clone());
+        spawn_local(async move {
+            let permit = tokio::time::timeout(SILENCE, link.call_connections.acquire()).await;
+            if permit.is_ok()
+                && let Some(message) = call(&border, &link).await
+            {
+                border.tell(DriverInput::Message { from: link.client.peer, message });
+            }
+            link.calls.borrow_mut().remove(&number);
+        });
+    }
+}
+
+/// The request and the learner, if a message proposes a promotion.
+fn promotion(message: &RaftMessage) -> Option<(RequestId, MemberId)> {
+    let entry = message
+        .entries
+        .first()
+        .filter(|it| message.kind == RaftKind::Propose && it.kind != EntryKind::Normal)?;
+    let command = codec::decode_change(&entry.data).ok()?;
+    let Op::Member(MemberChange::Promote { id }) = command.op else { return None };
+    Some((command.id, id))
+}
+
+/// Law 2.
+async fn check_learner(border: &Border, learner: MemberId) -> Result<(), Rejection> {
+    border.current_state().await.map_err(|_| Rejection::Timeout)?;
+    if !border.known.borrow().members.get(&learner).ok_or(Rejection::MemberNotFound)?.is_learner {
+        return Err(Rejection::MemberNotLearner);
+    }
+    let link = border.links.borrow().get(&learner).cloned().ok_or(Rejection::LearnerNotReady)?;
+    let read = within(
+        border.config.boot.limits.election_timeout * 2,
+        link.client.get(border, LINEARIZABLE),
+    );
+    read.await.map(drop).map_err(|_| Rejection::LearnerNotReady)
+}
+
+async fn lease(border: &Border, link: &Link, question: LeaseAsk) -> Result<LeaseOutcome, String> {
+    let id = question.id.0;
+    let (path, body) = match question.renew {
+        true => ("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec()),
+        false => (
+            "/leases/internal",
+            TimeQuestion { inner: pb::LeaseTimeToLiveRequest { id, keys: false } }.encode_to_vec(),
+        ),
+    };
+    let answer = link.client.call(border, Method::POST, path, whole(body)).await?;
+    // Another program at this URL may answer 404, too.
+    if answer.status() == StatusCode::NOT_FOUND && answer.body().starts_with(b"lease not found") {
+        return Ok(LeaseOutcome::Missing);
+    }
+    let body = success(answer)?;
+    if question.renew {
+        let ttl = pb::LeaseKeepAliveResponse::decode(body).map_err(|error| error.to_string())?.ttl;
+        return Ok(LeaseOutcome::Alive { ttl, granted: ttl, applied: Index(0) });
+    }
+    let time = TimeAnswer::decode(body).map_err(|error| error.to_string())?.inner;
+    // The lease's keys are read here, and etcd does not tell its applied index.
+    border.current_state().await?;
+    Ok(LeaseOutcome::Alive { ttl: time.ttl, granted: time.granted_ttl, applied: Index(0) })
+}
+
+/// An etcd's hash at a revision, or at its newest one for 0. Also returns the revision that was hashed.
+pub(super) async fn hash(
+    border: &Border,
+    link: &Link,
+    revision: Revision,
+) -> Result<(HashOutcome, Revision), String> {
+    let body = whole(json!({ "revision": revision.0 }).to_string());
+    let answer =
+        within(HASH_PATIENCE, link.client.call(border, Method::GET, "/members/hashkv", body))
+            .await?;
+    let page: Value = match success(answer) {
+        Ok(body) => serde_json::from_slice(&body[..body.len().min(4096)])
+            .map_err(|error| error.to_string())?,
+        Err(why) if why.contains("future revision") => {
+            return Ok((HashOutcome::Future, Revision(0)));
+        }
+        Err(why) if why.contains("has been compacted") => {
+            return Ok((HashOutcome::Compacted, Revision(0)));
+        }
+        Err(why) => return Err(why),
+    };
+    // etcd leaves out a number that is zero.
+    let number = |name| page[name].as_i64().unwrap_or(0);
+    let (compacted, revision) =
+        (Revision(number("compact_revision")), Revision(number("hash_revision")));
+    Ok((HashOutcome::Hash(KvHash { hash: number("hash") as u32, compacted, revision }), revision))
+}

@@ -1,0 +1,289 @@
+//! Compares members, leases, users and roles with an etcd's. No hash covers them, and etcd tells them only
+//! for the present moment, mostly at its client URLs.
+//!
+//! Law: this member reads one state from before etcd's answers, and one from after them. A row differs if
+//! it is the same in both states, and another in etcd, [`ATTEMPTS`] times in a row.
+//!
+//! Leaves out the hashes of passwords, which etcd does not tell.
+//!
+//! Worked example: lease 7 is granted and revoked between the two states, and etcd lists it. The second
+//! attempt finds it on neither side, so it is no difference.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast_border::members;
+use holdfast_client::client::{Client, Failure};
+use holdfast_client::method as pb;
+use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
+use holdfast_client::secure::{ClientTls, Secure};
+use holdfast_core::api::auth::{Permission, PermissionType, ROOT, Role};
+use holdfast_core::api::response::Member;
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::{self, mixed};
+use holdfast_core::store::View;
+use holdfast_member::backup::state;
+use holdfast_member::restore::database::permissions_of;
+use holdfast_net::proto::stub::Rpc;
+use holdfast_storage::snapshot::Snapshot;
+use holdfast_tls::TlsOptions;
+use prost::Message;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::Pair;
+
+/// The variable with the name and the password of a user who has the role root.
+const USER_VARIABLE: &str = "HOLDFAST_TAKEOVER_USER";
+
+const ATTEMPTS: usize = 5;
+
+/// The leases whose TTL one comparison asks for. Each needs a call.
+const TTLS: usize = 16;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What is compared: a description of each row, by its name.
+type Rows = BTreeMap<String, String>;
+
+/// What the comparisons keep between two rounds.
+#[derive(Default)]
+pub(super) struct Tables {
+    etcds: BTreeMap<MemberId, Source>,
+    /// The comparisons that could not reach etcd. Each one selects the other certificate.
+    unreached: usize,
+    round: usize,
+}
+
+/// The client for one etcd, and its users and roles at one revision of them.
+struct Source {
+    client: Client,
+    users: (u64, Rows),
+}
+
+impl Tables {
+    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
+        self.round += 1;
+        let mut source = match self.etcds.remove(&pair.etcd.id) {
+            Some(source) => source,
+            None => Source { client: self.client(pair)?, users: Default::default() },
+        };
+        let (mut suspects, mut sample) = (None::<Rows>, None);
+        for _ in 0..ATTEMPTS {
+            let before = pair.state_behind_etcd().await?;
+            let mut theirs =
+                member_rows(members::parse(&pair.link.client.get(pair.border, "/members").await?)?);
+            let read = source.read(self.round, &mut sample, &mut theirs).await;
+            let leases = read.map_err(|failure| self.explain(pair, &failure))?;
+            let (after, sample) =
+                (pair.border.current_state().await?, sample.clone().unwrap_or_default());
+            let mut found = pair
+                .border
+                .apart(move |_| differences([before, after], (theirs, leases), &sample))
+                .await;
+            found.retain(|name, _| {
+                suspects.as_ref().is_none_or(|earlier| earlier.contains_key(name))
+            });
+            if suspects.insert(found).is_empty() {
+                break;
+            }
+        }
+        match suspects.unwrap_or_default().pop_first() {
+            Some((name, how)) => {
+                pair.differs(pair.border.state().mark().revision, &format!("{name} {how}"))
+            }
+            None => pair.border.report(|report| report.equal_tables += 1),
+        }
+        self.etcds.insert(pair.etcd.id, source);
+        self.etcds.retain(|id, _| pair.border.etcd(*id).is_some());
+        Ok(())
+    }
+
+    /// A client with the certificate of this member's client URLs, or with that of its peer URLs.
+    fn client(&self, pair: &Pair<'_>) -> Result<Client, String> {
+        let tls: Option<&TlsOptions> =
+            pair.border.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][self.unreached % 2]);
+        let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
+        let text = |path: Option<&PathBuf>| {
+            path.map(|path| path.display().to_string()).unwrap_or_default()
+        };
+        let secure = Secure::new(ClientTls {
+            cacert: text(tls.and_then(|tls| tls.trusted_ca.as_ref())),
+            cert: text(files.map(|files| &files.certificate)),
+            key: text(files.map(|files| &files.key)),
+            insecure_transport: true,
+            skip_verify: pair.border.tls.as_ref().is_some_and(|tls| tls.clients.auto),
+            report: |error| tracing::warn!(error, "no TLS with a client URL of etcd"),
+        });
+        let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {
+            Some(user) => {
+                let (name, password) =
+                    user.split_once(':').ok_or(format!("{USER_VARIABLE} must be NAME:PASSWORD"))?;
+                Caller::User(name.into(), password.into())
+            }
+            None => Caller::Nobody,
+        };
+        let (endpoints, keepalive) = (pair.etcd.client_urls.clone(), Default::default());
+        let options = Options {
+            endpoints,
+            dial_timeout: PATIENCE,
+            keepalive,
+            send_max: SEND_MAX,
+            receive_max: RECEIVE_MAX,
+            secure,
+            caller,
+        };
+        Client::new(options).map_err(|exit| {
+            format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name)
+        })
+    }
+
+    fn explain(&mut self, pair: &Pair<'_>, failure: &Failure) -> String {
+        self.unreached += 1;
+        let remedy = match failure.status.code() {
+            Code::DeadlineExceeded | Code::Unavailable => {
+                "check that this member reaches its client URLs, and that they accept --cert-file or --peer-cert-file".into()
+            }
+            _ => format!("start this member with {USER_VARIABLE}=NAME:PASSWORD of a user with the role root"),
+        };
+        format!(
+            "{:?} does not tell its users and leases ({}): {remedy}",
+            pair.etcd.name,
+            failure.status.message().escape_debug()
+        )
+    }
+}
+
+impl Source {
+    /// Adds users, roles and the TTLs of a sample of the leases to `rows`. Returns all leases.
+    async fn read(
+        &mut self,
+        round: usize,
+        sample: &mut Option<Vec<i64>>,
+        rows: &mut Rows,
+    ) -> Result<Vec<i64>, Failure> {
+        let status = self.ask(&pb::AUTH_STATUS, pb::AuthStatusRequest {}).await?;
+        if self.users.0 != status.auth_revision {
+            self.users = (status.auth_revision, self.read_users().await?);
+        }
+        rows.extend(
+            self.users
+                .1
+                .clone()
+                .into_iter()
+                .chain([auth_row(status.enabled, status.auth_revision)]),
+        );
+        let leases = self.ask(&pb::LEASE_LEASES, pb::LeaseLeasesRequest {}).await?.leases;
+        let leases: Vec<i64> = leases.into_iter().map(|lease| lease.id).collect();
+        let first = round * TTLS % leases.len().max(1);
+        for id in
+            sample.get_or_insert_with(|| leases.iter().copied().skip(first).take(TTLS).collect())
+        {
+            let time = self
+                .ask(&pb::LEASE_TIME_TO_LIVE, pb::LeaseTimeToLiveRequest { id: *id, keys: false })
+                .await?;
+            rows.extend((time.granted_ttl > 0).then(|| ttl_row(*id, time.granted_ttl)));
+        }
+        Ok(leases)
+    }
+
+    async fn read_users(&self) -> Result<Rows, Failure> {
+        let mut rows = Rows::new();
+        for name in self.ask(&pb::USER_LIST, pb::AuthUserListRequest {}).await?.users {
+            let user =
+                self.ask(&pb::USER_GET, pb::AuthUserGetRequest { name: name.clone() }).await?;
+            rows.extend([user_row(name.as_bytes(), user.roles)]);
+        }
+        for name in self.ask(&pb::ROLE_LIST, pb::AuthRoleListRequest {}).await?.roles {
+            let role =
+                self.ask(&pb::ROLE_GET, pb::AuthRoleGetRequest { role: name.clone() }).await?;
+            let permissions = role.perm.into_iter().map(|it| Permission {
+                key: it.key,
+                range_end: it.range_end,
+                kind: PermissionType(it.perm_type),
+            });
+            rows.extend([role_row(name.as_bytes(), permissions.collect())]);
+        }
+        Ok(rows)
+    }
+
+    async fn ask<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: Q,
+    ) -> Result<A, Failure> {
+        self.client.until(Instant::now() + PATIENCE).ask(method, &request).await
+    }
+}
+
+/// The rows that are equal in both states and not in etcd, each with its two values.
+fn differences(
+    states: [Snapshot; 2],
+    (mut theirs, leases): (Rows, Vec<i64>),
+    sample: &[i64],
+) -> Rows {
+    theirs.extend(leases.into_iter().map(lease_row));
+    let [before, after] = states.map(|state| own_rows(&state, sample));
+    let names: BTreeSet<&String> = before.keys().chain(theirs.keys()).collect();
+    let found = names.into_iter().filter_map(|name| {
+        let [before, after, theirs] =
+            [&before, &after, &theirs].map(|rows| rows.get(name).map_or("missing", String::as_str));
+        (before == after && before != theirs)
+            .then(|| (name.clone(), format!("is {before:.200} here, and {theirs:.200} in etcd")))
+    });
+    found.collect()
+}
+
+fn own_rows(view: &Snapshot, sample: &[i64]) -> Rows {
+    let (state, mut rows) = (state::of(view), member_rows(machine::members(view)));
+    rows.extend([auth_row(state.auth_enabled, state.auth_revision)]);
+    rows.extend(state.leases.iter().map(|lease| lease_row(lease.id)));
+    rows.extend(
+        state.leases.iter().filter(|it| sample.contains(&it.id)).map(|it| ttl_row(it.id, it.ttl)),
+    );
+    rows.extend(state.users.into_iter().map(|user| user_row(&user.name, user.roles)));
+    rows.extend(state.roles.iter().map(|role| role_row(&role.name, permissions_of(role))));
+    rows
+}
+
+fn member_rows(members: Vec<Member>) -> Rows {
+    let row = |Member { id, name, peer_urls, client_urls, is_learner }| {
+        // etcd knows the name of a founder before that member has started.
+        let name = if Vec::is_empty(&client_urls) { String::new() } else { name };
+        let role = if is_learner { "learner" } else { "voter" };
+        (
+            format!("member {:x}", id.0),
+            format!("the {role} {name:?} at {peer_urls:?} and {client_urls:?}"),
+        )
+    };
+    members.into_iter().map(row).collect()
+}
+
+fn auth_row(is_enabled: bool, revision: u64) -> (String, String) {
+    (
+        "authentication".into(),
+        format!("{} at its revision {revision}", if is_enabled { "on" } else { "off" }),
+    )
+}
+
+fn lease_row(id: i64) -> (String, String) {
+    (format!("lease {id:016x}"), "granted".into())
+}
+
+fn ttl_row(id: i64, ttl: i64) -> (String, String) {
+    (format!("the TTL of lease {id:016x}"), format!("{ttl} s"))
+}
+
+fn user_row(name: &[u8], mut roles: Vec<String>) -> (String, String) {
+    roles.sort_unstable();
+    roles.dedup();
+    (format!("user \"{}\"", name.escape_ascii()), format!("in the roles {roles:?}"))
+}
+
+fn role_row(name: &[u8], permissions: Vec<Permission>) -> (String, String) {
+    // etcd shows the role root with a permission that it does not store.
+    let role =
+        if name == ROOT.as_bytes() { Role::default() } else { mixed::merged(Role { permissions }) };
+    (format!("role \"{}\"", name.escape_ascii()), format!("{:?}", role.permissions))
+}

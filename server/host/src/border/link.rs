@@ -1,0 +1,221 @@
+//! The link to one peer of a mixed cluster. In etcd's protocol the receiver opens the streams.
+//!
+//! Laws:
+//!  1. A message leaves on a stream that the etcd has opened. Without one it is posted, because an etcd
+//!     opens streams only to members that its state lists.
+//!  2. The etcd counts as connected while its stream of messages is open.
+//!  3. The peer's program is asked for again and again. A new member may have the URL of a removed one
+//!     that still runs.
+//!
+//! Worked example: an etcd applies a snapshot, and closes all streams. The core hears `Disconnected`, and
+//! `Connected` 100 ms later.
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use holdfast_border::message::hello_of_etcd;
+use holdfast_border::raftpb::{APPEND, Message};
+use holdfast_border::steps::Program;
+use holdfast_border::stream::{Kind, Reader};
+use holdfast_core::api::membership::PeerRefusal;
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::mixed::Release;
+use holdfast_member::driver::DriverInput;
+use holdfast_member::identity::Hex;
+use http::{Method, StatusCode};
+use hyper::body::Incoming;
+use prost::Message as _;
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::Border;
+use super::calls::OpenCalls;
+use super::client::{self, CLUSTER_ID, Client, HOLDFAST, SILENCE, whole, within};
+use super::outbox::Outbox;
+
+/// The pause before the next attempt to reach a peer.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The period in which a peer is asked for its program and release, as in etcd.
+const PROBE_PAUSE: Duration = Duration::from_secs(4);
+
+/// The most connections for questions about leases and hashes.
+const CALL_CONNECTIONS_MAX: usize = 32;
+
+pub(super) struct Link {
+    pub client: Client,
+    pub program: Cell<Option<Program>>,
+    /// The release of an etcd that has answered the last probe.
+    pub release: Cell<Option<Release>>,
+    pub is_connected: Cell<bool>,
+    pub calls: OpenCalls,
+    pub call_connections: Semaphore,
+    /// Held while a snapshot is sent.
+    pub shipping: Mutex<()>,
+    /// The streams that the etcd has opened, by their [`Kind`].
+    streams: [RefCell<Weak<Outbox>>; 2],
+    posts: Outbox,
+    tasks: RefCell<JoinSet<()>>,
+}
+
+impl Link {
+    pub fn start(border: &Rc<Border>, peer: MemberId) -> Rc<Link> {
+        let link = Rc::new(Link {
+            client: Client::new(peer),
+            program: Cell::default(),
+            release: Cell::default(),
+            is_connected: Cell::default(),
+            calls: OpenCalls::default(),
+            call_connections: Semaphore::new(CALL_CONNECTIONS_MAX),
+            shipping: Mutex::default(),
+            streams: Default::default(),
+            posts: Outbox::default(),
+            tasks: RefCell::default(),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn_local(link.clone().probe(border.clone()));
+        tasks.spawn_local(link.clone().post(border.clone()));
+        tasks.spawn_local(link.clone().follow(border.clone(), Kind::Messages));
+        tasks.spawn_local(link.clone().follow(border.clone(), Kind::Appends));
+        link.tasks.replace(tasks);
+        link
+    }
+
+    pub fn is_etcd(&self) -> bool {
+        self.program.get() == Some(Program::Etcd)
+    }
+
+    pub fn set_listed(&self, urls: &[String]) {
+        self.client.listed.replace(urls.to_vec());
+    }
+
+    /// Queues a message, by law 1.
+    pub fn send(&self, message: Message) {
+        let open = |kind: Kind| self.streams[kind as usize].borrow().upgrade();
+        let stream =
+            open(Kind::Appends).filter(|_| message.kind == APPEND).or_else(|| open(Kind::Messages));
+        stream.as_deref().unwrap_or(&self.posts).push(message);
+    }
+
+    /// The queue of a new stream, which replaces the older one of its kind.
+    pub fn open_stream(&self, kind: Kind) -> Rc<Outbox> {
+        let outbox = Rc::<Outbox>::default();
+        self.streams[kind as usize]
+            .replace(Rc::downgrade(&outbox))
+            .upgrade()
+            .inspect(|older| older.close());
+        outbox
+    }
+
+    pub fn close(&self) {
+        self.tasks.take();
+        self.streams
+            .iter()
+            .filter_map(|stream| stream.take().upgrade())
+            .for_each(|stream| stream.close());
+    }
+
+    /// Law 3.
+    async fn probe(self: Rc<Link>, border: Rc<Border>) {
+        loop {
+            let answer =
+                within(SILENCE, self.client.call(&border, Method::GET, "/version", whole("")));
+            let found = answer.await.ok().and_then(|answer| {
+                let page: Value =
+                    serde_json::from_slice(answer.body().get(..4096).unwrap_or(answer.body()))
+                        .ok()?;
+                let program = if answer.headers().contains_key(HOLDFAST) {
+                    Program::Holdfast
+                } else {
+                    Program::Etcd
+                };
+                Some((program, Release::parse(page["etcdserver"].as_str()?)?))
+            });
+            self.program.set(found.map(|(program, _)| program).or(self.program.get()));
+            self.release.set(found.filter(|_| self.is_etcd()).map(|(_, release)| release));
+            if found.is_some() {
+                border.raise_cluster_version();
+            }
+            sleep(if found.is_some() { PROBE_PAUSE } else { RETRY * 2 }).await;
+        }
+    }
+
+    async fn post(self: Rc<Link>, border: Rc<Border>) {
+        while let Some(message) = self.posts.next().await {
+            let call =
+                self.client.call(&border, Method::POST, "/raft", whole(message.encode_to_vec()));
+            if within(SILENCE * 2, call).await.is_err() {
+                self.posts.clear();
+            }
+        }
+    }
+
+    /// Reads one stream of the etcd, and opens it again whenever it ends.
+    async fn follow(self: Rc<Link>, border: Rc<Border>, kind: Kind) {
+        let (peer, path) =
+            (self.client.peer, format!("/raft/stream/{}/{:x}", kind.name(), border.own().0));
+        loop {
+            let open = self.client.open(&border, Method::GET, &path, whole(""));
+            if self.is_etcd()
+                && let Ok((answer, _connection)) = within(SILENCE, open).await
+            {
+                let is_ours =
+                    client::hex(answer.headers(), CLUSTER_ID) == Some(border.config.boot.cluster.0);
+                match (answer.status(), client::release(answer.headers())) {
+                    (StatusCode::GONE, _) if is_ours => {
+                        border.tell(DriverInput::Expelled(PeerRefusal::Removed))
+                    }
+                    (StatusCode::OK, Ok(release)) => {
+                        self.set_connected(&border, kind, true);
+                        if let Err(why) =
+                            self.read(&border, (kind, release), answer.into_body()).await
+                        {
+                            border.warn(peer, &why);
+                        }
+                        self.set_connected(&border, kind, false);
+                    }
+                    (StatusCode::OK, Err(why)) => border.warn(peer, &why),
+                    (StatusCode::PRECONDITION_FAILED, _) => {
+                        border.warn(peer, "its URL belongs to another member or cluster")
+                    }
+                    // The etcd has not applied this member's addition yet.
+                    _ => {}
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn read(
+        &self,
+        border: &Border,
+        (kind, release): (Kind, Release),
+        mut body: Incoming,
+    ) -> Result<(), String> {
+        let mut reader = Reader::new(kind, self.client.peer.0, border.own().0);
+        while let Ok(Some(bytes)) = client::next_piece(&mut body, SILENCE).await {
+            reader.push(&bytes);
+            while let Some(message) = reader.pop()? {
+                border.receive(message, release);
+            }
+        }
+        Ok(())
+    }
+
+    /// Law 2.
+    fn set_connected(&self, border: &Border, kind: Kind, is_connected: bool) {
+        if kind == Kind::Messages {
+            let peer = self.client.peer;
+            self.is_connected.set(is_connected);
+            info!("remote-peer-id" = %Hex(peer.0), "peer became {}", if is_connected { "active" } else { "inactive" });
+            border.tell(match is_connected {
+                true => DriverInput::Connected { peer, hello: hello_of_etcd() },
+                false => DriverInput::Disconnected { peer },
+            });
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! Answers the requests of etcds at the peer URLs.
+//!
+//! Laws:
+//!  1. A hash is answered only if it was found equal to an etcd's. One wrong hash, even of a learner,
+//!     would stop all writes of the cluster. etcd's check skips a member that answers with an error.
+//!  2. Status 404 for a lease means that the lease is gone. So no other failure has that status.
+//!  3. Status 410 ends an etcd for good. Only a voter answers it, also after the switch. A member that was
+//!     started with `--force-new-cluster` does not, because the etcds that it has left may still serve.
+//!  4. Each answer names a release. etcd would throw away all bytes of a stream without one.
+//!
+//! Worked example: e3 was removed while it was down. It starts, asks for a stream, gets 410, and ends.
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{iter, unfold};
+use holdfast_border::raftpb::{self, MESSAGE_BYTES_MAX};
+use holdfast_border::steps::Program;
+use holdfast_border::stream::Kind;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::{AnswerBody, Query, Write};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::status::Role;
+use holdfast_core::history::History;
+use holdfast_core::id::{LeaseId, MemberId};
+use holdfast_core::machine;
+use holdfast_core::machine::mixed::{self, Mixed};
+use holdfast_member::auth::{Credential, Token};
+use holdfast_net::proto::etcdserverpb as pb;
+use http::{HeaderMap, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use prost::Message;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::calls::{LINEARIZABLE, TimeAnswer, TimeQuestion};
+use super::client::{
+    self, Body, CLUSTER_ID, FROM, HOLDFAST, PEER_URLS, RELEASE, SILENCE, TO, hex, whole, within,
+};
+use super::link::Link;
+use super::{Border, snapshots};
+
+/// The most connections of etcds that stay open. Further ones get one answer, within 5 s.
+const VISITS_MAX: usize = 256;
+
+/// A connection is closed after one or two such periods without use. Go's client closes its own after 90 s.
+const IDLE: Duration = Duration::from_secs(100);
+
+type Refusal = (StatusCode, String);
+type Page = Result<(StatusCode, Body), Refusal>;
+
+/// One connection at a peer URL.
+pub(crate) struct Visit<'a> {
+    border: &'a Rc<Border>,
+    identified: &'a dyn Fn(),
+    place: OnceCell<Rc<()>>,
+    is_answering: Cell<bool>,
+    was_used: Rc<Cell<bool>>,
+}
+
+impl<'a> Visit<'a> {
+    /// `identified` is called when a request shows that the other end is an etcd of this cluster.
+    pub fn new(border: &'a Rc<Border>, identified: &'a dyn Fn()) -> Visit<'a> {
+        Visit {
+            border,
+            identified,
+            place: OnceCell::new(),
+            is_answering: Cell::new(false),
+            was_used: Rc::default(),
+        }
+    }
+
+    /// Whether the connection may carry further requests.
+    pub fn stays_open(&self) -> bool {
+        self.place.get().is_some()
+    }
+
+    /// Waits until the connection has been idle for long, or its stream is stuck.
+    pub async fn abandoned(&self) {
+        loop {
+            sleep(IDLE).await;
+            if !self.was_used.take() && !self.is_answering.get() {
+                return;
+            }
+        }
+    }
+
+    /// Whether [`Visit::answer`] is for this request.
+    pub fn takes<B>(&self, request: &Request<B>) -> bool {
+        let path = request.uri().path();
+        let starts = ["/raft", "/leases", "/members/", "/version", LINEARIZABLE];
+        match self.border.is_mixed.get() {
+            true => path != "/raft/probing" && starts.iter().any(|start| path.starts_with(start)),
+            false => {
+                path.starts_with("/raft/stream/")
+                    && mixed::switched_at(&self.border.state()).is_some()
+            }
+        }
+    }
+
+    /// Answers a request. `members` makes the page `/members`.
+    pub async fn answer(
+        &self,
+        request: Request<Incoming>,
+        members: impl Fn() -> String,
+    ) -> Response<Body> {
+        self.is_answering.set(true);
+        let page = self.page(request, members).await;
+        self.is_answering.set(false);
+        self.was_used.set(true);
+        let (status, body) = page.unwrap_or_else(|(status, why)| (status, whole(why + "\n")));
+        let head = Response::builder()
+            .status(status)
+            .header(CLUSTER_ID, format!("{:x}", self.border.config.boot.cluster.0))
+            .header(RELEASE, self.border.release().to_string())
+            .header(HOLDFAST, "1");
+        head.body(body).expect("the headers are numbers")
+    }
+
+    async fn page(&self, request: Request<Incoming>, members: impl Fn() -> String) -> Page {
+        let ((head, body), border) = (request.into_parts(), self.border);
+        let small =
+            async |body| within(SILENCE, client::collect(body, 64 << 10)).await.map_err(bad);
+        let text = match (head.method.as_str(), head.uri.path()) {
+            (method, path) if path.starts_with("/raft") => {
+                return self.raft((method, path), &head.headers, body).await;
+            }
+            ("POST", path @ ("/leases" | "/leases/internal")) => {
+                let answer = lease(border, path == "/leases", small(body).await?).await?;
+                // etcd names no cluster here. A lease that exists shows that the other end knows this one.
+                self.identify();
+                return Ok((StatusCode::OK, whole(answer)));
+            }
+            ("GET", "/version") => {
+                let cluster =
+                    machine::cluster_version(&border.state()).map(|version| version.to_string());
+                let (server, cluster) =
+                    (border.release().to_string(), cluster.as_deref().unwrap_or("not_decided"));
+                json!({ "etcdserver": server, "etcdcluster": cluster, "storage": cluster })
+                    .to_string()
+            }
+            ("GET", LINEARIZABLE) => {
+                let state = border.current_state().await.map_err(unavailable)?;
+                Mixed::of(&state).is_some_and(|mixed| mixed.downgrade.is_some()).to_string()
+            }
+            ("GET", "/members/hashkv") => hash(border, &head.headers, &small(body).await?)?,
+            ("POST", path) if path.starts_with("/members/promote/") => {
+                promote(border, &path["/members/promote/".len()..], &head.headers).await?;
+                members()
+            }
+            _ => return Err((StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed".into())),
+        };
+        Ok((StatusCode::OK, whole(text)))
+    }
+
+    async fn raft(
+        &self,
+        (method, path): (&str, &str),
+        headers: &HeaderMap,
+        body: Incoming,
+    ) -> Page {
+        let border = self.border;
+        check_cluster(border, headers)?;
+        let from = MemberId(hex(headers, FROM).ok_or_else(|| bad("invalid from"))?);
+        let release = client::release(headers).inspect_err(|why| border.warn(from, why));
+        let release = release
+            .map_err(|_| (StatusCode::PRECONDITION_FAILED, "incompatible version".into()))?;
+        let link = sender(border, from, headers)?;
+        self.identify();
+        let stream = [Kind::Messages, Kind::Appends]
+            .into_iter()
+            .find(|kind| path == format!("/raft/stream/{}/{:x}", kind.name(), from.0));
+        match (method, path, stream) {
+            ("GET", _, Some(kind)) if hex(headers, TO) == Some(border.own().0) => {
+                return Ok((StatusCode::OK, self.stream(&link, kind)));
+            }
+            ("GET", _, Some(_)) => {
+                return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".into()));
+            }
+            ("POST", "/raft", _) => {
+                let bytes = within(SILENCE * 6, client::collect(body, MESSAGE_BYTES_MAX)).await;
+                border.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
+            }
+            ("POST", "/raft/snapshot", _) => {
+                snapshots::receive(border, (from, release), body).await.map_err(unavailable)?
+            }
+            _ => return Err(bad("invalid path")),
+        }
+        Ok((StatusCode::NO_CONTENT, whole("")))
+    }
+
+    fn stream(&self, link: &Link, kind: Kind) -> Body {
+        let writes = unfold(
+            (link.open_stream(kind), self.was_used.clone()),
+            move |(outbox, was_used)| async move {
+                was_used.set(true);
+                Some((outbox.next_write(kind).await?, (outbox, was_used)))
+            },
+        );
+        client::streamed(iter([kind.sign_of_life()]).chain(writes).map(Ok))
+    }
+
+    fn identify(&self) {
+        let visits = &self.border.visits;
+        if Rc::strong_count(visits) <= VISITS_MAX && self.place.set(visits.clone()).is_ok() {
+            (self.identified)();
+        }
+    }
+}
+
+fn check_cluster(border: &Border, headers: &HeaderMap) -> Result<(), Refusal> {
+    match hex(headers, CLUSTER_ID) == Some(border.config.boot.cluster.0) {
+        true => Ok(()),
+        false => Err((StatusCode::PRECONDITION_FAILED, "cluster ID mismatch".into())),
+    }
+}
+
+/// The link to the etcd that has made a request.
+fn sender(border: &Rc<Border>, from: MemberId, headers: &HeaderMap) -> Result<Rc<Link>, Refusal> {
+    let known = border.known.borrow();
+    let is_voter = known.voters().any(|voter| voter.id == border.own());
+    if known.removed.contains(&from) && is_voter && History::of(&known) == History::default() {
+        return Err((StatusCode::GONE, "removed member".into()));
+    }
+    let link = border.link(from).filter(|_| !headers.contains_key(HOLDFAST));
+    let link = link.ok_or((StatusCode::NOT_FOUND, "error sender not found".into()))?;
+    link.program.set(Some(Program::Etcd));
+    if let Some(Ok(urls)) = headers.get(PEER_URLS).map(|urls| urls.to_str()) {
+        link.client.told.replace(urls.split(',').take(16).map(str::to_owned).collect());
+    }
+    Ok(link)
+}
+
+/// Law 1.
+fn hash(border: &Border, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
+    check_cluster(border, headers)?;
+    let asked = serde_json::from_slice::<Value>(body).map_err(bad)?["revision"].as_i64();
+    let found = border.verified.borrow().iter().rfind(|one| Some(one.revision.0) == asked).copied();
+    let found = found.ok_or_else(|| {
+        unavailable("this member of Holdfast has not compared that revision with an etcd")
+    })?;
+    let (revision, compacted) = (found.revision.0, found.compacted.0);
+    let page = json!({
+        "header": { "revision": revision },
+        "hash": found.hash,
+        "compact_revision": compacted,
+        "hash_revision": revision,
+    });
+    Ok(page.to_string())
+}
+
+async fn lease(border: &Border, renews: bool, body: Bytes) -> Result<Vec<u8>, Refusal> {
+    let query = match renews {
+        true => Query::LeaseKeepAlive {
+            id: LeaseId(pb::LeaseKeepAliveRequest::decode(body).map_err(bad)?.id),
+        },
+        false => {
+            let asked = TimeQuestion::decode(body).map_err(bad)?.inner;
+            Query::LeaseTimeToLive { id: LeaseId(asked.id), keys: asked.keys }
+        }
+    };
+    if border.role() != Role::Leader {
+        return Err(bad("not a primary lessor"));
+    }
+    let header = Some(pb::ResponseHeader::default());
+    match border.query(Credential::System, query).await.map_err(unavailable)?.body {
+        AnswerBody::LeaseKeepAlive { id, ttl: ttl @ 1.. } => {
+            Ok(pb::LeaseKeepAliveResponse { header, id: id.0, ttl }.encode_to_vec())
+        }
+        AnswerBody::LeaseTimeToLive { id, ttl, granted: granted_ttl @ 1.., keys } => {
+            let keys = keys.iter().map(Bytes::copy_from_slice).collect();
+            Ok(TimeAnswer {
+                inner: pb::LeaseTimeToLiveResponse { header, id: id.0, ttl, granted_ttl, keys },
+            }
+            .encode_to_vec())
+        }
+        _ => Err((StatusCode::NOT_FOUND, "lease not found".into())),
+    }
+}
+
+async fn promote(border: &Border, id: &str, headers: &HeaderMap) -> Result<(), Refusal> {
+    let change = MemberChange::Promote { id: MemberId(id.parse().map_err(bad)?) };
+    if border.role() != Role::Leader {
+        return Err(unavailable("etcdserver: not leader"));
+    }
+    let token = headers
+        .get("authorization")
+        .and_then(|token| token.to_str().ok())
+        .filter(|token| !token.is_empty());
+    let by = token.map_or(Credential::None, |token| {
+        Credential::Token(Token(token.trim_start_matches("Bearer ").into()))
+    });
+    let promoted = border.query(by, Query::Write(Write::MemberChange(change))).await;
+    // etcd recognises these refusals by their texts.
+    promoted.map(drop).map_err(|why| match why {
+        Rejection::MemberNotFound => (StatusCode::NOT_FOUND, "membership: ID not found".into()),
+        Rejection::MemberNotLearner => (
+            StatusCode::PRECONDITION_FAILED,
+            "membership: can only promote a learner member".into(),
+        ),
+        Rejection::LearnerNotReady => (StatusCode::PRECONDITION_FAILED, why.to_string()),
+        _ => unavailable(why),
+    })
+}
+
+fn bad(why: impl ToString) -> Refusal {
+    (StatusCode::BAD_REQUEST, why.to_string())
+}
+
+fn unavailable(why: impl ToString) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, why.to_string())
+}

@@ -1,0 +1,261 @@
+//! Sends snapshots to etcds, and receives theirs. `server/member/src/border.rs` converts them.
+//!
+//! Laws:
+//!  1. One snapshot arrives at a time, and one leaves for each etcd.
+//!  2. etcd's request is answered only when the snapshot is installed. etcd keeps its log until 30 s after
+//!     the answer. An earlier answer would let a large import miss the entries that follow it.
+//!  3. A request to etcd begins only when the first bytes of the database are ready, because etcd closes
+//!     a connection that is silent for 5 s.
+//!
+//! Worked example: a database of 4 GB arrives in the folder `snapshot-from-etcd`. A thread imports it there.
+//! The member copies the new files, and the folder is removed.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use futures_util::stream::{iter, poll_fn};
+use holdfast_border::raftpb;
+use holdfast_border::stream::{Kind, Reader};
+use holdfast_core::id::MemberId;
+use holdfast_core::machine::mixed::Release;
+use holdfast_core::message::{Message, Transfer};
+use holdfast_core::mvcc::Budget;
+use holdfast_core::store::View;
+use holdfast_etcdfile::ReadAt;
+use holdfast_member::border::{Imported, Shipment};
+use holdfast_member::driver::DriverInput;
+use holdfast_member::identity::{self, Hex};
+use holdfast_net::runtime::Runtime;
+use holdfast_storage::disk::{FileDisk, FileOptions};
+use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
+use http::Method;
+use hyper::body::Incoming;
+use tokio::sync::mpsc;
+use tokio::task::{spawn_blocking, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::Border;
+use super::client::{self, next_piece, within};
+
+/// The longest wait for the next bytes, or for the member's next answer.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// etcd reads a request for five minutes at most, and then flushes the file.
+const SENDING: Duration = Duration::from_secs(420);
+
+/// The pause before the answer to a failed snapshot. etcd's leader sends the next one at once, and must
+/// not read its whole database without a pause because of a learner's full disk.
+const AFTER_FAILURE: Duration = Duration::from_secs(10);
+
+/// The bytes of a database that are written and flushed together.
+const WRITE_BYTES: usize = 8 << 20;
+
+/// Sends a snapshot, and reports its end to the driver.
+pub(super) async fn send(border: Rc<Border>, shipment: Shipment) {
+    let (to, index, began) = (shipment.to, shipment.state.mark().applied.index.0, Instant::now());
+    let Some(link) = border.etcd(to) else { return border.shipped.borrow_mut().push((to, false)) };
+    // The end of the snapshot that is under way also counts for this one.
+    let Ok(_only) = link.shipping.try_lock() else { return };
+    let (maker, mut pieces) = mpsc::channel(32);
+    spawn_blocking(move || {
+        make(shipment, &maker).map_err(|why| maker.blocking_send(Err(io::Error::other(why))))
+    });
+    let body = iter(pieces.recv().await).chain(poll_fn(move |context| pieces.poll_recv(context)));
+    let call = link.client.call(&border, Method::POST, "/raft/snapshot", client::streamed(body));
+    let sent = within(SENDING, call).await.and_then(client::success);
+    match &sent {
+        Ok(_) => {
+            info!("snapshot-index" = index, "remote-peer-id" = %Hex(to.0), took = ?began.elapsed(), "sent database snapshot")
+        }
+        Err(why) => border.warn(to, &format!("a snapshot was not sent: {why}")),
+    }
+    border.shipped.borrow_mut().push((to, sent.is_ok()));
+}
+
+/// Makes the body of the request, until nobody takes it.
+fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<(), String> {
+    let ((message, mut making), mut out) = (shipment.begin().map_err(text)?, BytesMut::new());
+    Kind::Messages.write(&message, &mut out);
+    while !pieces.is_closed() {
+        match making.next(&mut Budget::new(4096, 1 << 20)).map_err(text)? {
+            Some(checksum) if checksum.is_last => break,
+            Some(piece) => {
+                out.extend_from_slice(&piece.blob);
+                pieces.blocking_send(Ok(out.split().freeze())).map_err(text)?;
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Receives a snapshot, and installs it. The work goes on if the request's connection ends.
+pub(super) async fn receive(
+    border: &Rc<Border>,
+    (from, release): (MemberId, Release),
+    body: Incoming,
+) -> Result<(), String> {
+    if border.receiving.borrow().is_some() {
+        sleep(Duration::from_secs(1)).await;
+        return Err("another snapshot is being imported".into());
+    }
+    let ((sender, answers), border) = (mpsc::channel(64), border.clone());
+    border.receiving.replace(Some(sender));
+    let task = spawn_local(async move {
+        let (folder, began) = (border.scratch_folder(), Instant::now());
+        info!("remote-snapshot-sender-id" = %Hex(from.0), "receiving database snapshot");
+        let done = match import(&border, release, body).await {
+            Ok(imported) => install(&border, from, Arc::new(imported), answers).await,
+            Err(why) => Err(why),
+        };
+        match &done {
+            Ok(()) => info!(took = ?began.elapsed(), "imported and installed database snapshot"),
+            Err(error) => warn!(
+                error,
+                folder = %folder.display(),
+                "a snapshot of etcd was not installed; its import needs free space for twice its size"
+            ),
+        }
+        drop(border.runtime.compute(|| fs::remove_dir_all(folder)).await);
+        border.receiving.take();
+        done
+    });
+    let done = task.await.map_err(text)?;
+    if done.is_err() {
+        sleep(AFTER_FAILURE).await;
+    }
+    done
+}
+
+async fn import(border: &Border, release: Release, mut body: Incoming) -> Result<Imported, String> {
+    let mut reader = Reader::new(Kind::Messages, 0, 0);
+    let message = loop {
+        match reader.pop()? {
+            Some(message) => break message,
+            None => reader
+                .push(&next_piece(&mut body, PATIENCE).await?.ok_or("its message is incomplete")?),
+        }
+    };
+    if (message.kind, message.to) != (raftpb::SNAPSHOT, border.own().0) {
+        return Err("its message is no snapshot for this member".into());
+    }
+    let folder = border.scratch_folder();
+    let file = download(border, &folder, reader.into_rest().into(), body).await?;
+    let owner = EngineIdentity { cluster: border.config.boot.cluster, member: border.own() };
+    let imported = border.apart(move |is_wanted| {
+        // A crash loses nothing here, because etcd sends the snapshot again.
+        let disk =
+            Arc::new(FileDisk::open_with(&folder, FileOptions { no_fsync: true }).map_err(text)?);
+        let (cache, seed) = (Arc::new(ValueCache::new(8 << 20)), identity::random().map_err(text)?);
+        let store = Import::new(
+            disk.clone(),
+            owner,
+            EngineOptions { cache, seed, ..EngineOptions::default() },
+        );
+        Imported::new(
+            (&message, release),
+            &WhileWanted { file, is_wanted },
+            (store.map_err(text)?, disk),
+        )
+    });
+    imported.await
+}
+
+/// Writes the rest of a body to a file without a name. `bytes` are its beginning.
+async fn download(
+    border: &Border,
+    folder: &Path,
+    mut bytes: Vec<u8>,
+    mut body: Incoming,
+) -> Result<File, String> {
+    DirBuilder::new().mode(0o700).create(folder).map_err(text)?;
+    let mut file = tempfile::tempfile_in(folder).map_err(text)?;
+    loop {
+        let piece = next_piece(&mut body, PATIENCE).await?;
+        bytes.extend_from_slice(piece.as_deref().unwrap_or_default());
+        if piece.is_none() || bytes.len() >= WRITE_BYTES {
+            let full = std::mem::take(&mut bytes);
+            // Gigabytes of unflushed pages would delay the flushes of every log on this disk.
+            let write =
+                move || file.write_all(&full).and_then(|()| file.sync_data()).map(|()| file);
+            file = border.runtime.compute(write).await.map_err(text)?;
+        }
+        if piece.is_none() {
+            return Ok(file);
+        }
+    }
+}
+
+/// Passes the files to the member, and waits until its state includes the snapshot.
+async fn install(
+    border: &Border,
+    from: MemberId,
+    imported: Arc<Imported>,
+    mut answers: mpsc::Receiver<Transfer>,
+) -> Result<(), String> {
+    let number = identity::random().map_err(text)?;
+    let tell =
+        |transfer| border.tell(DriverInput::Message { from, message: Message::Transfer(transfer) });
+    let is_installed = || border.state().mark().applied.index >= imported.at().index;
+    let (mut heard, mut sent) = (Instant::now(), None);
+    tell(imported.offer(number));
+    loop {
+        match timeout(Duration::from_secs(1), answers.recv()).await {
+            Ok(Some(Transfer::Have { file, .. })) if imported.is_complete(file) => break,
+            Ok(Some(Transfer::Have { file, offset, .. })) => {
+                heard = Instant::now();
+                if sent.replace((file, offset)) != Some((file, offset)) {
+                    let files = imported.clone();
+                    border
+                        .runtime
+                        .compute(move || files.chunk(number, file, offset))
+                        .await?
+                        .into_iter()
+                        .for_each(tell);
+                }
+            }
+            _ if is_installed() => break,
+            Err(_) if heard.elapsed() < PATIENCE => {
+                sent = None;
+                tell(imported.offer(number));
+            }
+            _ => return Err("this member could not copy the imported files".into()),
+        }
+    }
+    // Raft discards the snapshot of a deposed leader, so the wait may be in vain.
+    while !is_installed() && heard.elapsed() < AFTER_FAILURE {
+        sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+/// A database whose reads fail when the member stops, so that the import ends.
+struct WhileWanted<'a> {
+    file: File,
+    is_wanted: &'a dyn Fn() -> bool,
+}
+
+impl ReadAt for WhileWanted<'_> {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn fill(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
+        match (self.is_wanted)() {
+            true => self.file.fill(into, offset),
+            false => Err(io::Error::other("this member stops")),
+        }
+    }
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
