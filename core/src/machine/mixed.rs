@@ -20,6 +20,7 @@
 //! Worked example: n4 proposes the switch of n4, n5 and n6, while an operator adds an etcd as n7. The
 //! addition comes first in the log. All members refuse the switch, and the cluster stays mixed.
 
+mod members;
 pub(super) mod rules;
 
 use std::fmt;
@@ -37,6 +38,8 @@ use crate::api::response::{Body, Member};
 use crate::audit::Audit;
 use crate::id::{Incarnation, Index, MemberId, RequestId};
 use crate::store::{Batch, Change, Mark, Table, View};
+
+pub use members::{is_mislabelled, mislabel};
 
 const KEY: &[u8] = b"etcd";
 const MIXED: u8 = 1;
@@ -195,6 +198,9 @@ fn switch(draft: &mut Draft<'_>, members: &[Member]) {
     let value = [&[SWITCHED][..], &draft.applied().index.0.to_be_bytes()].concat();
     draft.set(Table::Meta, Bytes::from_static(KEY), value.into());
     draft.set(Table::Meta, Bytes::from_static(cluster::GENESIS), cluster::encode_all(members));
+    for member in cluster::members(draft.view()) {
+        draft.clear(Table::Meta, members::label_key(member.id));
+    }
     draft.view().table_scan(Table::Roles, b"", &mut |name, row| {
         if let Some(role) = auth::decode_role(row) {
             draft.set(Table::Roles, Bytes::copy_from_slice(name), auth::encode_role(&merged(role)));

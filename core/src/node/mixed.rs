@@ -54,7 +54,7 @@ impl Node {
         if self.machine.is_mixed() {
             let limits = Limits {
                 entry_commands_max: 1,
-                lease_checkpoint_batch: 1,
+
                 sticky_no_space: true,
                 auto_replace: false,
                 ..self.config.limits.clone()

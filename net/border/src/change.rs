@@ -38,8 +38,7 @@ pub(crate) fn from_etcd(
         return Err(format!("a change of members has {} bytes", data.len()));
     }
     let logged = ConfChange::decode(data.clone()).map_err(|error| error.to_string())?;
-    let id =
-        Some(MemberId(logged.member)).filter(|id| id.0 != 0).ok_or("it changes the member 0")?;
+    let id = MemberId(logged.member);
     let context: Value = serde_json::from_slice(&logged.context).unwrap_or_default();
     let own = context["holdfast"].as_str().and_then(|text| STANDARD.decode(text).ok());
     if let Some(own) = own
@@ -49,6 +48,7 @@ pub(crate) fn from_etcd(
         return Ok(own);
     }
     let change = match Logged::decode(data)? {
+        Logged::Add(_) if id.0 == 0 => return Err("it adds the member 0".into()),
         Logged::Add(member) => MemberChange::Add {
             id,
             peer_urls: member.peer_urls,

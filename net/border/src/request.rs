@@ -115,6 +115,8 @@ fn auth(op: AuthOp, out: &mut Vec<u8>) {
     match op {
         AuthOp::Enable => field(1000, &(), out),
         AuthOp::Disable => field(1011, &(), out),
+        // An etcd with simple tokens would make a token that anybody can guess from a login for a JWT.
+        AuthOp::Authenticate { token, .. } if token.0.is_empty() => field(AUTH_STATUS, &(), out),
         AuthOp::Authenticate { user, token, .. } => {
             field(1012, &Login { user: user.into(), token: token.0 }, out)
         }

@@ -23,9 +23,9 @@ use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::machine;
 use holdfast_core::machine::import::MixedParts;
-use holdfast_core::machine::mixed::{Mixed, Release};
+use holdfast_core::machine::mixed::{self, Mixed, Release};
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::store::View;
+use holdfast_core::store::{Batch, Store, View};
 use holdfast_etcdfile::{Database, Downgrade, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;
@@ -60,7 +60,7 @@ impl Shipment {
     pub fn begin(self) -> Result<(raftpb::Message, Making), Rejection> {
         let version = machine::cluster_version(&self.state);
         let target = Mixed::of(&self.state).and_then(|mixed| mixed.downgrade);
-        let content = State {
+        let mut content = State {
             cluster_version: version.map(|version| version.to_string()),
             storage_version: version
                 .filter(|it| *it >= Release::OLDEST.version())
@@ -68,6 +68,9 @@ impl Shipment {
             downgrade: target.map(|it| Downgrade { target_version: it.to_string(), enabled: true }),
             ..state::of(&self.state)
         };
+        for member in &mut content.members {
+            member.is_learner &= !mixed::is_mislabelled(&self.state, MemberId(member.id));
+        }
         let members = content
             .conf_state
             .clone()
@@ -118,6 +121,13 @@ impl Imported {
         };
         database::import(&database, &content, &new, &mut store, &mut |_, _| ())?;
         mixed_parts(&content, release).add_to(&mut store);
+        let mut labels = Batch::new(store.mark());
+        let listed_voters =
+            content.members.iter().filter(|it| !it.is_learner).map(|it| MemberId(it.id));
+        listed_voters
+            .filter(|id| meta.learners.contains(id))
+            .for_each(|id| labels.push(mixed::mislabel(id)));
+        store.absorb(&mut labels);
         store.finish(meta.clone()).map_err(|fault| fault.to_string())?;
         let all = disk.list("data").map_err(|error| error.to_string())?;
         let of_kind =

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | compaction, lease grant, alarm, change of members | The user is not checked. | all |
 //! | lease revocation | A lease without keys needs no user. | all |
-//! | remaining times of leases | The list ends at the first unknown lease. | all |
+//! | update of a learner | It cannot be promoted afterwards (`mixed/members.rs`). | before 3.6.12 |
 //! | login | The token names the entry before its own. | all |
 //! | permission | It replaces only the first one with its key (`machine/auth.rs`). | all |
 //! | cluster version | It may fall. | all |
@@ -22,10 +22,10 @@
 //! Worked example: bob, who is not root, asks for a compaction. Every etcd would apply it. The member
 //! refuses it before the log.
 
-use super::{Mixed, Note, Release};
+use super::{Mixed, Note, Release, members};
 use crate::api::alarm::AlarmOp;
 use crate::api::auth::AuthOp;
-use crate::api::membership::MemberChange;
+
 use crate::api::rejection::Rejection;
 use crate::api::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use crate::api::response::Body;
@@ -54,6 +54,9 @@ impl Machine {
     /// branch, because the branch is not known yet.
     pub(crate) fn admits(&mut self, view: &dyn View, command: &Command) -> Result<(), Rejection> {
         self.permit(view, command)?;
+        if let (Op::Member(change), true) = (&command.op, self.is_mixed()) {
+            members::check_urls(change)?;
+        }
         let (Some(mixed), Op::Txn(txn)) = (self.room.mixed, &command.op) else { return Ok(()) };
         let mut ops = txn.success.iter().chain(&txn.failure);
         ops.try_for_each(|op| match op {
@@ -83,7 +86,7 @@ impl Machine {
                 Op::Txn(self.without_refused_ranges(store, &command.identity, txn)?)
             }
             Op::LeaseCheckpoint(notes) => {
-                let known = notes.iter().map_while(|note| {
+                let known = notes.iter().filter_map(|note| {
                     let left = if note.left < lease_ttl(store, note.id)? { note.left } else { 0 };
                     Some(LeaseNote { id: note.id, granted: Index(0), left })
                 });
@@ -183,13 +186,7 @@ pub(in crate::machine) fn decide(
             draft.set(Table::Meta, key, value);
             Ok(Body::Done)
         }
-        // No etcd is left after `--force-new-cluster`.
-        Op::Member(change @ MemberChange::ForceNew { .. }) => member::change(draft, change)
-            .inspect(|body| {
-                if let Body::Members(members) = body {
-                    super::switch(draft, members);
-                }
-            }),
+        Op::Member(change) => members::change(draft, mixed.release, change),
         _ => return None,
     })
 }

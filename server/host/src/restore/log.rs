@@ -4,8 +4,7 @@
 //! Holdfast's own state machine applies them. Its rules are etcd's, with five exceptions, which
 //! this file handles. Requests that etcd applies without checking permissions run with the
 //! permissions of the cluster itself. A lease's TTL is raised to the minimum here, because etcd
-//! does that when it applies the request. A list of remaining lease times is applied up to the
-//! first lease that does not exist. A permission for a range may add to an earlier one, instead of
+//! does that when it applies the request. A remaining time of a lease names no entry of a grant. A permission for a range may add to an earlier one, instead of
 //! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
 //! ([`is_doubtful`]).
 //!
@@ -148,7 +147,7 @@ impl Replay<'_> {
         match &mut op {
             Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
             Op::LeaseCheckpoint(notes) => {
-                let granted = notes.iter().map_while(|note| {
+                let granted = notes.iter().filter_map(|note| {
                     machine::lease_granted(applier.store(), note.id)
                         .map(|granted| LeaseNote { granted, ..*note })
                 });

@@ -28,7 +28,9 @@ use std::path::Path;
 use bytes::Bytes;
 use holdfast_core::api::auth::ROOT;
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
+use holdfast_core::entry::codec;
 use holdfast_core::id::{LeaseId, RevSub, Revision};
+use holdfast_core::machine::mixed;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
 use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store, View};
@@ -81,6 +83,15 @@ pub fn salvage_member(
     let log = match whole {
         Some(log) => {
             state = state.emptied();
+            // Only the log of a mixed cluster begins with an entry of etcd.
+            if log
+                .entries
+                .values()
+                .next()
+                .is_some_and(|first| codec::original_of(&first.data).is_some())
+            {
+                state.absorb(&mut mixed::genesis());
+            }
             log
         }
         None => ReadableLog::read(&files, owner, state.mark().applied)?,

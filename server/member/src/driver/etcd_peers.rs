@@ -46,7 +46,10 @@ impl Driver {
 
     pub(super) fn ship_to_etcd(&mut self, now: Instant, to: MemberId, term: Term) {
         let state = self.engine.snapshot();
-        self.etcd_shipments.kept.insert(to, (state.mark().applied.index, Instant::NEVER));
+        // A snapshot of an earlier term may still be under way.
+        if self.etcd_shipments.kept.get(&to).is_none_or(|(_, until)| *until != Instant::NEVER) {
+            self.etcd_shipments.kept.insert(to, (state.mark().applied.index, Instant::NEVER));
+        }
         self.etcd_shipments.wanted.push(Shipment { from: self.member, to, term, state });
         self.keep_log_for_etcd(now);
     }
