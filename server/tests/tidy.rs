@@ -23,13 +23,14 @@ const EDGES: [(&str, &str); 22] = [
     ("net", "core storage"),
     // Tests take certificates, folders and mock servers from the harness in `jepsen`.
     ("net/tls", "core jepsen net storage"),
-    ("net/border", "core etcdfile net"),
+    // Tests import the databases of recorded logs.
+    ("net/border", "core etcdfile member net storage"),
     ("net/client", "core net tls"),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
     ("server/host", "archive bolt border client core etcdfile jepsen member net storage tls"),
     ("server/cli", "archive bolt border client core etcdfile host member net storage tls"),
-    ("server", "archive bolt cli client core etcdfile host jepsen member net storage tls"),
-    ("sim", "archive border core member model net report storage"),
+    ("server", "archive bolt border cli client core etcdfile host jepsen member net storage tls"),
+    ("sim", "archive border core etcdfile member model net report storage"),
     ("sim/madsim", "core host member net sim storage tls"),
     ("sim/model", "core"),
     ("sim/planted", ""),

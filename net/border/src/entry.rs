@@ -21,7 +21,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine::mixed::{Note, Release};
 use holdfast_net::wire::decode_logged;
 use prost::Message;
-use prost::encoding::message;
+use prost::encoding::{DecodeContext, decode_key, message, skip_field};
 
 use crate::request::{self, DowngradeInfo, Login, VersionText};
 use crate::{change, raftpb};
@@ -159,11 +159,20 @@ fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity
             Ok(None) => Note::Nothing.op(),
             // etcd 3.6 logs names that are not UTF-8, even for a client without permission. Such a client
             // must not stop this member. If the request has an effect, the comparison of users shows it.
-            Err(why) if why.contains("UTF-8") => Note::Nothing.op(),
+            Err(why) if why.contains("UTF-8") || is_about_users(data) => Note::Nothing.op(),
             Err(why) => return Err(why),
         },
     };
     Ok((Identity::default(), op))
+}
+
+/// Whether a request of etcd is one of those for users and roles.
+fn is_about_users(mut data: &[u8]) -> bool {
+    let mut numbers = std::iter::from_fn(|| {
+        let (number, wire_type) = decode_key(&mut data).ok()?;
+        skip_field(wire_type, number, &mut data, DecodeContext::default()).ok().map(|()| number)
+    });
+    numbers.any(|number| matches!(number, 1100..=1107 | 1200..=1204))
 }
 
 /// The request of etcd for the only command of `entry`.

@@ -30,7 +30,7 @@ pub struct Report {
     pub is_mixed: bool,
     #[prost(bool, tag = "2")]
     pub is_downgrading: bool,
-    /// The hashes of all keys that were equal to an etcd's.
+    /// The comparisons that found all keys equal to an etcd's, by a hash or by ranges.
     #[prost(uint64, tag = "3")]
     pub equal_hashes: u64,
     /// The revision of the last of them.

@@ -5,8 +5,8 @@
 //!  2. A voter is removed only from an even number of voters, which survives no more failures than the
 //!     odd number below it. So a cluster that begins with an even number ends with one voter more.
 //!  3. Only the removal of a learner is possible with an alarm, a downgrade, an unhealthy member, a
-//!     release before 3.6, or fewer than three voters.
-//!  4. A learner of Holdfast gets its vote only after a complete comparison with etcd. After a
+//!     release before 3.6, or fewer than three voters. A mixed cluster with fewer voters only grows.
+//!  4. A step forward needs a complete comparison by each member of Holdfast since its start. After a
 //!     difference the steps only lead back.
 //!  5. Holdfast is given the leadership when it has most of the votes.
 //!
@@ -92,6 +92,15 @@ impl Seen {
         self.report().map(|report| report.difference.as_str()).filter(|text| !text.is_empty())
     }
 
+    fn check_comparison(&self) -> Result<(), String> {
+        let Some(report) = self.report().filter(|it| it.equal_hashes.min(it.equal_tables) == 0)
+        else {
+            return Ok(());
+        };
+        let why = if report.obstacle.is_empty() { "wait for it" } else { &report.obstacle };
+        Err(format!("member {} has not finished a comparison with etcd: {why}", self.name))
+    }
+
     fn check_health(&self) -> Result<(), String> {
         let name = &self.name;
         match &self.condition {
@@ -100,7 +109,7 @@ impl Seen {
                 Err(format!("member {name} has never started: start it, or remove it"))
             }
             Condition::Silent(why) => {
-                Err(format!("member {name} does not answer ({why}): start it, or remove it"))
+                Err(format!("member {name} does not answer ({why}): {REPLACE}"))
             }
             Condition::Etcd(release) if *release < Release::OLDEST => Err(format!(
                 "member {name} runs etcd {release}: upgrade all members to 3.6 or 3.7 first"
@@ -141,7 +150,10 @@ impl Survey {
         }
         match (unwanted, learners.next()) {
             (Some(learner), _) => Ok(Step::Remove(learner.id)),
-            (None, Some(learner)) => promotion(learner, self.voters(Program::Etcd).is_empty()),
+            (None, Some(learner)) if learner.condition == Condition::Unstarted => {
+                Ok(Step::Start(learner.id))
+            }
+            (None, Some(learner)) => Ok(Step::Promote(learner.id)),
             (None, None) => self.step_of_voters(goal, chosen),
         }
     }
@@ -156,7 +168,8 @@ impl Survey {
                 "member {name} differs from etcd: {difference}. Keep its data directory, and go back"
             ));
         }
-        if voters < 3 {
+        // A mixed cluster that has lost a voter must be able to grow again.
+        if voters < 3 && self.voters(Program::Holdfast).is_empty() {
             return Err(format!(
                 "the steps need three voters, and the cluster has {voters}. {TOO_FEW}"
             ));
@@ -170,13 +183,17 @@ impl Survey {
             return Err("a downgrade is under way: finish it, or run `downgrade cancel`".into());
         }
         self.leader.ok_or("the cluster has no leader: wait for the election")?;
-        self.members.iter().try_for_each(Seen::check_health)
+        self.members.iter().try_for_each(Seen::check_health)?;
+        let must_compare = goal == Program::Holdfast && !self.voters(Program::Etcd).is_empty();
+        self.members.iter().filter(|_| must_compare).try_for_each(Seen::check_comparison)
     }
 
     fn step_of_voters(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let other = if goal == Program::Etcd { Program::Holdfast } else { Program::Etcd };
         let (new, old) = (self.voters(goal), self.voters(other));
-        if old.is_empty() {
+        if new.len() + old.len() < 3 {
+            return Ok(Step::Add);
+        } else if old.is_empty() {
             return Ok(Step::Switch);
         }
         let Some(first) = new.first() else { return Ok(Step::Add) };
@@ -206,21 +223,10 @@ impl Survey {
     }
 }
 
-fn promotion(learner: &Seen, is_without_etcd: bool) -> Result<Step, String> {
-    match &learner.condition {
-        Condition::Unstarted => Ok(Step::Start(learner.id)),
-        Condition::Holdfast(report)
-            if !is_without_etcd && report.equal_hashes.min(report.equal_tables) == 0 =>
-        {
-            let why = if report.obstacle.is_empty() { "wait for it" } else { &report.obstacle };
-            Err(format!("member {} has not finished a comparison with etcd: {why}", learner.name))
-        }
-        _ => Ok(Step::Promote(learner.id)),
-    }
-}
-
 const SWITCHED: &str = "the cluster uses Holdfast's own log, so no etcd can join it. Only a snapshot leads \
     back: run `snapshot save`, and restore the file with etcd's `etcdutl snapshot restore`";
 
 const TOO_FEW: &str = "A shadow works all the same: add it with `member add --learner`. To move, stop etcd, and \
     let Holdfast import the stopped data directory (docs/BACKUP.md)";
+
+const REPLACE: &str = "start it, or replace it with `member remove` and `member add --learner`";

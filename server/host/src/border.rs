@@ -88,6 +88,7 @@ pub(crate) struct Border {
     shipped: RefCell<Vec<(MemberId, bool)>>,
     /// Takes the member's answers, while a snapshot from an etcd arrives.
     receiving: RefCell<Option<mpsc::Sender<Transfer>>>,
+    failed_snapshots: snapshots::Failures,
     /// The last hashes that were equal to an etcd's.
     verified: RefCell<VecDeque<KvHash>>,
     /// Each open connection of an etcd holds a copy.
@@ -111,6 +112,7 @@ impl Border {
             inbound: Inbound::new(Flags::of(&member.config.boot.limits)).into(),
             shipped: RefCell::default(),
             receiving: RefCell::default(),
+            failed_snapshots: Default::default(),
             verified: RefCell::default(),
             visits: Rc::default(),
             next_warning: Instant::now().into(),

@@ -5,5 +5,5 @@ mod gateway;
 mod gateway_twin;
 mod http2;
 mod peer_port;
-mod web;
+pub mod web;
 mod websocket;

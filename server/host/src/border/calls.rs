@@ -10,13 +10,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_border::message::to_etcd;
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::Op;
+use holdfast_core::api::request::{KeyRange, Op, RangeEnd};
 use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::{Index, MemberId, RequestId, Revision};
 use holdfast_core::message::{
@@ -24,6 +25,7 @@ use holdfast_core::message::{
     RaftMessage,
 };
 use holdfast_core::mvcc::hash::KvHash;
+use holdfast_core::store::View;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;
 use http::{Method, StatusCode};
@@ -62,6 +64,10 @@ pub(super) struct TimeAnswer {
 
 pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
     match message {
+        Message::Raft(RaftMessage {
+            kind: RaftKind::HeartbeatResponse | RaftKind::AppendResponse,
+            ..
+        }) if border.failed_snapshots.is_resting() => {}
         Message::Raft(message) => match (to_etcd(&message), promotion(&message)) {
             (Err(why), _) => border.warn(message.to, &why),
             (Ok(message), None) => link.send(message),
@@ -81,6 +87,7 @@ pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
                 Some(Message::LeaseAnswer(LeaseAnswer { number: question.number, outcome }))
             })
         }
+        Message::HashAsk(question) if !has_key_since(&border.state(), question.revision) => {}
         Message::HashAsk(question) => {
             ask(border, link, question.number, async move |border, link| {
                 let (outcome, revision) = hash(border, link, question.revision).await.ok()?;
@@ -195,4 +202,23 @@ pub(super) async fn hash(
     let (compacted, revision) =
         (Revision(number("compact_revision")), Revision(number("hash_revision")));
     Ok((HashOutcome::Hash(KvHash { hash: number("hash") as u32, compacted, revision }), revision))
+}
+
+/// Whether a key is known to live since a revision. Only then are all hashes of etcd at that revision
+/// comparable with Holdfast's. The search gives up after 10,000 keys.
+pub(super) fn has_key_since(state: &dyn View, revision: Revision) -> bool {
+    let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
+    if revision >= state.mark().revision {
+        return state.count(&all) > 0;
+    }
+    let (mut is_found, mut rows) = (false, 0..10_000);
+    state.scan(&all, &mut |_, row| {
+        is_found = !row.is_tombstone() && row.created <= revision;
+        if is_found || rows.next().is_none() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    });
+    is_found
 }

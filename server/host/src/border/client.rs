@@ -1,7 +1,7 @@
 //! Makes HTTP requests to the peer URLs of one member, with the headers that etcd demands.
 //!
-//! Laws: (1) a request is never repeated, because a proposal would be applied twice; (2) after a failure
-//! the next request goes to the next URL.
+//! Laws: (1) a request is never repeated, because a proposal would be applied twice; (2) all requests
+//! go to one URL, until the link finds that it does not work.
 //!
 //! Worked example: two renewals follow each other within a second, and share one connection.
 
@@ -126,6 +126,12 @@ impl Client {
         Client { peer, ..Client::default() }
     }
 
+    /// Lets later requests go to the next URL.
+    pub fn move_on(&self) {
+        self.failures.set(self.failures.get() + 1);
+        self.idle.take();
+    }
+
     /// The body of a page that the peer has at hand.
     pub async fn get(&self, border: &Border, path: &str) -> Result<Bytes, String> {
         success(within(SILENCE, self.call(border, Method::GET, path, whole(""))).await?)
@@ -184,13 +190,12 @@ impl Client {
 
     async fn connect(&self, border: &Border) -> Result<Connection, String> {
         let urls = [&self.listed.borrow()[..], &self.told.borrow()[..]].concat();
-        // The attempt counts as a failure until it succeeds, because its caller may give it up.
-        let place = self.failures.replace(self.failures.get() + 1);
+        let place = self.failures.get();
         let url = urls.get(place % urls.len().max(1)).ok_or("it has no peer URL")?;
         let peers = border.peers.upgrade().ok_or("this member stops")?;
         let stream = peers.connect(&border.runtime, self.peer, &place_of(url)).await;
         let stream = stream.ok_or_else(|| format!("no connection to {url}"))?;
-        self.failures.set(place);
+
         let (sender, driven) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let mut task = JoinSet::new();

@@ -139,6 +139,8 @@ impl Link {
             self.release.set(found.filter(|_| self.is_etcd()).map(|(_, release)| release));
             if found.is_some() {
                 border.raise_cluster_version();
+            } else {
+                self.client.move_on();
             }
             sleep(if found.is_some() { PROBE_PAUSE } else { RETRY * 2 }).await;
         }
@@ -180,7 +182,10 @@ impl Link {
                     }
                     (StatusCode::OK, Err(why)) => border.warn(peer, &why),
                     (StatusCode::PRECONDITION_FAILED, _) => {
-                        border.warn(peer, "its URL belongs to another member or cluster")
+                        if kind == Kind::Messages {
+                            self.client.move_on();
+                        }
+                        border.warn(peer, "its URL belongs to another member or cluster");
                     }
                     // The etcd has not applied this member's addition yet.
                     _ => {}

@@ -46,8 +46,14 @@ use super::{Border, snapshots};
 /// The most connections of etcds that stay open. Further ones get one answer, within 5 s.
 const VISITS_MAX: usize = 256;
 
-/// A connection is closed after one or two such periods without use. Go's client closes its own after 90 s.
+/// Connections for leases stay open only below this number, so that Raft's always find room.
+const LEASE_VISITS_MAX: usize = 128;
+
+/// A connection is closed after one or two such periods without use.
 const IDLE: Duration = Duration::from_secs(100);
+
+const LOST_STATE: &str = "this member's state is damaged, and a mixed cluster repairs nothing: remove the \
+    member, and add a new learner with an empty data directory";
 
 type Refusal = (StatusCode, String);
 type Page = Result<(StatusCode, Body), Refusal>;
@@ -92,6 +98,11 @@ impl<'a> Visit<'a> {
     pub fn takes<B>(&self, request: &Request<B>) -> bool {
         let path = request.uri().path();
         let starts = ["/raft", "/leases", "/members/", "/version", LINEARIZABLE];
+        let has_lost_state =
+            !self.border.is_mixed.get() && self.border.known.borrow().members.is_empty();
+        if has_lost_state && check_cluster(self.border, request.headers()).is_ok() {
+            self.border.warn(MemberId(hex(request.headers(), FROM).unwrap_or(0)), LOST_STATE);
+        }
         match self.border.is_mixed.get() {
             true => path != "/raft/probing" && starts.iter().any(|start| path.starts_with(start)),
             false => {
@@ -131,7 +142,7 @@ impl<'a> Visit<'a> {
             ("POST", path @ ("/leases" | "/leases/internal")) => {
                 let answer = lease(border, path == "/leases", small(body).await?).await?;
                 // etcd names no cluster here. A lease that exists shows that the other end knows this one.
-                self.identify();
+                self.identify(LEASE_VISITS_MAX);
                 return Ok((StatusCode::OK, whole(answer)));
             }
             ("GET", "/version") => {
@@ -169,7 +180,7 @@ impl<'a> Visit<'a> {
         let release = release
             .map_err(|_| (StatusCode::PRECONDITION_FAILED, "incompatible version".into()))?;
         let link = sender(border, from, headers)?;
-        self.identify();
+        self.identify(VISITS_MAX);
         let stream = [Kind::Messages, Kind::Appends]
             .into_iter()
             .find(|kind| path == format!("/raft/stream/{}/{:x}", kind.name(), from.0));
@@ -203,9 +214,9 @@ impl<'a> Visit<'a> {
         client::streamed(iter([kind.sign_of_life()]).chain(writes).map(Ok))
     }
 
-    fn identify(&self) {
+    fn identify(&self, visits_max: usize) {
         let visits = &self.border.visits;
-        if Rc::strong_count(visits) <= VISITS_MAX && self.place.set(visits.clone()).is_ok() {
+        if Rc::strong_count(visits) <= visits_max && self.place.set(visits.clone()).is_ok() {
             (self.identified)();
         }
     }
@@ -238,7 +249,7 @@ fn sender(border: &Rc<Border>, from: MemberId, headers: &HeaderMap) -> Result<Rc
 fn hash(border: &Border, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
     check_cluster(border, headers)?;
     let asked = serde_json::from_slice::<Value>(body).map_err(bad)?["revision"].as_i64();
-    let found = border.verified.borrow().iter().rfind(|one| Some(one.revision.0) == asked).copied();
+    let found = border.verified.borrow().iter().find(|one| Some(one.revision.0) == asked).copied();
     let found = found.ok_or_else(|| {
         unavailable("this member of Holdfast has not compared that revision with an etcd")
     })?;

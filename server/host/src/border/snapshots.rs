@@ -6,10 +6,13 @@
 //!     the answer. An earlier answer would let a large import miss the entries that follow it.
 //!  3. A request to etcd begins only when the first bytes of the database are ready, because etcd closes
 //!     a connection that is silent for 5 s.
+//!  4. After its second failed snapshot in a row, the member answers no leader of etcd for a while. Such
+//!     a leader sends no snapshot to a silent member, and would otherwise read its database without a pause.
 //!
 //! Worked example: a database of 4 GB arrives in the folder `snapshot-from-etcd`. A thread imports it there.
 //! The member copies the new files, and the folder is removed.
 
+use std::cell::Cell;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -51,12 +54,35 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// etcd reads a request for five minutes at most, and then flushes the file.
 const SENDING: Duration = Duration::from_secs(420);
 
-/// The pause before the answer to a failed snapshot. etcd's leader sends the next one at once, and must
-/// not read its whole database without a pause because of a learner's full disk.
-const AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// The longest time for which a request stays open. etcd's leader keeps its whole log in memory meanwhile.
+const RECEIVING: Duration = Duration::from_secs(900);
+
+/// The longest wait for the installation of complete files.
+const INSTALLING: Duration = Duration::from_secs(10);
+
+/// The first silence of law 4. Each further one is twice as long, up to 64 times this.
+const FIRST_REST: Duration = Duration::from_secs(10);
 
 /// The bytes of a database that are written and flushed together.
 const WRITE_BYTES: usize = 8 << 20;
+
+/// The snapshots that have failed in a row, and the end of the silence of law 4.
+#[derive(Default)]
+pub(super) struct Failures(Cell<(u32, Option<Instant>)>);
+
+impl Failures {
+    pub fn is_resting(&self) -> bool {
+        self.0.get().1.is_some_and(|end| Instant::now() < end)
+    }
+
+    fn note(&self, has_failed: bool) {
+        let count = if has_failed { self.0.get().0 + 1 } else { 0 };
+        self.0.set((
+            count,
+            count.checked_sub(2).map(|times| Instant::now() + FIRST_REST * (1 << times.min(6))),
+        ));
+    }
+}
 
 /// Sends a snapshot, and reports its end to the driver.
 pub(super) async fn send(border: Rc<Border>, shipment: Shipment) {
@@ -126,13 +152,10 @@ pub(super) async fn receive(
         }
         drop(border.runtime.compute(|| fs::remove_dir_all(folder)).await);
         border.receiving.take();
+        border.failed_snapshots.note(done.is_err());
         done
     });
-    let done = task.await.map_err(text)?;
-    if done.is_err() {
-        sleep(AFTER_FAILURE).await;
-    }
-    done
+    within(RECEIVING, async { task.await.map_err(text)? }).await
 }
 
 async fn import(border: &Border, release: Release, mut body: Incoming) -> Result<Imported, String> {
@@ -231,7 +254,7 @@ async fn install(
         }
     }
     // Raft discards the snapshot of a deposed leader, so the wait may be in vain.
-    while !is_installed() && heard.elapsed() < AFTER_FAILURE {
+    while !is_installed() && heard.elapsed() < INSTALLING {
         sleep(Duration::from_millis(10)).await;
     }
     Ok(())

@@ -349,7 +349,7 @@ const TAKEOVER: &[Command] = &[
 const NEXT_FLAGS: &[Flag] = &[
     Flag::switch("confirm-switch", "Allows the last step, after which no etcd can join"),
     Flag::switch("dry-run", "Tells the step, and changes nothing"),
-    Flag::text("member", "", "Name or id of the voter to remove, or to give the leadership"),
+    Flag::text("member", "", "Name or id of the member to remove, or to give the leadership"),
     Flag::text("name", "", "Name of a new member"),
     Flag::text("peer-urls", "", "Peer URLs of a new member, with commas between"),
     Flag::text("client-urls", "", "Client URLs of a new member, with commas between"),

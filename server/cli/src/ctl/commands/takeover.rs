@@ -86,7 +86,12 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
         "" => newcomer.as_ref().and_then(|new| cluster.learner_at(&new.peer_urls)),
         name => Some(cluster.find(name).map_err(refused)?),
     };
-    let step = cluster.survey.step(goal, chosen).map_err(refused)?;
+    // For the plan, a chosen learner is one that is about to start. `--member` names one to remove.
+    let is_voter = |id: &MemberId| cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner);
+    let step = cluster
+        .survey
+        .step(goal, chosen.filter(|id| newcomer.is_some() || is_voter(id)))
+        .map_err(refused)?;
     let order = Order { goal, step, chosen, newcomer };
     order.check(&cluster)?;
     let start = |cluster| {
@@ -103,7 +108,10 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
             format!("Step: {described}.\n{}Nothing was changed.\n", start(&cluster)).as_bytes()
         );
     }
-    if step == Step::Add && order.newcomer.is_none()
+    let is_unnamed =
+        matches!(step, Step::Remove(id) if chosen.is_none() && cluster.must_be_named(id, goal));
+    if is_unnamed
+        || step == Step::Add && order.newcomer.is_none()
         || step == Step::Switch && !flags.switch("confirm-switch")
     {
         return Err(refused(format!("the next step is: {described}")));
@@ -195,16 +203,16 @@ impl Order {
                 } else {
                     None
                 };
-                let steps =
-                    [self.chosen, chosen].map(|chosen| cluster.survey.step(self.goal, chosen));
+                let steps = [None, self.chosen, chosen]
+                    .map(|chosen| cluster.survey.step(self.goal, chosen));
                 match steps {
                     _ if steps.contains(&Ok(self.step)) => self.attempt(&client, &cluster).await?,
-                    [Ok(_), _] => {
+                    [Ok(_), ..] => {
                         return Err(refused(
                             "the cluster has changed meanwhile: see `takeover status`",
                         ));
                     }
-                    [Err(why), _] => why,
+                    [Err(why), ..] => why,
                 }
             };
             cluster = loop {

@@ -4,165 +4,91 @@
 //! Law: this member reads one state from before etcd's answers, and one from after them. A row differs if
 //! it is the same in both states, and another in etcd, [`ATTEMPTS`] times in a row.
 //!
+//! etcd's revision must lie between those of the two states.
+//!
 //! Leaves out the hashes of passwords, which etcd does not tell.
 //!
 //! Worked example: lease 7 is granted and revoked between the two states, and etcd lists it. The second
 //! attempt finds it on neither side, so it is no difference.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::time::Duration;
 
 use holdfast_border::members;
-use holdfast_client::client::{Client, Failure};
 use holdfast_client::method as pb;
-use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
-use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_core::api::auth::{Permission, PermissionType, ROOT, Role};
 use holdfast_core::api::response::Member;
-use holdfast_core::id::MemberId;
 use holdfast_core::machine::{self, mixed};
 use holdfast_core::store::View;
 use holdfast_member::backup::state;
 use holdfast_member::restore::database::permissions_of;
-use holdfast_net::proto::stub::Rpc;
 use holdfast_storage::snapshot::Snapshot;
-use holdfast_tls::TlsOptions;
-use prost::Message;
-use tokio::time::Instant;
-use tonic::Code;
 
 use super::Pair;
-
-/// The variable with the name and the password of a user who has the role root.
-const USER_VARIABLE: &str = "HOLDFAST_TAKEOVER_USER";
+use super::source::Source;
 
 const ATTEMPTS: usize = 5;
 
 /// The leases whose TTL one comparison asks for. Each needs a call.
 const TTLS: usize = 16;
 
-const PATIENCE: Duration = Duration::from_secs(10);
-
 /// What is compared: a description of each row, by its name.
 type Rows = BTreeMap<String, String>;
 
-/// What the comparisons keep between two rounds.
-#[derive(Default)]
-pub(super) struct Tables {
-    etcds: BTreeMap<MemberId, Source>,
-    /// The comparisons that could not reach etcd. Each one selects the other certificate.
-    unreached: usize,
+pub(super) async fn compare(
+    pair: &Pair<'_>,
+    source: &mut Source,
     round: usize,
-}
-
-/// The client for one etcd, and its users and roles at one revision of them.
-struct Source {
-    client: Client,
-    users: (u64, Rows),
-}
-
-impl Tables {
-    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
-        self.round += 1;
-        let mut source = match self.etcds.remove(&pair.etcd.id) {
-            Some(source) => source,
-            None => Source { client: self.client(pair)?, users: Default::default() },
-        };
-        let (mut suspects, mut sample) = (None::<Rows>, None);
-        for _ in 0..ATTEMPTS {
-            let before = pair.state_behind_etcd().await?;
-            let mut theirs =
-                member_rows(members::parse(&pair.link.client.get(pair.border, "/members").await?)?);
-            let read = source.read(self.round, &mut sample, &mut theirs).await;
-            let leases = read.map_err(|failure| self.explain(pair, &failure))?;
-            let (after, sample) =
-                (pair.border.current_state().await?, sample.clone().unwrap_or_default());
-            let mut found = pair
-                .border
-                .apart(move |_| differences([before, after], (theirs, leases), &sample))
-                .await;
-            found.retain(|name, _| {
-                suspects.as_ref().is_none_or(|earlier| earlier.contains_key(name))
-            });
-            if suspects.insert(found).is_empty() {
-                break;
-            }
+) -> Result<(), String> {
+    let (mut suspects, mut sample) = (None::<Rows>, None);
+    for _ in 0..ATTEMPTS {
+        let before = pair.state_behind_etcd().await?;
+        let mut theirs =
+            member_rows(members::parse(&pair.link.client.get(pair.border, "/members").await?)?);
+        let (header, leases) = source.read(round, &mut sample, &mut theirs).await?;
+        if (header.cluster_id, header.member_id)
+            != (pair.border.config.boot.cluster.0, pair.etcd.id.0)
+        {
+            return Err(format!(
+                "another member answers at the client URLs of {:?}: correct its --advertise-client-urls",
+                pair.etcd.name
+            ));
         }
-        match suspects.unwrap_or_default().pop_first() {
-            Some((name, how)) => {
-                pair.differs(pair.border.state().mark().revision, &format!("{name} {how}"))
-            }
-            None => pair.border.report(|report| report.equal_tables += 1),
+        let (after, sample) =
+            (pair.border.current_state().await?, sample.clone().unwrap_or_default());
+        let own = before.mark().revision.0..=after.mark().revision.0;
+        let mut found = pair
+            .border
+            .apart(move |_| differences([before, after], (theirs, leases), &sample))
+            .await;
+        if !own.contains(&header.revision) {
+            found.insert(
+                "the revision".into(),
+                format!("is {} here, and {} in etcd", own.end(), header.revision),
+            );
         }
-        self.etcds.insert(pair.etcd.id, source);
-        self.etcds.retain(|id, _| pair.border.etcd(*id).is_some());
-        Ok(())
+        found.retain(|name, _| suspects.as_ref().is_none_or(|earlier| earlier.contains_key(name)));
+        if suspects.insert(found).is_empty() {
+            break;
+        }
     }
-
-    /// A client with the certificate of this member's client URLs, or with that of its peer URLs.
-    fn client(&self, pair: &Pair<'_>) -> Result<Client, String> {
-        let tls: Option<&TlsOptions> =
-            pair.border.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][self.unreached % 2]);
-        let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
-        let text = |path: Option<&PathBuf>| {
-            path.map(|path| path.display().to_string()).unwrap_or_default()
-        };
-        let secure = Secure::new(ClientTls {
-            cacert: text(tls.and_then(|tls| tls.trusted_ca.as_ref())),
-            cert: text(files.map(|files| &files.certificate)),
-            key: text(files.map(|files| &files.key)),
-            insecure_transport: true,
-            skip_verify: pair.border.tls.as_ref().is_some_and(|tls| tls.clients.auto),
-            report: |error| tracing::warn!(error, "no TLS with a client URL of etcd"),
-        });
-        let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {
-            Some(user) => {
-                let (name, password) =
-                    user.split_once(':').ok_or(format!("{USER_VARIABLE} must be NAME:PASSWORD"))?;
-                Caller::User(name.into(), password.into())
-            }
-            None => Caller::Nobody,
-        };
-        let (endpoints, keepalive) = (pair.etcd.client_urls.clone(), Default::default());
-        let options = Options {
-            endpoints,
-            dial_timeout: PATIENCE,
-            keepalive,
-            send_max: SEND_MAX,
-            receive_max: RECEIVE_MAX,
-            secure,
-            caller,
-        };
-        Client::new(options).map_err(|exit| {
-            format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name)
-        })
+    match suspects.unwrap_or_default().pop_first() {
+        Some((name, how)) => {
+            pair.differs(pair.border.state().mark().revision, &format!("{name} {how}"))
+        }
+        None => pair.border.report(|report| report.equal_tables += 1),
     }
-
-    fn explain(&mut self, pair: &Pair<'_>, failure: &Failure) -> String {
-        self.unreached += 1;
-        let remedy = match failure.status.code() {
-            Code::DeadlineExceeded | Code::Unavailable => {
-                "check that this member reaches its client URLs, and that they accept --cert-file or --peer-cert-file".into()
-            }
-            _ => format!("start this member with {USER_VARIABLE}=NAME:PASSWORD of a user with the role root"),
-        };
-        format!(
-            "{:?} does not tell its users and leases ({}): {remedy}",
-            pair.etcd.name,
-            failure.status.message().escape_debug()
-        )
-    }
+    Ok(())
 }
 
 impl Source {
-    /// Adds users, roles and the TTLs of a sample of the leases to `rows`. Returns all leases.
+    /// Adds users, roles and the TTLs of a sample of the leases to `rows`. Returns all leases, with the
+    /// header of their list.
     async fn read(
         &mut self,
         round: usize,
         sample: &mut Option<Vec<i64>>,
         rows: &mut Rows,
-    ) -> Result<Vec<i64>, Failure> {
+    ) -> Result<(pb::ResponseHeader, Vec<i64>), String> {
         let status = self.ask(&pb::AUTH_STATUS, pb::AuthStatusRequest {}).await?;
         if self.users.0 != status.auth_revision {
             self.users = (status.auth_revision, self.read_users().await?);
@@ -174,7 +100,8 @@ impl Source {
                 .into_iter()
                 .chain([auth_row(status.enabled, status.auth_revision)]),
         );
-        let leases = self.ask(&pb::LEASE_LEASES, pb::LeaseLeasesRequest {}).await?.leases;
+        let pb::LeaseLeasesResponse { header, leases } =
+            self.ask(&pb::LEASE_LEASES, pb::LeaseLeasesRequest {}).await?;
         let leases: Vec<i64> = leases.into_iter().map(|lease| lease.id).collect();
         let first = round * TTLS % leases.len().max(1);
         for id in
@@ -185,10 +112,10 @@ impl Source {
                 .await?;
             rows.extend((time.granted_ttl > 0).then(|| ttl_row(*id, time.granted_ttl)));
         }
-        Ok(leases)
+        Ok((header.unwrap_or_default(), leases))
     }
 
-    async fn read_users(&self) -> Result<Rows, Failure> {
+    async fn read_users(&self) -> Result<Rows, String> {
         let mut rows = Rows::new();
         for name in self.ask(&pb::USER_LIST, pb::AuthUserListRequest {}).await?.users {
             let user =
@@ -206,14 +133,6 @@ impl Source {
             rows.extend([role_row(name.as_bytes(), permissions.collect())]);
         }
         Ok(rows)
-    }
-
-    async fn ask<Q: Message, A: Message + Default>(
-        &self,
-        method: &Rpc<Q, A>,
-        request: Q,
-    ) -> Result<A, Failure> {
-        self.client.until(Instant::now() + PATIENCE).ask(method, &request).await
     }
 }
 

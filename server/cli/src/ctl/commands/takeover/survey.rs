@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_border::report::{Question, Report};
-use holdfast_border::steps::{Condition, Seen, Survey};
+use holdfast_border::steps::{Condition, Program, Seen, Survey};
 use holdfast_client::client::text;
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
@@ -139,6 +139,15 @@ impl Cluster {
             .iter()
             .find(|it| it.is_learner && it.peer_ur_ls.iter().any(|url| urls.contains(url)));
         found.map(|member| MemberId(member.id))
+    }
+
+    /// Whether the operator must name a member to remove it. That holds for a learner that may be an etcd:
+    /// it may have another purpose, or still be loading on the way back.
+    pub fn must_be_named(&self, id: MemberId, goal: Program) -> bool {
+        let (members, is_own) =
+            (&self.survey.members, |it: &Seen| it.program() == Some(Program::Holdfast));
+        members.iter().any(|it| it.id == id && it.is_learner && !is_own(it))
+            && (goal == Program::Holdfast || members.iter().any(is_own))
     }
 
     /// The client URLs of all voters.

@@ -29,6 +29,10 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
             format!("start the learner {}, and wait until it has loaded the data", name(id))
         }
         Step::Promote(id) => format!("promote {}", name(id)),
+        Step::Remove(id) if cluster.must_be_named(id, goal) => format!(
+            "remove the learner {0} (needs --member {0}), unless it is still starting",
+            name(id)
+        ),
         Step::Remove(id) => format!("remove {}; its clients need other endpoints", name(id)),
         Step::MoveLeader(id) => format!("move the leadership to {}", name(id)),
         Step::Switch => SWITCH.into(),

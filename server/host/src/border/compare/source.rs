@@ -1,0 +1,118 @@
+//! Calls the client URLs of an etcd, for the parts of a comparison that its peer URLs do not serve.
+//!
+//! Law: after a failure, the next client for that etcd has the member's other certificate. The
+//! client URLs of a cluster may trust either of the two.
+//!
+//! Worked example: etcd refuses `--cert-file`, which is only for servers. The next round uses `--peer-cert-file`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast_client::client::Client;
+use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
+use holdfast_client::secure::{ClientTls, Secure};
+use holdfast_core::id::MemberId;
+use holdfast_net::proto::stub::Rpc;
+use holdfast_tls::TlsOptions;
+use prost::Message;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::Pair;
+
+/// The variable with the name and the password of a user who has the role root.
+const USER_VARIABLE: &str = "HOLDFAST_TAKEOVER_USER";
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// For each etcd: the number of clients so far, and the last one if it works.
+#[derive(Default)]
+pub(super) struct Sources(BTreeMap<MemberId, (usize, Option<Source>)>);
+
+/// The client for one etcd.
+pub(super) struct Source {
+    name: String,
+    client: Client,
+    /// A revision of etcd's users and roles, and their rows.
+    pub users: (u64, BTreeMap<String, String>),
+}
+
+impl Sources {
+    pub fn take(&mut self, pair: &Pair<'_>) -> Result<Source, String> {
+        self.0.retain(|id, _| pair.border.etcd(*id).is_some());
+        let (made, kept) = self.0.entry(pair.etcd.id).or_default();
+        if let Some(source) = kept.take() {
+            return Ok(source);
+        }
+        *made += 1;
+        Ok(Source {
+            name: pair.etcd.name.clone(),
+            client: client(pair, *made - 1)?,
+            users: Default::default(),
+        })
+    }
+
+    /// Keeps a client that works.
+    pub fn keep(&mut self, pair: &Pair<'_>, source: Source) {
+        self.0.entry(pair.etcd.id).or_default().1 = Some(source);
+    }
+}
+
+impl Source {
+    /// Makes a call. An error says what to do.
+    pub async fn ask<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: Q,
+    ) -> Result<A, String> {
+        self.client.until(Instant::now() + PATIENCE).ask(method, &request).await.map_err(|failure| {
+            let remedy = match failure.status.code() {
+                Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::FailedPrecondition => {
+                    format!("start this member with {USER_VARIABLE}=NAME:PASSWORD of a user with the role root")
+                }
+                _ => "check that this member reaches those URLs, and that they accept --cert-file or --peer-cert-file".into(),
+            };
+            let why = failure.status.message().escape_debug();
+            format!("a call to the client URLs of {:?} has failed ({why}). If that lasts, {remedy}", self.name)
+        })
+    }
+}
+
+/// A client with the certificate of this member's client URLs, or with that of its peer URLs.
+fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
+    let tls: Option<&TlsOptions> =
+        pair.border.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);
+    let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
+    let text =
+        |path: Option<&PathBuf>| path.map(|path| path.display().to_string()).unwrap_or_default();
+    let secure = Secure::new(ClientTls {
+        cacert: text(tls.and_then(|tls| tls.trusted_ca.as_ref())),
+        cert: text(files.map(|files| &files.certificate)),
+        key: text(files.map(|files| &files.key)),
+        insecure_transport: true,
+        skip_verify: pair.border.tls.as_ref().is_some_and(|tls| tls.clients.auto),
+        report: |error| tracing::warn!(error, "no TLS with a client URL of etcd"),
+    });
+    let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {
+        Some(user) => {
+            let (name, password) =
+                user.split_once(':').ok_or(format!("{USER_VARIABLE} must be NAME:PASSWORD"))?;
+            Caller::User(name.into(), password.into())
+        }
+        None => Caller::Nobody,
+    };
+    let (endpoints, keepalive) = (pair.etcd.client_urls.clone(), Default::default());
+    let options = Options {
+        endpoints,
+        dial_timeout: PATIENCE,
+        keepalive,
+        send_max: SEND_MAX,
+        receive_max: RECEIVE_MAX,
+        secure,
+        caller,
+    };
+    Client::new(options).map_err(|exit| {
+        format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name)
+    })
+}

@@ -1,0 +1,165 @@
+//! Tests of a member beside a scripted leader of etcd. The scenario `takeover` of `jepsen` has real ones.
+
+mod leader;
+
+use holdfast_border::raftpb::NORMAL;
+use serde_json::json;
+
+use crate::http::web::{Response, send};
+use crate::rig::{Cluster, has_all, run};
+use leader::{HEADERS, LEADER, Leader, SHADOW};
+
+/// The leader is member 0, and the shadow member 1.
+struct Pair {
+    cluster: Cluster,
+    leader: Leader,
+}
+
+impl Pair {
+    fn prepare(name: &str) -> Pair {
+        let cluster = Cluster::prepare(name, 2);
+        let leader = Leader::start(cluster.layout.ports[0].1);
+        let voter = json!({"id": LEADER, "peerURLs": [cluster.peer_url(0)], "name": "e1"});
+        let learner = json!({"id": SHADOW, "peerURLs": [cluster.peer_url(1)], "isLearner": true});
+        let mut state = leader.state();
+        state.change(0, LEADER, &voter);
+        state.append(NORMAL, b"\xa2\x06\x02\x08\x07\xa2\x51\x07\x0a\x053.7.0".to_vec());
+        state.change(
+            3,
+            0xdead,
+            &json!({"id": 0xdead, "peerURLs": [cluster.peer_url(1)], "isLearner": true}),
+        );
+        state.change(1, 0xdead, &json!({}));
+        state.change(3, SHADOW, &learner);
+        state.members = json!([voter, learner]);
+        drop(state);
+        Pair { cluster, leader }
+    }
+
+    fn launch(&mut self) {
+        let mut command = self.cluster.command(1);
+        self.cluster.start_as(1, command.arg("--initial-cluster-state=existing"));
+    }
+
+    /// Starts the shadow, and lets the leader make itself known.
+    async fn start(name: &str) -> Pair {
+        let mut pair = Pair::prepare(name);
+        pair.launch();
+        pair.cluster.says(1, "speaks etcd's peer protocol").await;
+        assert_eq!(pair.ask(LEADER, "POST /raft", "").status, 204);
+        pair.put(b'a');
+        pair.wait_for("get a --consistency=s");
+        pair
+    }
+
+    fn put(&self, key: u8) {
+        self.leader
+            .state()
+            .append(NORMAL, [b"\x22\x03\x0a\x01", &[key][..], b"\xa2\x06\x02\x08\x07"].concat());
+    }
+
+    /// Repeats a command at the shadow until it succeeds and prints something.
+    fn wait_for(&mut self, command: &str) {
+        let line = format!("--endpoints={} {command}", self.cluster.client_url(1));
+        let words: Vec<&str> = line.split(' ').collect();
+        let attempt =
+            || Some(run("ctl", &words)).filter(|(is_done, said)| *is_done && !said.is_empty());
+        self.cluster.blocking_wait_until(1, attempt).expect("it succeeds");
+    }
+
+    fn ask(&self, from: u64, line: &str, body: &str) -> Response {
+        let (url, length) = (self.cluster.peer_url(0), body.len());
+        let sender = format!("x-server-from: {from:x}\r\nx-raft-to: f1\r\nx-peerurls: {url}\r\n");
+        let request =
+            format!("{line} HTTP/1.1\r\n{HEADERS}{sender}content-length: {length}\r\n\r\n{body}");
+        send(self.cluster.layout.ports[1].1, request.as_bytes())
+    }
+}
+
+/// etcd's hashes from revision 1 on, for one put without a value of each key.
+fn hashes(keys: &[u8]) -> Vec<u32> {
+    let mut all = vec![crc32c::crc32c(b"key")];
+    for (revision, key) in (2..).zip(keys) {
+        let record = [
+            &[0; 7][..],
+            &[revision, b'_'],
+            &[0; 8],
+            &[10, 1, *key, 16, revision, 24, revision, 32, 1],
+        ];
+        all.push(crc32c::crc32c_append(all[all.len() - 1], &record.concat()));
+    }
+    all
+}
+
+#[tokio::test]
+async fn a_shadow_tells_only_an_equal_hash_and_reports_the_first_difference() {
+    let pair = Pair::start("shadow-hashes").await;
+    let hash = |revision| {
+        pair.ask(LEADER, "GET /members/hashkv", &json!({"revision": revision}).to_string())
+    };
+    assert_eq!(hash(2).status, 503);
+    pair.leader.state().hashes = hashes(b"a");
+    pair.cluster.says(1, "keys are equal to etcd's").await;
+    let told = hash(2).json();
+    assert_eq!((&told["hash"], &told["compact_revision"]), (&json!(hashes(b"a")[1]), &json!(-1)));
+
+    b"bcdef".iter().for_each(|key| pair.put(*key));
+    let entries = pair.leader.state().log.len();
+    pair.leader.state().hashes = hashes(b"abXdef");
+    let log = pair.cluster.says(1, "differ from here on").await;
+    has_all(
+        log.lines().rfind(|line| line.contains("from here on")).expect("it was found"),
+        &["\"revision\":4"],
+    );
+    assert_eq!([2, 4, 7].map(|revision| hash(revision).status), [503; 3]);
+    assert_eq!(pair.leader.state().log.len(), entries, "it proposes no alarm");
+}
+
+#[tokio::test]
+async fn answers_at_the_peer_url_cannot_mislead_an_etcd() {
+    let mut pair = Pair::start("shadow-pages").await;
+    assert_eq!(pair.ask(LEADER, "POST /leases", "\x08\x07").status, 400, "404 would end the lease");
+    assert_eq!(pair.ask(LEADER, "POST /leases/other", "").status, 405);
+    assert_eq!(pair.ask(LEADER, "POST /raft", "\x7f").status, 400);
+    assert_eq!(pair.ask(LEADER, "POST /raft/snapshot", "not a snapshot").status, 503);
+    let stream = pair.ask(LEADER, "GET /raft/stream/msgapp/e1", "");
+    assert_eq!(stream.status, 200);
+    assert!(stream.field("x-server-version").is_some_and(|release| release.starts_with("3.7.")));
+    let stranger = send(
+        pair.cluster.layout.ports[1].1,
+        b"POST /raft HTTP/1.1\r\nx-etcd-cluster-id: c2\r\n\r\n",
+    );
+    assert_eq!(stranger.status, 412);
+
+    let removed = |pair: &Pair| pair.ask(0xdead, "GET /raft/stream/message/dead", "").status;
+    assert_eq!(removed(&pair), 404, "a learner ends no etcd");
+    pair.leader.state().change(0, SHADOW, &json!({"id": SHADOW, "isPromote": true}));
+    pair.wait_for("put b 2");
+    assert_eq!(removed(&pair), 410);
+    let save = format!("snapshot save {}", pair.cluster.layout.dir.join("saved.db").display());
+    for command in ["get b", "endpoint status", "endpoint hashkv", "defrag", &save] {
+        pair.wait_for(command);
+    }
+}
+
+#[tokio::test]
+async fn a_shadow_survives_a_kill_and_ends_when_it_is_removed() {
+    let mut pair = Pair::start("shadow-ends").await;
+    pair.cluster.kill(1);
+    pair.put(b'b');
+    pair.launch();
+    pair.wait_for("get b --consistency=s");
+    pair.leader.state().has_removed_shadow = true;
+    has_all(&pair.cluster.ends(1, 0), &["permanently removed"]);
+}
+
+#[test]
+fn a_member_joins_only_a_new_etcd_and_only_as_a_learner() {
+    let mut pair = Pair::prepare("shadow-refusals");
+    pair.leader.state().members[1]["isLearner"] = false.into();
+    pair.launch();
+    has_all(&pair.cluster.ends(1, 1), &["only as a learner", "member remove f1"]);
+    pair.leader.state().release = "3.5.21";
+    pair.launch();
+    has_all(&pair.cluster.ends(1, 1), &["runs etcd 3.5.21", "stopped data directory"]);
+}
