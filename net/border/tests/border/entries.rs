@@ -1,0 +1,177 @@
+//! Tests the translation of entries, and the codec of entries that keep their original.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_border::entry::{from_etcd, to_etcd};
+use holdfast_border::raftpb::{self, CONF_CHANGE, ConfChange, NORMAL};
+use holdfast_core::api::membership::{MemberChange, Version};
+use holdfast_core::api::request::{Identity, Op, Put, TxnOp};
+use holdfast_core::entry::command::Command;
+use holdfast_core::entry::{Entry, codec};
+use holdfast_core::id::{MemberId, Revision};
+use holdfast_core::machine::mixed::Note;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use serde_json::{Value, json};
+
+use crate::draw::{Draw, NAMES, add, nested, own_entry, put};
+use crate::replica::command_of;
+use crate::{FLAGS, RELEASE, hex};
+
+fn translate(kind: i32, data: impl Into<Bytes>) -> Result<Entry, String> {
+    from_etcd(&raftpb::Entry { kind, data: data.into(), ..Default::default() }, RELEASE, FLAGS)
+}
+
+/// Entries of Holdfast with every kind of operation and identity.
+fn own_entries() -> Vec<Entry> {
+    let (mut draw, urls) = (Draw::new(1), NAMES.map(String::from));
+    let mut ops = vec![
+        Op::Txn(nested(codec::TXN_DEPTH_MAX, TxnOp::Put(put("a")))),
+        Op::Publish { member: MemberId(4), name: NAMES[2].into(), client_urls: urls.to_vec() },
+        Op::ClusterVersion(Version::OWN),
+        Note::Switch(vec![MemberId(u64::MAX)]).op(),
+    ];
+    ops.extend((0..10_000).map(|_| draw.op()));
+    for id in [1, u64::MAX].repeat(50) {
+        ops.push(Op::Member(draw.change(MemberId(id), &urls)));
+    }
+    let user = |name: &'static str| Identity { user: name.into(), auth_revision: 7 };
+    let identities = [Identity::SYSTEM, Identity::default(), user("root"), user(NAMES[2])];
+    ops.into_iter().map(|op| own_entry(draw.pick(&identities), op)).collect()
+}
+
+/// A field of protobuf.
+fn field(number: u32, value: Vec<u8>) -> Vec<u8> {
+    let mut out = Vec::new();
+    prost::encoding::bytes::encode(number, &value, &mut out);
+    out
+}
+
+#[test]
+fn an_entry_of_holdfast_returns_with_the_same_bytes() {
+    for own in own_entries() {
+        let back = to_etcd(&own).and_then(|sent| from_etcd(&sent, RELEASE, FLAGS));
+        assert_eq!(back.as_ref(), Ok(&own), "{:?}", command_of(&own));
+    }
+}
+
+/// Any other request or kind of entry makes every etcd panic at every start.
+#[test]
+fn etcd_gets_only_requests_that_it_knows() {
+    let mut requests = BTreeSet::new();
+    let sent = own_entries().into_iter().map(|own| to_etcd(&own).expect("it has one command"));
+    for raftpb::Entry { kind, mut data, .. } in sent.filter(|it| it.kind != CONF_CHANGE) {
+        let [request, header] = [(); 2].map(|()| {
+            let (number, form) = decode_key(&mut data).expect("a field follows");
+            skip_field(form, number, &mut data, DecodeContext::default()).expect("it is whole");
+            number
+        });
+        assert_eq!((kind, header, data.len()), (NORMAL, 100, 0));
+        requests.insert(request);
+    }
+    let of_auth = [1000, 1011, 1012, 1013, 1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203, 1204];
+    assert_eq!(requests, (4..=11).chain(of_auth).chain([1300, 1301]).collect());
+}
+
+#[test]
+fn an_entry_without_a_form_in_etcd_is_not_sent() {
+    let own = own_entry(Identity::SYSTEM, Op::Put(put("a")));
+    let data = codec::encode_entry(&vec![command_of(&own).expect("it has one"); 2]);
+    assert!(to_etcd(&Entry { data, ..own }).is_err());
+    let forced = Op::Member(MemberChange::ForceNew { id: MemberId(4) });
+    assert!(to_etcd(&own_entry(Identity::SYSTEM, forced)).is_err());
+}
+
+/// The crate `raft` has other numbers for an update and for a new learner.
+#[test]
+fn changes_of_members_have_the_numbers_of_etcd() {
+    let (id, urls) = (MemberId(7), vec!["http://n7".to_owned()]);
+    let cases = [
+        (0, json!({ "id": 7, "peerURLs": urls }), add(7, false)),
+        (3, json!({ "id": 7, "peerURLs": urls, "isLearner": true }), add(7, true)),
+        (
+            0,
+            json!({ "id": 7, "peerURLs": null, "isPromote": true }),
+            Op::Member(MemberChange::Promote { id }),
+        ),
+        (
+            2,
+            json!({ "id": 7, "peerURLs": urls }),
+            Op::Member(MemberChange::Update { id, peer_urls: urls }),
+        ),
+        (1, json!({}), Op::Member(MemberChange::Remove { id })),
+    ];
+    for (kind, context, op) in cases {
+        let change = ConfChange { id: 99, kind, member: 7, context: context.to_string().into() };
+        let entry = translate(CONF_CHANGE, change.encode_to_vec()).expect("etcd writes this");
+        let command = command_of(&entry).expect("it has one");
+        assert_eq!(command.op, op);
+        // A leader encodes a forwarded change anew.
+        let anew = Entry { data: codec::encode_entry(&[command]), ..entry };
+        let sent =
+            ConfChange::decode(to_etcd(&anew).expect("it has a form").data).expect("it is sound");
+        assert_eq!((sent.id, sent.kind, sent.member), (99, kind, 7));
+        let written: Value = serde_json::from_slice(&sent.context).expect("it is JSON");
+        assert!(
+            context.as_object().into_iter().flatten().all(|(key, value)| written[key] == *value)
+        );
+    }
+}
+
+#[test]
+fn a_plain_put_of_etcd_needs_no_original() {
+    let data = hex("22060a01621201 32 a2060a08879aa2cbc7d4e8b579");
+    let entry = translate(NORMAL, data.clone()).expect("etcd has written it");
+    let (id, op) =
+        (RELEASE.request(0x796b_a2a4_7968_8d07), Op::Put(Put { value: "2".into(), ..put("b") }));
+    assert_eq!(
+        entry.data,
+        codec::encode_entry(&[Command { id, identity: Identity::default(), op }])
+    );
+    assert_eq!(to_etcd(&entry).map(|it| it.data), Ok(data));
+}
+
+#[test]
+fn an_entry_with_its_original_has_fixed_bytes() {
+    let original = hex("3a04 0805 1001 a20602 0807");
+    let data = hex("02 0b 3a0408051001a206020807 0000000000000000 0107030000000000 07 \
+        ffffffffffffffffff01 00 04 0a");
+    let op = Op::Compact { revision: Revision(5) };
+    let command = Command { id: RELEASE.request(7), identity: Identity::SYSTEM, op };
+    assert_eq!(translate(NORMAL, original.clone()).map(|it| it.data), Ok(data.clone()));
+    assert_eq!(codec::decode_entry(&data), Ok(vec![command]));
+    assert_eq!((codec::original_of(&data), codec::time_of(&data)), (Some(original), None));
+    assert!((1..data.len()).all(|end| codec::decode_entry(&data.slice(..end)).is_err()));
+    assert!(codec::decode_entry(&[&data[..], &[0]].concat().into()).is_err());
+}
+
+#[test]
+fn nesting_is_limited() {
+    let request =
+        |depth| field(6, (1..depth).fold(Vec::new(), |inner, _| field(2, field(4, inner))));
+    for depth in [64, 65, 129, 160] {
+        assert!(command_of(&translate(NORMAL, request(depth)).expect("it fits")).is_some());
+    }
+    assert!(translate(NORMAL, request(161)).is_err() && translate(NORMAL, request(5000)).is_err());
+}
+
+#[test]
+fn unknown_and_large_entries_are_refused() {
+    let change =
+        |kind, member, context: Bytes| ConfChange { id: 1, kind, member, context }.encode_to_vec();
+    let cases = [
+        (2, Vec::new(), "unknown kind 2"),
+        (NORMAL, field(50, Vec::new()), "unknown kind 50"),
+        (NORMAL, field(100, Vec::new()), "no request"),
+        (NORMAL, field(1300, field(1, b"3.7".into())), "invalid version"),
+        (NORMAL, field(4, field(1, vec![1; 17 << 20])), "the limit is"),
+        (CONF_CHANGE, change(4, 7, "{}".into()), "unknown type 4"),
+        (CONF_CHANGE, change(0, 0, r#"{"id":0}"#.into()), "the member 0"),
+        (CONF_CHANGE, change(1, 7, vec![0; 4 << 20].into()), "bytes"),
+    ];
+    for (kind, data, wanted) in cases {
+        let why = translate(kind, data).map(drop).expect_err(wanted);
+        assert!(why.contains(wanted), "{why}");
+    }
+}
