@@ -14,6 +14,7 @@
 
 mod archive;
 mod bolt;
+mod border;
 mod choices;
 mod disk;
 mod etcd;
@@ -29,6 +30,7 @@ use holdfast_storage::tree::{PageRef, Tree};
 
 pub use archive::archive;
 pub use bolt::bolt;
+pub use border::etcd_peer;
 pub use disk::{checkpoint, wal_replay};
 pub use etcd::etcd_log;
 pub use node::node_inputs;
@@ -43,7 +45,7 @@ const PAGE: usize = 4096;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 17] = [
     ("wal_replay", wal_replay),
     ("checkpoint", checkpoint),
     ("transfer", transfer),
@@ -59,6 +61,7 @@ pub const TARGETS: [Target; 16] = [
     ("archive", archive),
     ("s3", s3),
     ("etcd_log", etcd_log),
+    ("etcd_peer", etcd_peer),
     ("certificates", certificates),
 ];
 
@@ -96,6 +99,11 @@ pub fn http2(data: &[u8]) {
 /// same result.
 pub fn entry_codec(data: &[u8]) {
     let Ok(commands) = codec::decode_entry(&Bytes::copy_from_slice(data)) else { return };
+    if let Some(original) = codec::original_of(&Bytes::copy_from_slice(data)) {
+        let again = codec::encode_with_original(&commands[0], &original).expect("it was decoded");
+        assert_eq!(codec::original_of(&again), Some(original), "the original is kept");
+        return assert_eq!(codec::decode_entry(&again), Ok(commands), "written and read again");
+    }
     let again = codec::encode_entry(&commands);
     let dated = codec::with_time(&again, codec::time_of(data).unwrap_or(5));
     assert_eq!(codec::time_of(&dated), codec::time_of(data).or(Some(5)), "the time is read again");

@@ -91,6 +91,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "entry_codec" => vec![
             ("empty", Vec::new()),
             ("put", codec::encode_entry(&commands()[..1]).to_vec()),
+            ("of_etcd", codec::encode_with_original(&commands()[0], b"x").expect("it fits").into()),
             ("all", codec::encode_entry(&commands()).to_vec()),
         ],
         "peer_frame" => frames(),
@@ -101,6 +102,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "txn_vs_model" => programs(),
         "s3" => answers(),
         "etcd_log" => etcd_logs(),
+        "etcd_peer" => crate::border::seeds(&commands()),
         "certificates" => certificates(),
         _ => Vec::new(),
     }

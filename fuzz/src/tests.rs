@@ -96,6 +96,11 @@ fn etcd_log_takes_anything() {
 }
 
 #[test]
+fn etcd_peer_takes_anything() {
+    mutate("etcd_peer", MUTATIONS_MANY);
+}
+
+#[test]
 fn decoders_of_messages_take_anything() {
     mutate("entry_codec", MUTATIONS);
     mutate("peer_frame", MUTATIONS);

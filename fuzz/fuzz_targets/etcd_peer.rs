@@ -1,0 +1,12 @@
+//! Bytes from a member of etcd are translated or refused. See [`holdfast_fuzz::etcd_peer`].
+
+#![cfg_attr(fuzzing, no_main)]
+
+#[cfg(fuzzing)]
+libfuzzer_sys::fuzz_target!(|data: &[u8]| holdfast_fuzz::etcd_peer(data));
+
+/// Runs the inputs in the files that the command line names, if built without the fuzzer.
+#[cfg(not(fuzzing))]
+fn main() -> std::io::Result<()> {
+    holdfast_fuzz::replay(holdfast_fuzz::etcd_peer)
+}
