@@ -8,7 +8,7 @@
 //!
 //! Leaves out clients (`traffic.rs`), and the decision when something fails (`faults.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ pub(crate) mod endpoint;
 mod grpc_server;
 pub(crate) mod member;
 pub(crate) mod member_log;
+pub(crate) mod mixed;
 pub(crate) mod open_requests;
 mod peers;
 pub(crate) mod shown_entries;
@@ -38,7 +39,9 @@ pub(crate) mod start;
 /// See the module.
 pub(crate) struct Cluster {
     members: Vec<Slot>,
-    network: Network,
+    pub network: Network,
+    /// Only a take-over has this queue.
+    pub border: Option<VecDeque<mixed::BorderWork>>,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
     /// The entries that leaders have sent or may lose, and that no member has applied yet.
@@ -61,6 +64,7 @@ impl Cluster {
         Cluster {
             members: members.collect(),
             network,
+            border: None,
             last_chunk: None,
             sent_entries: BTreeMap::new(),
         }
@@ -108,6 +112,8 @@ impl Cluster {
     /// The member that a client uses: the wanted one, or the next one that was started and not
     /// removed.
     pub(crate) fn in_use(&self, wanted: usize) -> usize {
+        let is_used = self.get(wanted).is_some_and(|slot| slot.started && !slot.over);
+        let wanted = if is_used { wanted } else { self.present(wanted) };
         let places = (0..self.members.len()).map(|n| (wanted + n) % self.members.len());
         let mut used = places.filter(|n| self.members[*n].started && !self.members[*n].over);
         used.next().unwrap_or(wanted)

@@ -137,7 +137,10 @@ impl FaultHandler<'_> {
                     self.cx,
                 );
             }
-            FaultKind::Reset { a, b } => return self.cluster.disconnect(a, b, self.cx),
+            FaultKind::Reset { a, b } => {
+                let (a, b) = (self.cluster.present(a), self.cluster.present(b));
+                return self.cluster.disconnect(a, b, self.cx);
+            }
             FaultKind::Sever { target } => {
                 return self.traffic.break_connections(
                     resolve(target, self.cluster),
@@ -385,22 +388,21 @@ impl FaultHandler<'_> {
 /// The member that a target means now.
 fn resolve(target: Target, cluster: &Cluster) -> usize {
     let leads = |n: &usize| {
-        let process = cluster[*n].process.as_ref()?;
-        let status = process.driver.output.status;
+        let status = cluster[*n].status()?;
         (status.role == Role::Leader).then_some((status.term, *n))
     };
     let leader = (0..cluster.len()).filter_map(|n| leads(&n)).max().map(|(_, n)| n);
     let running = (0..cluster.len()).find(|n| cluster[*n].process.is_some());
-    let there = |member: usize| match cluster[member].over {
-        true => running.unwrap_or(member),
-        false => member,
+    let there = |member: usize| match cluster.present(member) {
+        member if cluster[member].over => running.unwrap_or(member),
+        member => member,
     };
     match target {
         Target::Member(member) => there(member),
         Target::Leader(member) => leader.unwrap_or(there(member)),
         Target::Follower(member) if leader == Some(there(member)) => {
             let others = (1..cluster.len()).map(|n| (member + n) % cluster.len());
-            let mut others = others.filter(|n| cluster[*n].process.is_some());
+            let mut others = others.filter(|n| cluster[*n].status().is_some());
             others.next().unwrap_or(there(member))
         }
         Target::Follower(member) => there(member),

@@ -28,6 +28,9 @@
 //! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
 //! | R23 | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
 //! | R24 | With `--experimental-auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
+//! | T1 | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
+//! | T2 | The steps of a take-over end, keep three voters, and raise no CORRUPT alarm. No etcd is left at the switch. | `world/takeover.rs` |
+//! | T3 | The other laws hold during a take-over, and after its switch. | `world/takeover.rs` |
 //! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. | `laws/kv/k1_strict_serializability.rs` |
 //! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. | `laws/kv/k1b_register_search.rs` |
 //! | K2 | A member's answers never go back to an older revision or term while it runs. | `laws/kv/k2_monotonic_revisions.rs` |
@@ -172,6 +175,9 @@ const OF_THIS_RUN: [&str; 2] = ["L10", "R8"];
 /// member are checked like all others, and so is its state once it has healed.
 const READ_STATES: [&str; 5] = ["R5", "R6", "A2", "A3", "L3"];
 
+/// Laws about what a member does without its peers. They skip a simulated etcd.
+const OF_ONE_MEMBER: [&str; 5] = ["A5", "A7", "K9", "K10", "U1"];
+
 /// A law that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
@@ -235,6 +241,10 @@ impl Scene<'_> {
 
     /// The digest of the published state. It is kept, because A2 and R5 both use it.
     fn digest(&self, shown: &dyn View) -> Result<u32, String> {
+        // A member that joins after the switch of a take-over begins with other founders.
+        if self.model.is_from_etcd() && shown.mark().applied.index.0 == 0 {
+            return Ok(0);
+        }
         self.digest.get_or_init(|| state_comparison::digest(shown)).clone()
     }
 }
@@ -543,9 +553,9 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 27] = [
+const LAWS_WITHOUT_CHECKER: [&str; 30] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "P0", "P1", "P2", "W0",
-    "R13", "R20", "R21", "R22", "R23", "R24", "V1", "V2", "V3", "V4", "V5", "V6",
+    "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
 ];
 
 /// All checkers of a run.
@@ -558,6 +568,8 @@ pub struct Checkers {
     go_on: bool,
     /// The members that have damage.
     damaged: BTreeSet<usize>,
+    /// The members that run etcd.
+    etcds: BTreeSet<usize>,
     /// The first violation of each law, if the run continues after violations. A broken law is not
     /// checked again.
     pub broken: BTreeMap<&'static str, Violation>,
@@ -627,7 +639,8 @@ impl Checkers {
         ];
         let all = all.into_iter().filter(|checker| only.is_none_or(|id| id == checker.id()));
         let all = all.map(|checker| (checker, 0)).collect();
-        Checkers { all, only, go_on: false, damaged: BTreeSet::new(), broken: BTreeMap::new() }
+        let (damaged, etcds, broken) = Default::default();
+        Checkers { all, only, go_on: false, damaged, etcds, broken }
     }
 
     /// Sets whether the run continues after a violation. Then the first violation of each law is
@@ -668,8 +681,16 @@ impl Checkers {
             _ => {}
         }
         let is_unreadable = matches!(seen, Seen::Published { member, .. } | Seen::Booted { member, .. } if self.damaged.contains(member));
+        let is_at_etcd = match seen {
+            Seen::Fact { member, .. } => self.etcds.contains(member),
+            Seen::Asked { op } | Seen::Replied { op } => {
+                self.etcds.contains(&scene.history.record(*op).member)
+            }
+            _ => false,
+        };
         for (checker, compared) in &mut self.all {
             if is_past && OF_THIS_RUN.contains(&checker.id())
+                || is_at_etcd && OF_ONE_MEMBER.contains(&checker.id())
                 || is_unreadable && READ_STATES.contains(&checker.id())
             {
                 continue;

@@ -44,6 +44,7 @@ mod replacement;
 pub mod report;
 pub mod rot;
 mod scenario;
+mod takeover;
 mod turn;
 mod two_histories;
 pub mod watchdog;
@@ -76,14 +77,18 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             prepare();
             let world = World::new(options.clone());
             // The main run cannot break these laws.
-            let mut scripted =
-                two_histories::LAWS.iter().chain(&replacement::LAWS).chain([&flood::LAW]);
+            let mut scripted = two_histories::LAWS
+                .iter()
+                .chain(&replacement::LAWS)
+                .chain(&takeover::LAWS)
+                .chain([&flood::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
             lost_disk::follow(&options, &mut report);
             replacement::follow(&options, &mut report);
             flood::follow(&options, &mut report);
+            takeover::follow(&options, &mut report);
             report
         });
         thread
@@ -220,6 +225,7 @@ impl World {
             Event::Operate => self.traffic().operate(),
             Event::Phase(phase) => self.enter(phase),
             Event::Probe => self.liveness().probe(),
+            Event::Scripted(_) => unreachable!("a take-over handles its own events"),
         }
     }
 

@@ -67,7 +67,8 @@ fn seeds_break_no_law_and_do_enough() {
         assert!(secure >= 10, "{secure} seeds over TLS");
         everything_races(&totals);
         bad_disks_matter(&totals);
-        for (law, compared) in &totals.sum.compared {
+        take_overs(&totals);
+        for (law, compared) in totals.sum.compared.iter().filter(|(name, _)| !name.contains(':')) {
             assert!(*compared >= 100, "{law} had something to compare only {compared} times");
         }
     }
@@ -94,6 +95,30 @@ fn everything_races(totals: &Totals) {
         let seeds = totals.sizes.get(&members).copied().unwrap_or(0);
         assert!(seeds >= 5, "{seeds} seeds begin with {members} members");
     }
+}
+
+/// Checks that the take-overs have met what can go wrong beside an etcd.
+fn take_overs(totals: &Totals) {
+    let wanted = [
+        ("T:switches", 3),
+        ("T:mixed-ends", 1),
+        ("T:snapshots-from-etcd", 3),
+        ("T:snapshots-to-etcd", 1),
+        ("T:void-changes", 10),
+        ("T:late-appends", 10),
+        ("T:refused-appends", 10),
+        ("T:answers-of-etcd", 500),
+    ];
+    for (what, least) in wanted {
+        let count = totals.sum.compared.get(what).copied().unwrap_or(0);
+        assert!(count >= least, "{count} of {what}, {least} are wanted");
+    }
+}
+
+#[test]
+fn the_same_take_over_leaves_the_same_trace() {
+    let take_over = || run(RunOptions { seed: 4, only: Some("T3"), ..RunOptions::default() });
+    assert_eq!(take_over(), take_over());
 }
 
 /// Checks that each fault of bad disks has mattered.

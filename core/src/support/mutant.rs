@@ -161,6 +161,13 @@ pub enum Bug {
     FlowsIgnorePrefixes = 281,
     WritesWaitInOrder = 282,
     RefusedWritesProposed = 283,
+    UpdateAddsLearner = 290,
+    EtcdLearnersUnlimited = 291,
+    ShipmentNamesOlderEntry = 292,
+    EntryUserDropped = 293,
+    OwnRequestSentToEtcd = 294,
+    MixedLeaderKeepsLeases = 295,
+    SwitchIgnoresMembers = 296,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -29,6 +29,7 @@ use holdfast_core::id::{Index, LeaseId, MemberId, RevSub, Revision};
 pub mod auth;
 mod hash;
 mod members;
+mod mixed;
 mod range;
 mod read;
 pub mod space;
@@ -105,6 +106,7 @@ pub struct Model {
     members: members::Members,
     /// All states of the membership, each with the number of commands that led to it.
     members_were: Vec<(usize, BTreeMap<MemberId, Member>)>,
+    etcd: Option<mixed::EtcdPast>,
 }
 
 impl Default for Model {
@@ -124,6 +126,7 @@ impl Default for Model {
             users_were: vec![(0, auth::Users::default())],
             members: members::Members::default(),
             members_were: vec![(0, BTreeMap::new())],
+            etcd: None,
         }
     }
 }
@@ -182,12 +185,11 @@ impl Model {
     /// Applies the next command of the log, which is in `entry`, with the permissions of `who`.
     pub fn apply_at(&mut self, entry: Index, who: &Identity, op: &Op) -> &Step {
         let changes = self.changes.len();
-        let named = self.users.may_begin(who, op);
-        let permitted = named.and_then(|()| match space::refusal(&self.alarms, op) {
-            Some(rejection) => Err(rejection),
-            None => self.permit(who, op),
-        });
-        let verdict = permitted.and_then(|()| self.perform(entry, op));
+        let verdict = if self.is_mixed() {
+            self.apply_mixed(entry, who, op)
+        } else {
+            self.apply_own(entry, who, op)
+        };
         self.count(changes, matches!(op, Op::Compact { .. }));
         let (revision, compacted) = (self.revision, self.compacted);
         let stored = self.readable + self.leases.len() as u64 * space::OF_LEASE;
@@ -334,6 +336,13 @@ impl Model {
             version.value.is_some().then_some((key, version))
         });
         found.collect()
+    }
+
+    fn apply_own(&mut self, entry: Index, who: &Identity, op: &Op) -> Verdict {
+        self.users.may_begin(who, op)?;
+        space::refusal(&self.alarms, op).map_or(Ok(()), Err)?;
+        self.permit(who, op)?;
+        self.perform(entry, op)
     }
 
     fn perform(&mut self, entry: Index, op: &Op) -> Verdict {

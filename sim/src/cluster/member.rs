@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::status::Role;
+use holdfast_core::api::response::Member;
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::HardState;
 use holdfast_core::history::Admission;
 use holdfast_core::id::{Incarnation, Position, Term};
@@ -92,6 +93,12 @@ pub(crate) struct Slot {
     pub halt: Option<Fault>,
     /// Whether it was ever started.
     pub started: bool,
+    /// Whether it runs etcd. It has no `process` then.
+    pub is_etcd: bool,
+    /// The status of an etcd that runs.
+    pub etcd_status: Option<Status>,
+    /// In a take-over, the founders that it has learnt at its first start.
+    pub founders: Option<Vec<Member>>,
     /// The membership that it knows, and the shipped rules by which it accepts peers.
     pub admission: Admission,
     /// Counts its processes, so that events for an earlier process can be recognised.
@@ -159,6 +166,9 @@ impl Slot {
             forced: false,
             halt: None,
             started: false,
+            is_etcd: false,
+            etcd_status: None,
+            founders: None,
             admission: Admission::new(member_id(number), 0),
             process_number: 0,
             process: None,
@@ -220,11 +230,7 @@ impl Slot {
         Some(sum)
     }
 
-    pub(crate) fn config(
-        &mut self,
-        swarm: &SeedConfig,
-        genesis: &[holdfast_core::api::response::Member],
-    ) -> BootConfig {
+    pub(crate) fn config(&mut self, swarm: &SeedConfig, genesis: &[Member]) -> BootConfig {
         BootConfig {
             cluster: CLUSTER,
             member: member_id(self.number),
@@ -232,7 +238,7 @@ impl Slot {
             boot_id: self.boot_id,
             limits: Limits { quota_bytes: swarm.quotas[self.number], ..swarm.limits.clone() },
             seed: self.rng.next(),
-            genesis: genesis.to_vec(),
+            genesis: self.founders.as_deref().unwrap_or(genesis).to_vec(),
             wal: swarm.wal_options(),
             engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,

@@ -13,6 +13,7 @@ use holdfast_net::peer::codec;
 
 use super::Cluster;
 use super::member::{PlannedCrash, Slot};
+use super::mixed::BorderWork;
 use crate::config::{member_id, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, decode};
@@ -69,7 +70,7 @@ impl Cluster {
         refusals == [None, None]
     }
 
-    pub(super) fn hand_over(&mut self, member: usize, input: DriverInput, cx: &mut Context) {
+    pub(crate) fn hand_over(&mut self, member: usize, input: DriverInput, cx: &mut Context) {
         self.members[member].process.as_mut().expect("it is up").inbox.push(input);
         self.wake_soon(member, cx);
     }
@@ -178,6 +179,14 @@ impl Cluster {
             return false;
         };
         let connection = self.network.connection(from, place);
+        if self.members[place].is_etcd {
+            self.leave_for_border(|| BorderWork::Sent {
+                from,
+                to: place,
+                message: message.clone(),
+            });
+            return connection.up;
+        }
         let is_withheld =
             self.members[from].withholds_repairs && matches!(message, Message::Repair(_));
         if !connection.up || is_withheld {

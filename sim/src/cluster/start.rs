@@ -180,7 +180,7 @@ fn publish(member: usize) -> Op {
 }
 
 /// The id of a new member. The URL contains its index, so the same URL always gives the same id.
-fn id_of_urls(urls: &[String]) -> MemberId {
+pub(crate) fn id_of_urls(urls: &[String]) -> MemberId {
     let place =
         urls.first().and_then(|url| url.strip_prefix("http://m")?.split(':').next()?.parse().ok());
     member_id(place.unwrap_or(usize::from(u16::MAX)))

@@ -69,6 +69,8 @@ pub(crate) enum Event {
     Connection(ConnectionEvent),
     /// The operator makes its next step.
     Operate,
+    /// An event whose content a take-over keeps under this number.
+    Scripted(u64),
 }
 
 /// The parts of a run.
@@ -124,6 +126,7 @@ impl Event {
             Event::Connection(event) => event.key(),
             Event::CheckShutdown { member, process, .. } => (29, *member as u64, *process),
             Event::Operate => (40, 0, 0),
+            Event::Scripted(number) => (41, *number, 0),
         }
     }
 

@@ -80,6 +80,11 @@ impl Episode {
 }
 
 impl Faults {
+    /// Whether a fault of a bad disk is under way, and will end by itself.
+    pub(crate) fn has_passing_bad_disk(&self) -> bool {
+        !self.is_ruined() && (self.has_damage() || !self.bad_disks.failing.is_empty())
+    }
+
     /// Whether a member has damage, or will soon have.
     pub(crate) fn has_damage(&self) -> bool {
         self.bad_disks.episode.is_some()

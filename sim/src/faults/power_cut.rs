@@ -15,6 +15,7 @@ use super::lost_log::start_with_lost_log;
 use super::schedule::{Fault, FaultKind, When};
 use super::{FaultHandler, Faults, resolve};
 use crate::cluster::member::PlannedCrash;
+use crate::cluster::mixed::BorderWork;
 use crate::context::Context;
 use crate::context::event::{Event, Phase};
 
@@ -67,7 +68,8 @@ impl FaultHandler<'_> {
             return;
         };
         let others: Vec<usize> = (0..self.cluster.len()).filter(|n| *n != active.member).collect();
-        let struck = others[self.cx.chance.below(others.len() as u64) as usize];
+        let struck =
+            self.cluster.present(others[self.cx.chance.below(others.len() as u64) as usize]);
         let lasts = Duration::from_millis(self.cx.chance.between(1, 40));
         if self.cx.chance.chance(50) {
             // It crashes during its next write, which probably saves a vote.
@@ -83,6 +85,9 @@ impl FaultHandler<'_> {
 
     /// A member crashes. `power` says whether its machine loses the power.
     pub(crate) fn crash(&mut self, member: usize, power: bool, lasts: Duration) {
+        if self.cluster[member].etcd_status.is_some() {
+            self.cluster.leave_for_border(|| BorderWork::Crash { member, lasts });
+        }
         if self.cluster[member].process.is_none() {
             return;
         }

@@ -139,6 +139,11 @@ impl Verifier {
         self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
     }
 
+    /// Notes that a member runs etcd.
+    pub(crate) fn add_etcd(&mut self, member: usize) {
+        self.checkers.etcds.insert(member);
+    }
+
     /// Replaces the model, for a cluster that begins with a restored state.
     pub fn set_model(&mut self, model: Model) {
         self.model = model;

@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 145] = [
+pub const MUTANTS: [Mutant; 152] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
@@ -340,6 +340,20 @@ pub const MUTANTS: [Mutant; 145] = [
     row(Bug::WritesWaitInOrder, "F1", 3, "waiting writes go in the order of their arrival"),
     // A member with free space gets a put during the alarm of another member.
     row(Bug::RefusedWritesProposed, "A3", 19, "writes that the alarm NOSPACE refuses are proposed"),
+    // The operator gives a member a second URL at an etcd. Only the etcds store it.
+    row(Bug::UpdateAddsLearner, "T1", 0, "etcd's update of a member is read as a new learner, as the crate `raft` numbers it"),
+    // The operator adds a second learner at an etcd. The entry changes nothing in the etcds.
+    row(Bug::EtcdLearnersUnlimited, "T1", 0, "etcd's addition of a learner is applied without `--max-learners`"),
+    // An etcd lags behind a leader of Holdfast. Its new database has more than the message says.
+    row(Bug::ShipmentNamesOlderEntry, "T1", 2, "a snapshot for etcd names an earlier entry than its database has"),
+    // The etcds refuse a write that Holdfast applies.
+    row(Bug::EntryUserDropped, "T1", 1, "an entry goes to etcd without its user"),
+    // A lease expires under a leader of Holdfast. The entry would end each etcd.
+    row(Bug::OwnRequestSentToEtcd, "T1", 0, "the expiry of a lease goes to etcd as a request that etcd does not know"),
+    // A run ends with a mixed cluster that Holdfast leads, and leases are left (L2).
+    row(Bug::MixedLeaderKeepsLeases, "T3", 8, "the leader of a mixed cluster revokes no leases"),
+    // The addition of an etcd comes just before the switch in the log.
+    row(Bug::SwitchIgnoresMembers, "T2", 6, "the switch takes effect although the members have changed"),
 ];
 
 /// The bugs in code that only the madsim world runs.

@@ -190,7 +190,7 @@ impl TrafficHandler<'_> {
 }
 
 impl Traffic {
-    pub(super) fn send_answer(
+    pub(crate) fn send_answer(
         &mut self,
         slot: &Slot,
         op: OpId,

@@ -57,7 +57,7 @@ impl TrafficHandler<'_> {
             let requests = self.traffic.watchers[client].open(self.cluster.len());
             self.traffic.borrow_account(client);
             self.traffic.watchers[client].member =
-                self.cluster.in_use(self.traffic.watchers[client].member);
+                self.cluster.for_watches(self.traffic.watchers[client].member);
             self.traffic.streams[client] = StreamState::default();
             return self.watch_send(client, true, requests);
         }

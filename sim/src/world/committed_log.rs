@@ -8,13 +8,14 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
 use holdfast_core::api::status::Role;
-use holdfast_core::entry::codec;
+use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{Index, Position};
 use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
 
 use super::World;
 use crate::cluster::member_log::LogOf;
+use crate::cluster::mixed::BorderWork;
 use crate::config::place_of;
 use crate::context::races::Race;
 use crate::laws::Seen;
@@ -107,7 +108,20 @@ impl World {
         let sent = self.cluster.sent_entries.remove(&at);
         self.cluster.sent_entries.retain(|other, _| other.index > at.index);
         let entry = entry.or(sent.filter(|_| disk.has_had_damaged_log()));
-        let commands = match commands_of(member, entry.as_ref(), (at, digest)) {
+        self.commit(member, entry.as_ref(), (at, digest));
+        if let Some(entry) = entry {
+            self.cluster.leave_for_border(|| BorderWork::Committed(entry));
+        }
+    }
+
+    /// Adds the entry that a member is the first to apply.
+    pub(super) fn commit(
+        &mut self,
+        member: usize,
+        entry: Option<&Entry>,
+        (at, digest): (Position, u32),
+    ) {
+        let commands = match commands_of(member, entry, (at, digest)) {
             Ok(commands) => commands,
             Err(what) => return self.cx.broke("R2", what),
         };

@@ -105,10 +105,7 @@ impl LivenessHandler<'_> {
         let running = members
             .filter(|place| !self.is_given_up(*place) && !self.is_kept_apart(*place))
             .filter(|place| self.cluster.get(*place).is_none_or(|slot| slot.started));
-        let statuses = running.map(|place| {
-            let process = self.cluster.get(place)?.process.as_ref()?;
-            Some(process.driver.output.status)
-        });
+        let statuses = running.map(|place| self.cluster.get(place)?.status());
         let statuses: Option<Vec<_>> = statuses.collect();
         statuses.is_some_and(|all| {
             let leaders = all.iter().filter(|status| status.role == Role::Leader).count();
@@ -138,11 +135,10 @@ impl LivenessHandler<'_> {
         for member in
             members.into_iter().filter(|member| !self.is_given_up(*member)).collect::<Vec<_>>()
         {
-            let Some(process) = &self.cluster[member].process else {
+            let Some(status) = self.cluster[member].status() else {
                 self.cx.broke("V3", format!("member {member} is down"));
                 continue;
             };
-            let (status, open_requests) = (process.driver.output.status, process.open_requests);
             let (applied, log) = (status.applied.index.0, self.cx.log().len());
             if applied as usize != log {
                 self.cx.broke("V3", format!("member {member} has applied {applied} of {log}"));
@@ -150,7 +146,8 @@ impl LivenessHandler<'_> {
             if self.cluster[member].is_damaged {
                 self.cx.broke("D5", format!("member {member} has not repaired its files"));
             }
-            if open_requests.is_overdue(self.cx.now()) {
+            let process = self.cluster[member].process.as_ref();
+            if process.is_some_and(|process| process.open_requests.is_overdue(self.cx.now())) {
                 let pending = status.pending;
                 self.cx.broke("V4", format!("member {member} owes {pending} answers"));
             }

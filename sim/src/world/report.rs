@@ -57,7 +57,10 @@ impl Report {
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
-        if counts.events == 0 && (counts.two_histories > 0 || counts.compared.contains_key("R23")) {
+        if counts.events == 0
+            && (counts.two_histories > 0
+                || ["R23", "T3"].iter().any(|law| counts.compared.contains_key(law)))
+        {
             return None; // only a law of a scripted run was wanted
         }
         let enough = [

@@ -60,6 +60,13 @@ pub fn path(query: &Query) -> &'static str {
 
 /// Encodes a query. The message ends with the number of its request.
 pub fn message(query: &Query, op: OpId) -> Vec<u8> {
+    let mut out = untagged(query);
+    out.present_int(TAG, op.0 as i64);
+    out.0
+}
+
+/// A message without the number of its request.
+pub(crate) fn untagged(query: &Query) -> Writer {
     let mut out = match query {
         Query::Range(read) => range(read),
         Query::Write(Write::Put(write)) => put(write),
@@ -107,8 +114,7 @@ pub fn message(query: &Query, op: OpId) -> Vec<u8> {
         Query::Write(Write::Alarm(op)) => alarm(*op, &mut out),
         _ => {}
     }
-    out.present_int(TAG, op.0 as i64);
-    out.0
+    out
 }
 
 /// Encodes an alarm request. `Nothing` lists alarms of a kind that does not exist.

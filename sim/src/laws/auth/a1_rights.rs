@@ -54,6 +54,12 @@ fn check_identity(
     let Some(request) = scene.requests.ops.get(&id) else {
         return Ok(()); // R8 checks the commands of the cluster itself
     };
+    if id.member.0 == 0
+        && who.user.is_empty()
+        && matches!(op, Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } | Op::Compact { .. })
+    {
+        return Ok(()); // an etcd checks their users before the log
+    }
     let record = scene.history.record(*request);
     scene.compared();
     let user = record.user.as_deref().unwrap_or_default();

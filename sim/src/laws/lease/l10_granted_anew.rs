@@ -86,7 +86,7 @@ impl OwnLife {
         let anew = lives.len() > 1;
         let Some(last) = lives.last_mut() else { return Ok(()) };
         last.to = step + 1;
-        if !anew || !expires {
+        if !anew || !expires || scene.model.may_expire_early(id) {
             return Ok(());
         }
         scene.compared();

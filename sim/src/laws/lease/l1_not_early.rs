@@ -64,7 +64,8 @@ impl Checker for NeverEarly {
                 }
                 self.ended.insert(id.0, scene.now);
                 let promised = self.promised.remove(&id.0);
-                let expired = matches!(op, Op::LeaseExpire { .. });
+                let expired =
+                    matches!(op, Op::LeaseExpire { .. }) && !scene.model.may_expire_early(*id);
                 let Some(until) = promised.filter(|_| expired) else { return Ok(()) };
                 scene.compared();
                 match scene.now < until {

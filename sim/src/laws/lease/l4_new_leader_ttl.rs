@@ -69,7 +69,9 @@ impl Checker for NeverShortened {
                     return Ok(());
                 }
                 let Some(granted) = self.granted.remove(id) else { return Ok(()) };
-                let Some(elected) = self.elected.get(&at.term) else { return Ok(()) };
+                let elected =
+                    self.elected.get(&at.term).filter(|_| !scene.model.may_expire_early(*id));
+                let Some(elected) = elected else { return Ok(()) };
                 scene.compared();
                 let before = granted.notes.iter().rev().find(|(term, _)| *term < at.term);
                 let left = before.map(|(_, left)| *left).filter(|left| *left > 0);

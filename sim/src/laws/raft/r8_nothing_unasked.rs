@@ -39,6 +39,9 @@ impl Checker for Validity {
                 {
                     Ok(())
                 }
+                // The commands of an etcd itself, and those of the operator of a take-over.
+                _ if id.member.0 == 0 && scene.model.is_from_etcd() => Ok(()),
+                Op::Member(_) if who.is_system() && scene.model.is_from_etcd() => Ok(()),
                 // A forced start adds the marker of its history. Nobody can dial it, and it has no vote.
                 Op::Member(MemberChange::Add { peer_urls, is_learner: true, .. })
                     if who.is_system() && peer_urls.is_empty() =>

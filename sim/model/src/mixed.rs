@@ -1,0 +1,88 @@
+//! The model of a cluster that etcd has founded. It applies commands as etcd 3.7 does, until the switch.
+//!
+//! etcd checks some permissions only before the log, and its expiry of a lease does not name the grant.
+//!
+//! Worked example: a compaction without a user takes effect before the switch, and is refused after it.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::api::auth::AuthOp;
+use holdfast_core::api::query::AnswerBody;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::id::{Index, LeaseId};
+
+use super::{Model, Verdict, space};
+
+/// What only a cluster of etcd has.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EtcdPast {
+    switched: Option<Index>,
+    /// The ids of leases that were granted more than once before the switch.
+    reused: BTreeSet<LeaseId>,
+}
+
+#[doc(hidden)]
+impl Model {
+    /// The state before the first entry of etcd's log.
+    pub fn of_etcd() -> Model {
+        Model { etcd: Some(EtcdPast::default()), ..Model::default() }
+    }
+
+    /// Whether etcd has founded the cluster.
+    pub fn is_from_etcd(&self) -> bool {
+        self.etcd.is_some()
+    }
+
+    /// Whether etcd's rules hold.
+    pub fn is_mixed(&self) -> bool {
+        self.is_from_etcd() && self.switched_at().is_none()
+    }
+
+    /// The entry of the switch.
+    pub fn switched_at(&self) -> Option<Index> {
+        self.etcd.as_ref()?.switched
+    }
+
+    /// Whether the expiry of an earlier lease with this id can end the last one, as in etcd.
+    pub fn may_expire_early(&self, id: LeaseId) -> bool {
+        self.etcd.as_ref().is_some_and(|past| past.reused.contains(&id))
+            && self.granted.get(&id.0) == Some(&Index(0))
+    }
+
+    pub(super) fn apply_mixed(&mut self, entry: Index, who: &Identity, op: &Op) -> Verdict {
+        space::refusal(&self.alarms, op).map_or(Ok(()), Err)?;
+        match op {
+            Op::Compact { .. } | Op::LeaseGrant { .. } | Op::Alarm(_) | Op::Member(_) => {}
+            Op::LeaseRevoke { id } if self.lease_keys(id.0).is_empty() => {}
+            _ => self.permit(who, op)?,
+        }
+        match op {
+            Op::Audit(audit) if audit.from.0 == u64::MAX && audit.digests.first() == Some(&2) => {
+                self.switch(entry, &audit.digests[1..])
+            }
+            Op::Auth(AuthOp::Authenticate { user, token, checked: 0 }) => {
+                let (user, token, checked) = (user.clone(), token.clone(), self.users.revision());
+                self.perform(entry, &Op::Auth(AuthOp::Authenticate { user, token, checked }))
+            }
+            Op::Auth(op) => Ok((self.revision, AnswerBody::Auth(self.users.call_as_etcd(op)?))),
+            Op::LeaseGrant { id, .. } if self.granted.contains_key(&id.0) => {
+                let answer = self.perform(Index(0), op)?;
+                self.etcd.get_or_insert_default().reused.insert(*id);
+                Ok(answer)
+            }
+            _ => self.perform(Index(0), op),
+        }
+    }
+
+    /// `named` has both halves of each member's id.
+    fn switch(&mut self, entry: Index, named: &[u32]) -> Verdict {
+        let present = self.members().keys().flat_map(|id| [(id.0 >> 32) as u32, id.0 as u32]);
+        if !present.eq(named.iter().copied()) {
+            return Err(Rejection::Unhealthy);
+        }
+        self.etcd.get_or_insert_default().switched = Some(entry);
+        self.users.merge_permissions();
+        Ok((self.revision, AnswerBody::Compact))
+    }
+}

@@ -1,0 +1,52 @@
+//! What the shared parts of a run know about members of etcd. `world/takeover.rs` runs these members.
+
+use std::time::Duration;
+
+use holdfast_core::api::status::Status;
+use holdfast_core::entry::Entry;
+use holdfast_core::message::Message;
+
+use super::Cluster;
+use super::member::Slot;
+
+/// The work that an event leaves for the take-over.
+pub(crate) enum BorderWork {
+    /// A member of Holdfast has sent a message to an etcd.
+    Sent { from: usize, to: usize, message: Message },
+    /// The committed log has got this entry.
+    Committed(Entry),
+    /// A fault ends the process of an etcd.
+    Crash { member: usize, lasts: Duration },
+}
+
+impl Slot {
+    /// The status of a running member of either kind.
+    pub(crate) fn status(&self) -> Option<Status> {
+        self.process.as_ref().map(|process| process.driver.output.status).or(self.etcd_status)
+    }
+}
+
+impl Cluster {
+    /// Has no effect outside a take-over.
+    pub(crate) fn leave_for_border(&mut self, work: impl FnOnce() -> BorderWork) {
+        if let Some(waiting) = &mut self.border {
+            waiting.push_back(work());
+        }
+    }
+
+    /// The member that a number means. A take-over replaces all members, so it counts the present ones.
+    pub(crate) fn present(&self, number: usize) -> usize {
+        self.among(number, |slot| slot.started && !slot.over)
+    }
+
+    /// The member that a watching client uses. The simulated etcd serves no watches.
+    pub(crate) fn for_watches(&self, wanted: usize) -> usize {
+        let serves = |slot: &Slot| slot.process.as_ref().is_some_and(|it| !it.is_learner());
+        self.in_use(self.among(wanted, serves))
+    }
+
+    fn among(&self, number: usize, fits: impl Fn(&Slot) -> bool) -> usize {
+        let mut fitting = self.iter().filter(|slot| self.border.is_some() && fits(slot)).cycle();
+        fitting.nth(number).map_or(number, |slot| slot.number)
+    }
+}

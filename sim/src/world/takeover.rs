@@ -1,0 +1,250 @@
+//! Holdfast takes over a cluster of three simulated etcds, among clients and faults: laws T1 to T3.
+//!
+//! The run follows the main run of one seed in [`ONE_IN`], with that seed's sizes, links and workload.
+//! With `--only` and one of the three laws, each seed has this run alone.
+//!
+//! | file | part |
+//! |---|---|
+//! | [`raft`] | etcd's Raft |
+//! | [`decode`], [`replay`] | etcd's entries, and its state after each of them |
+//! | [`etcd`], [`clients`] | the process of an etcd, and its answers to clients |
+//! | [`links`] | messages and snapshots, through the shipped translation |
+//! | [`operator`] | the shipped steps in both directions, wrong requests, and the switch |
+//!
+//! Leaves out HTTP, the shadow's comparisons, etcd 3.6, quotas, the archive, lost disks, older copies
+//! of disks, and faked flushes.
+//!
+//! Worked example: m3 joins the etcds m0 to m2 by a snapshot, and replaces m2. The operator turns back,
+//! and the etcd m4 replaces m3. Then m5 to m7 replace all etcds. The power fails during the switch. m8
+//! joins afterwards.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_core::api::query::Query;
+use holdfast_core::machine::mixed::Release;
+
+use super::report::Report;
+use super::scenario::Verdict;
+use super::{RunOptions, World};
+use crate::cluster::mixed::BorderWork;
+use crate::config::{FaultMix, SeedConfig, VARIATION, WorkMix};
+use crate::context::event::{Event, Phase};
+use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, schedule};
+use crate::hardware::clock::Moment;
+use crate::laws::Violation;
+use crate::model::Model;
+use etcd::Etcd;
+use links::{Delivery, Links};
+use operator::Operator;
+use replay::Replay;
+
+mod clients;
+mod decode;
+mod etcd;
+mod links;
+mod operator;
+mod raft;
+mod replay;
+
+/// The laws that only this run checks.
+pub(super) const LAWS: [&str; 3] = [AGREES, ADVANCES, KEEPS_OTHERS];
+const AGREES: &str = "T1";
+const ADVANCES: &str = "T2";
+const KEEPS_OTHERS: &str = "T3";
+
+const ONE_IN: u64 = 8;
+const RELEASE: Release = Release(3, 7, 1);
+const FOUNDERS: usize = 3;
+const PLACES: usize = 15;
+
+/// Does this run, if the seed has it, and adds the result to its report.
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+    let has_run = options.seed % VARIATION % ONE_IN == 5;
+    if report.violation.is_some() || !options.only.map_or(has_run, |law| LAWS.contains(&law)) {
+        return;
+    }
+    let only = options.only.filter(|law| *law != KEEPS_OTHERS);
+    let mut run = TakeOver::new(RunOptions { only, ..options.clone() });
+    run.run();
+    let mut own = run.world.finish();
+    *run.counts.entry(KEEPS_OTHERS).or_default() += own.counts.compared.values().sum::<u64>();
+    run.counts.insert("T:damage-found", own.counts.damage_found + own.counts.reminded);
+    report.counts.compared.append(&mut run.counts);
+    report.faults = report.faults.max(own.faults);
+    if let Some(Violation { checker, what, .. }) = &mut own.violation
+        && !LAWS.contains(checker)
+    {
+        (*what, *checker) = (format!("{checker}: {what}"), KEEPS_OTHERS);
+    }
+    report.add_verdict("the take-over", own);
+}
+
+/// The state of the run.
+struct TakeOver {
+    world: World,
+    etcds: BTreeMap<usize, Etcd>,
+    replay: Replay,
+    links: Links,
+    operator: Operator,
+    /// The content of each future [`Event::Scripted`].
+    planned: BTreeMap<u64, Planned>,
+    /// The last number of an event, a request or a transfer.
+    numbers: u64,
+    counts: BTreeMap<&'static str, u64>,
+}
+
+/// An event that only this run has.
+enum Planned {
+    /// The heartbeat timer of an etcd fires.
+    Tick(usize),
+    Arrive(Delivery),
+    /// A member repeats the offer of an imported snapshot.
+    Offer {
+        member: usize,
+        number: u64,
+    },
+    /// A request of the operator arrives.
+    Ask(usize, Query),
+}
+
+impl TakeOver {
+    fn new(options: RunOptions) -> TakeOver {
+        let config = configuration(options.seed);
+        let faults = faults(&config);
+        let (replay, links) = (Replay::new(&config.limits), Links::new(&config.limits));
+        let mut world = World::of(options, config, faults);
+        world.cx.verifier.set_model(Model::of_etcd());
+        world.cx.genesis.clear();
+        world.cluster.border = Some(Default::default());
+        let operator = Operator::new(world.cx.config.seed);
+        let (etcds, planned, counts) = Default::default();
+        TakeOver { world, etcds, replay, links, operator, planned, numbers: 0, counts }
+    }
+
+    fn run(&mut self) {
+        self.world.prepare();
+        while self.world.cx.phase() != Phase::Over && self.world.cx.verifier.violation().is_none() {
+            let Some(event) = self.world.cx.next_event(Moment::NEVER) else { break };
+            if let Err(what) = self.handle(event).and_then(|()| self.do_border_work()) {
+                // An etcd that has panicked does not start again.
+                return self.world.cx.broke(AGREES, what);
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) -> Verdict {
+        let World { cluster, faults, cx, .. } = &mut self.world;
+        let is_early = cx.now() < Moment(0).after(cx.config.chaos);
+        match event {
+            Event::Scripted(number) => {
+                match self.planned.remove(&number).expect("it was planned") {
+                    Planned::Tick(member) => self.tick(member)?,
+                    Planned::Arrive(delivery) => self.arrive(delivery)?,
+                    Planned::Offer { member, number } => self.offer(member, number),
+                    Planned::Ask(member, query) => self.ask(member, query)?,
+                }
+            }
+            Event::Boot { member, process } => self.boot(member, process)?,
+            Event::Turn { member, .. } => {
+                self.world.handle(event);
+                self.ship(member)?;
+            }
+            Event::Dial { a, b } if cluster[a].over || cluster[b].over => {}
+            Event::Dial { a, b } => {
+                self.world.handle(event);
+                self.dial(a, b);
+            }
+            Event::DialLost { peer, .. } if cluster[peer].is_etcd => {}
+            Event::Request { op, by } if cluster[cx.history().record(op).member].is_etcd => {
+                self.serve(op, &by)?;
+            }
+            Event::Operate => {
+                self.compare_tables()?;
+                self.operate().unwrap_or_else(|what| self.world.cx.broke(ADVANCES, what));
+            }
+            // The operator ends the faults early when it is done.
+            Event::Phase(Phase::Heal) if cx.phase() != Phase::Chaos => {}
+            Event::Phase(Phase::Heal) if is_early && faults.has_passing_bad_disk() => {
+                cx.after(Duration::from_millis(500), event);
+            }
+            Event::Phase(Phase::Settle) if !self.operator.is_done => {
+                cx.after(Duration::from_secs(2), event);
+            }
+            event => self.world.handle(event),
+        }
+        Ok(())
+    }
+
+    fn do_border_work(&mut self) -> Verdict {
+        while let Some(work) = self.world.cluster.border.as_mut().and_then(|all| all.pop_front()) {
+            match work {
+                BorderWork::Sent { from, to, message } => self.cross(from, to, message)?,
+                BorderWork::Committed(entry) => self.committed_by_holdfast(&entry)?,
+                BorderWork::Crash { member, lasts } => self.stop_etcd(member, lasts),
+            }
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self, delay: Duration, event: Planned) {
+        let number = self.number();
+        self.planned.insert(number, event);
+        self.world.cx.after(delay, Event::Scripted(number));
+    }
+
+    fn number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    /// Counts a comparison of a law, or an event with a name such as `T:switches`.
+    fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+}
+
+fn configuration(seed: u64) -> SeedConfig {
+    let mut drawn = SeedConfig::draw(seed);
+    // A simulated member publishes its name only once, and this check would wait for a lost name.
+    drawn.limits.strict_reconfig_check = false;
+    let clients = drawn.work.clients.min(5);
+    SeedConfig {
+        members: FOUNDERS,
+        spares: PLACES - FOUNDERS,
+        rates: drawn.rates.iter().copied().cycle().take(PLACES).collect(),
+        edges: drawn.edges.iter().copied().cycle().take(PLACES).collect(),
+        quotas: vec![None; PLACES],
+        faults: FaultMix { members: 0, ..drawn.faults },
+        work: WorkMix { clients, places: PLACES, alarms: false, parsed: false, ..drawn.work },
+        transport: None,
+        archives: false,
+        ..drawn
+    }
+}
+
+/// The faults of a cluster of four. Each number in them means one of the present members.
+fn faults(config: &SeedConfig) -> Vec<Fault> {
+    let mut faults = schedule(&SeedConfig { members: 4, spares: 0, ..config.clone() });
+    faults.retain_mut(|fault| match &mut fault.kind {
+        FaultKind::Split { side } => {
+            *side *= 0x1111;
+            true
+        }
+        FaultKind::BadDisk { what: BadDisk::Failure(it), .. } => *it != Failure::FakedFlush,
+        FaultKind::BadDisk { what: BadDisk::Damage { files, .. }, .. } => {
+            matches!(files, Files::Log | Files::EndOfLog)
+        }
+        // A mixed cluster repairs no state. So such damage ends the steps, and only answers are judged.
+        FaultKind::BadDisk { what: BadDisk::Ruin, .. } => {
+            fault.at = Moment(fault.at.0 / 2);
+            true
+        }
+        FaultKind::BadDisk { .. }
+        | FaultKind::OlderCopy { .. }
+        | FaultKind::Stranger { .. }
+        | FaultKind::FinalPowerCut => false,
+        _ => true,
+    });
+    faults.into_iter().zip(0..).map(|(fault, ordinal)| Fault { ordinal, ..fault }).collect()
+}
