@@ -13,17 +13,17 @@
 //!
 //! Worked example: `run(&Options::from_flags(["--rounds", "1"])?, &mut |line| println!("{line}"))`.
 
-mod checkers;
-mod clients;
-mod history;
+pub(crate) mod checkers;
+pub(crate) mod clients;
+pub(crate) mod history;
 mod injector;
 mod kinds;
-mod observer;
+pub(crate) mod observer;
 mod options;
-mod page;
+pub(crate) mod page;
 mod plan;
-mod programs;
-mod round;
+pub(crate) mod programs;
+pub(crate) mod round;
 mod summary;
 mod testbed;
 
@@ -126,7 +126,7 @@ fn shows_only_known_weakness(record: &Record) -> bool {
     first.is_some_and(|first| times.all(|time| time >= Some(first.began)))
 }
 
-fn event_loop() -> Result<Runtime, String> {
+pub(crate) fn event_loop() -> Result<Runtime, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|cause| format!("a new event loop: {cause}"))
 }

@@ -15,6 +15,8 @@ pub mod dice;
 pub mod faults;
 pub mod harness;
 pub mod kill;
+#[doc(hidden)]
+pub mod takeover;
 pub mod twin;
 
 pub use holdfast_net::proto;

@@ -1,4 +1,4 @@
-//! The program `holdfast-jepsen`, which runs the fault test, the kill test or the twin.
+//! The program `holdfast-jepsen`, which runs the fault test, the kill test, the take-over test or the twin.
 //!
 //! ```text
 //! cargo run -p holdfast-jepsen -- faults --minutes 10
@@ -11,7 +11,7 @@
 //! tested, 2 if the arguments are invalid, and 130 after an interruption. With code 1, the program
 //! also prints the evidence. In every case the members end with the program.
 //!
-//! `faults` has the same exit codes. [`twin::main`] has the exit codes of `twin`.
+//! `faults` and `takeover` have the same exit codes. [`twin::main`] has the exit codes of `twin`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -20,8 +20,18 @@ use clap::Parser;
 use holdfast_jepsen::command_line::Command;
 use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
 use holdfast_jepsen::kill::{Options, run};
-use holdfast_jepsen::{faults, twin};
+use holdfast_jepsen::{faults, takeover, twin};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// Tests of real processes from the outside.
+#[derive(Parser)]
+#[command(name = "holdfast-jepsen")]
+enum Test {
+    #[command(flatten)]
+    Other(Command),
+    /// Takes over a running cluster of etcd under load and kills, and checks what clients have seen.
+    Takeover(takeover::Options),
+}
 
 fn main() -> ExitCode {
     let default_hook = std::panic::take_hook();
@@ -29,18 +39,29 @@ fn main() -> ExitCode {
         kill_all();
         default_hook(info);
     }));
-    let command = Command::parse();
+    let command = Test::parse();
     if let Err(cause) = kill_all_at_exit() {
         eprintln!("sh does not start, so members may outlive a kill of this program: {cause}");
     }
     match command {
-        Command::Kill(flags) => {
+        Test::Other(Command::Kill(flags)) => {
             let (options, temporary) = flags.into_options();
             run_kill_test(&options, temporary)
         }
-        Command::Twin(options) => twin::main(&options),
-        Command::Faults(options) => run_fault_test(options),
+        Test::Other(Command::Twin(options)) => twin::main(&options),
+        Test::Other(Command::Faults(options)) => run_fault_test(options),
+        Test::Takeover(options) => run_takeover_test(options),
     }
+}
+
+fn run_takeover_test(options: takeover::Options) -> ExitCode {
+    let (sender, ended) = tokio::sync::oneshot::channel();
+    let outcome = until_signal(async {
+        std::thread::spawn(move || sender.send(takeover::main(&options)));
+        ended.await.unwrap_or(ExitCode::FAILURE)
+    });
+    kill_all();
+    outcome.unwrap_or(ExitCode::from(130))
 }
 
 fn run_fault_test(options: faults::Options) -> ExitCode {

@@ -20,7 +20,7 @@ mod watches;
 use super::history::Operation;
 use super::kinds::Workload;
 
-pub(super) struct Checker {
+pub(crate) struct Checker {
     pub name: &'static str,
     /// What must hold, as one sentence.
     pub law: &'static str,
@@ -29,7 +29,7 @@ pub(super) struct Checker {
     pub check: fn(&[Operation]) -> Verdict,
 }
 
-pub(super) const CHECKERS: [Checker; 8] = [
+pub(crate) const CHECKERS: [Checker; 8] = [
     linearizability::CHECKER,
     cycles::CHECKER,
     sets::CHECKER,
@@ -41,14 +41,14 @@ pub(super) const CHECKERS: [Checker; 8] = [
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     /// The number of operations that could have shown an anomaly.
     pub judged: usize,
     pub anomalies: Vec<Anomaly>,
 }
 
 #[derive(Debug)]
-pub(super) struct Anomaly {
+pub(crate) struct Anomaly {
     pub text: String,
     /// The positions in the history of the operations that show the anomaly.
     pub operations: Vec<usize>,

@@ -28,16 +28,18 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What all clients of a history know.
 #[derive(Clone)]
-pub(super) struct Setting {
+pub(crate) struct Setting {
     pub endpoints: Endpoints,
     pub observer: Observer,
     /// The number of the history in its round. Each history has keys and leases of its own.
     pub history: usize,
     pub dice: Dice,
+    /// The time between two moments at which the clients wake.
+    pub beat: Duration,
 }
 
 /// The running clients.
-pub(super) struct Clients {
+pub(crate) struct Clients {
     /// Tells them to end, and whether the cluster serves.
     stop: oneshot::Sender<bool>,
     ended: oneshot::Receiver<(Vec<Operation>, Result<(), String>)>,
@@ -139,7 +141,9 @@ async fn wait_for_expiry(session: &mut Session) {
 /// Returns the revision of the last read.
 async fn read_every_member(session: &mut Session, consistency: Consistency) -> Result<i64, String> {
     let mut revision = 0;
-    for at in 0..session.members() {
+    let observer = session.shared.setting.observer.clone();
+    // A take-over leaves one endpoint without a member.
+    for at in (0..session.members()).filter(|at| !observer.is_down(*at)) {
         let read = async {
             loop {
                 session.move_to(at);

@@ -27,7 +27,7 @@ pub(super) mod area {
 
 /// One request of a client, with its outcome. Times count from the beginning of the round.
 #[derive(Clone, Debug)]
-pub(super) struct Operation {
+pub(crate) struct Operation {
     pub client: usize,
     pub member: usize,
     pub began: Duration,
@@ -37,7 +37,7 @@ pub(super) struct Operation {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Call {
+pub(crate) enum Call {
     Get {
         key: String,
     },
@@ -73,7 +73,7 @@ pub(super) enum Call {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Consistency {
+pub(crate) enum Consistency {
     Linearizable,
     Serializable,
     AtRevision(i64),
@@ -81,7 +81,7 @@ pub(super) enum Consistency {
 
 /// Reads keys, and then writes if all guards hold. A lone write is sent as a put or a delete.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Txn {
+pub(crate) struct Txn {
     pub guards: Vec<Guard>,
     pub reads: Vec<String>,
     /// The keys with their new values. `None` deletes a key.
@@ -92,14 +92,14 @@ pub(super) struct Txn {
 
 /// A condition on a key. A missing key has the revisions 0.
 #[derive(Clone, Debug)]
-pub(super) enum Guard {
+pub(crate) enum Guard {
     Value(String, String),
     Modified(String, i64),
     Created(String, i64),
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Answered(Answer),
     /// The request had no effect.
     Refused(String),
@@ -107,7 +107,7 @@ pub(super) enum Outcome {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// The revision of the store. For a watch: the last revision whose events have all arrived.
     pub revision: i64,
     /// Whether a guard did not hold.
@@ -122,7 +122,7 @@ pub(super) struct Answer {
 
 /// The state of a key from one revision on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Version {
+pub(crate) struct Version {
     pub key: String,
     /// `None` after a deletion.
     pub value: Option<String>,

@@ -20,7 +20,7 @@ use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, PutRequest, Status
 
 /// The client addresses of the members, and the certificates for them.
 #[derive(Clone)]
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     pub addresses: Vec<SocketAddr>,
     pub tls: Option<Arc<ClientConfig>>,
 }
@@ -35,7 +35,7 @@ impl Endpoints {
 
 /// The clock of a round, and what was observed in it.
 #[derive(Clone)]
-pub(super) struct Observer {
+pub(crate) struct Observer {
     began: Instant,
     seen: Arc<Mutex<Seen>>,
 }
@@ -69,6 +69,10 @@ impl Observer {
         if std::mem::replace(&mut seen.imposed[at], role) != role {
             seen.members[at].observe(self.now(), role.unwrap_or(Role::Unknown), None);
         }
+    }
+
+    pub fn is_down(&self, at: usize) -> bool {
+        self.seen().imposed[at] == Some(Role::Down)
     }
 
     /// Records that a compaction is about to be sent.

@@ -50,7 +50,7 @@ pub(super) fn finding(checker: &Checker, anomaly: &Anomaly, history: &[Operation
 }
 
 /// The first anomaly of each checker, with its operations, and the breakdown.
-pub(super) fn findings_as_text(record: &Record) -> Vec<String> {
+pub(crate) fn findings_as_text(record: &Record) -> Vec<String> {
     const OPERATIONS_MAX: usize = 12;
     let mut firsts = Vec::from_iter(&record.anomalies);
     firsts.dedup_by_key(|(checker, _)| *checker);
@@ -65,7 +65,7 @@ pub(super) fn findings_as_text(record: &Record) -> Vec<String> {
 }
 
 /// All faults and operations in the order of time. The HTML page shows only a sample of them.
-pub(super) fn history_as_text(record: &Record) -> String {
+pub(crate) fn history_as_text(record: &Record) -> String {
     let faults = record.injected.iter().map(|fault| {
         let (begin, end) = (fault.begin.as_secs_f64(), fault.end.as_secs_f64());
         (fault.begin, format!("{begin:.4}..{end:.4} s, fault {}: {}", fault.kind, fault.text))

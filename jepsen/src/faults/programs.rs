@@ -171,6 +171,6 @@ pub(super) fn output(command: &mut Command) -> Result<String, String> {
 }
 
 /// Puts a path before an error.
-pub(super) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |cause| format!("{}: {cause}", path.display())
 }

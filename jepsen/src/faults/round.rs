@@ -25,7 +25,7 @@ use crate::dice::Dice;
 
 /// Everything that has happened in a round.
 #[derive(Default)]
-pub(super) struct Record {
+pub(crate) struct Record {
     pub episodes: Vec<Episode>,
     pub histories: Vec<Vec<Operation>>,
     pub members: Vec<Member>,
@@ -39,6 +39,19 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Lets all checkers judge each history.
+    pub fn judge(&mut self) {
+        for history in &self.histories {
+            for checker in CHECKERS {
+                let verdict = (checker.check)(history);
+                *self.judged.entry(checker.name).or_default() += verdict.judged;
+                let findings =
+                    verdict.anomalies.iter().map(|is| page::finding(&checker, is, history));
+                self.anomalies.extend(findings.map(|finding| (checker.name, finding)));
+            }
+        }
+    }
+
     /// Those of these faults that no episode has injected.
     pub fn missed(&self, faults: &[Fault]) -> impl Iterator<Item = Fault> {
         let has_happened = |fault: &Fault| self.episodes.iter().any(|is| is.faults.contains(fault));
@@ -46,7 +59,7 @@ impl Record {
     }
 }
 
-pub(super) struct Episode {
+pub(crate) struct Episode {
     pub faults: Vec<Fault>,
     pub began: Duration,
     /// The longest time without an acknowledged write. `None` if the cluster did not recover.
@@ -67,14 +80,7 @@ pub(super) fn play(
         let round = Round { plan, injector, dice, clients: None, record: Record::default() };
         Ok::<_, String>(super::event_loop()?.block_on(round.run(length)))
     })?;
-    for history in &record.histories {
-        for checker in CHECKERS {
-            let verdict = (checker.check)(history);
-            *record.judged.entry(checker.name).or_default() += verdict.judged;
-            let findings = verdict.anomalies.iter().map(|is| page::finding(&checker, is, history));
-            record.anomalies.extend(findings.map(|finding| (checker.name, finding)));
-        }
-    }
+    record.judge();
     Ok(record)
 }
 
@@ -187,7 +193,8 @@ impl Round<'_> {
     fn setting(&self) -> Setting {
         let (testbed, history) = (&self.injector.testbed, self.record.histories.len() + 1);
         let (endpoints, observer) = (testbed.endpoints.clone(), testbed.observer.clone());
-        Setting { endpoints, observer, history, dice: self.dice.fork(history as u64) }
+        let beat = Duration::from_millis(160);
+        Setting { endpoints, observer, history, beat, dice: self.dice.fork(history as u64) }
     }
 
     fn now(&self) -> Duration {

@@ -13,9 +13,6 @@ use super::wire::TTL;
 use crate::faults::history::{Call, Consistency, Guard, Txn, area};
 use crate::faults::kinds::Workload;
 
-/// The time between two moments at which the clients wake.
-const BEAT: Duration = Duration::from_millis(160);
-
 /// The number of clients that run [`run`].
 pub(super) fn clients(workload: Workload) -> usize {
     match workload {
@@ -40,8 +37,9 @@ pub(super) async fn run(workload: Workload, mut session: Session) {
             Workload::Kubernetes => update_pod(session).await,
         };
         if done.is_none() || session.dice.once_in(2) {
-            let since_beat = (session.now().as_micros() % BEAT.as_micros()) as u64;
-            sleep(BEAT - Duration::from_micros(since_beat)).await;
+            let beat = session.shared.setting.beat;
+            let since_beat = (session.now().as_micros() % beat.as_micros()) as u64;
+            sleep(beat - Duration::from_micros(since_beat)).await;
         }
     }
 }
