@@ -4,6 +4,7 @@
 mod disk;
 mod full_disk;
 mod illegal;
+mod joined_etcd;
 mod killed_log;
 mod law_table;
 mod power_cut;

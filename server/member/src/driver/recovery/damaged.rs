@@ -134,7 +134,9 @@ impl Opening<'_> {
             fault.cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
             return Err(fault);
         }
-        let can_refill = || !self.is_forced && self.has_peers(checkpoint);
+        // The first checkpoint of a member that has joined etcd lists nobody.
+        let has_joined = checkpoint.voters.is_empty();
+        let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint));
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
             return Err(fault.unwrap_or_else(|| {
                 Fault::new("recover the log", "wal", "it cannot be read again")
