@@ -11,7 +11,7 @@
 //! Laws:
 //!  1. A mixed state stores nothing that a snapshot of etcd would lose: no births, no digest, no entry
 //!     of a lease's grant, and no origin of an alarm. So members have equal tables at the switch,
-//!     whether they have followed the log or imported a snapshot.
+//!     whether they have followed the log or imported a snapshot. Only their counts of bytes may differ.
 //!  2. A command has the effect that it has in etcd (`mixed/rules.rs`).
 //!  3. The switch names all members, and is refused if the members are others by then. Its proposer
 //!     has met each of them over Holdfast's protocol. So no member of etcd is left.
@@ -128,6 +128,9 @@ pub fn switched_at(view: &dyn View) -> Option<Index> {
 pub fn genesis() -> Batch {
     let mut batch = Batch::new(Mark::EMPTY);
     batch.push(Mixed { release: Release::OLDEST, downgrade: None }.row());
+    // An import always writes this row, and the call Hash covers it.
+    let (key, value) = auth::state_row(Default::default());
+    batch.push(Change::Set { table: Table::Auth, key, value });
     batch
 }
 
