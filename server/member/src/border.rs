@@ -29,10 +29,10 @@ use holdfast_core::store::{Batch, Store, View};
 use holdfast_etcdfile::{Database, Downgrade, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;
-use holdfast_storage::snapshot::Snapshot;
 
 use crate::backup::making::Making;
 use crate::backup::state;
+pub use crate::driver::etcd_peers::Shipment;
 use crate::restore::{NewState, database};
 
 /// The bytes of a chunk: whole disk blocks.
@@ -43,14 +43,6 @@ const MEMBERS_MAX: usize = 400;
 
 /// The results of the comparisons with etcd, which all edges of a member report.
 pub type Comparisons = Arc<Mutex<Report>>;
-
-/// A snapshot that a leader must send to an etcd.
-pub struct Shipment {
-    pub from: MemberId,
-    pub to: MemberId,
-    pub term: Term,
-    pub state: Snapshot,
-}
 
 impl Shipment {
     /// The snapshot's message, and the maker of its database. The last piece is a checksum, and is not sent.

@@ -43,7 +43,7 @@ use holdfast_storage::wal::Wal;
 use recovery::{Booted, old_copy};
 
 mod archiving;
-mod etcd_peers;
+pub(crate) mod etcd_peers;
 mod fetches;
 mod formats;
 mod interface;

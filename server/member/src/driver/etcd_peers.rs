@@ -12,12 +12,20 @@ use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
+use holdfast_storage::snapshot::Snapshot;
 
 use super::Driver;
-use crate::border::Shipment;
 
 /// The time for an etcd to load a snapshot, and to fetch the entries after it.
 const CATCH_UP: Duration = Duration::from_secs(120);
+
+/// A snapshot that a leader must send to an etcd.
+pub struct Shipment {
+    pub from: MemberId,
+    pub to: MemberId,
+    pub term: Term,
+    pub state: Snapshot,
+}
 
 /// The snapshots for members of etcd.
 #[derive(Default)]
