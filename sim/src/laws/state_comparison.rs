@@ -67,7 +67,7 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
         view.table_scan(table, b"", &mut |key, value| {
             // The progress of a compaction differs between members.
             let may_differ = table == Table::Meta && key == b"compaction"
-                || is_from_etcd && depends_on_import(table, key, value);
+                || is_from_etcd && depends_on_import(table, key);
             if !may_differ {
                 bytes.push(table as u8);
                 bytes.extend_from_slice(&(key.len() as u64).to_le_bytes());
@@ -80,11 +80,9 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
     Ok(crc32fast::hash(&bytes))
 }
 
-/// The import of a snapshot of etcd counts the stored bytes anew. It also writes the first state of
-/// authentication, for which other members have no row.
-fn depends_on_import(table: Table, key: &[u8], value: &[u8]) -> bool {
+/// The import of a snapshot of etcd counts the stored bytes anew.
+fn depends_on_import(table: Table, key: &[u8]) -> bool {
     table == Table::Meta && (key == b"ledger" || key.starts_with(b"garbage/"))
-        || table == Table::Auth && value == [1, 0, 1]
 }
 
 fn put_row(bytes: &mut Vec<u8>, row: &Row) {
