@@ -20,6 +20,7 @@ use super::Driver;
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// A snapshot that a leader must send to an etcd.
+#[doc(hidden)]
 pub struct Shipment {
     pub from: MemberId,
     pub to: MemberId,

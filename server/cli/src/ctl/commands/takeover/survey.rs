@@ -70,8 +70,17 @@ impl Cluster {
     pub async fn survey(client: &Client) -> Result<Cluster, Exit> {
         let mut members = list(client).await?;
         members.sort_by(|a, b| (a.is_learner, &a.name).cmp(&(b.is_learner, &b.name)));
-        let client = &with_token(client).await?;
-        let mut answers = statuses(client, members.iter()).await;
+        let mut logged_in = with_token(client).await?;
+        let mut answers = statuses(&logged_in, members.iter()).await;
+        // A member that has just started, or has taken a snapshot, does not know the token.
+        if answers
+            .values()
+            .any(|it| it.as_ref().is_err_and(|why| why == Rejection::InvalidAuthToken.text()))
+        {
+            logged_in = with_token(client).await?;
+            answers = statuses(&logged_in, members.iter()).await;
+        }
+        let client = &logged_in;
         let committed =
             answers.values().flatten().map(|status| status.committed).max().unwrap_or(0);
         let lags = answers.iter().filter_map(|(id, it)| {
