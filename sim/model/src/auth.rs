@@ -446,6 +446,51 @@ fn is_inside(key: &[u8], keys: &KeyRange) -> bool {
         }
 }
 
+/// The users in a cluster of etcd.
+#[doc(hidden)]
+impl Users {
+    /// Each user with its roles.
+    pub fn all_users(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
+        self.users.iter().map(|(name, user)| (name, &user.roles))
+    }
+
+    pub fn all_roles(&self) -> &BTreeMap<String, Vec<Permission>> {
+        &self.roles
+    }
+
+    /// etcd replaces a permission only if it is the first one with its key.
+    pub(super) fn call_as_etcd(&mut self, op: &AuthOp) -> Result<AuthReply, Rejection> {
+        let AuthOp::RoleGrantPermission { role, permission: Some(new) } = op else {
+            return self.call(op);
+        };
+        let mut granted = self.roles.get(role).cloned().unwrap_or_default();
+        let reply = self.call(op)?;
+        match granted.iter_mut().find(|old| old.key == new.key) {
+            Some(old) if old.range_end == new.range_end => old.kind = new.kind,
+            _ => granted.push(new.clone()),
+        }
+        granted.sort_by(|a, b| a.key.cmp(&b.key));
+        self.roles.insert(role.clone(), granted);
+        Ok(reply)
+    }
+
+    /// Leaves one permission for each range of a role.
+    pub(super) fn merge_permissions(&mut self) {
+        for granted in self.roles.values_mut() {
+            let mut kinds = BTreeMap::new();
+            for Permission { key, range_end, kind } in granted.drain(..) {
+                let known = kinds.entry((key, range_end)).or_insert(kind);
+                *known = if *known == kind { kind } else { PermissionType::READ_WRITE };
+            }
+            granted.extend(kinds.into_iter().map(|((key, range_end), kind)| Permission {
+                key,
+                range_end,
+                kind,
+            }));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -489,51 +534,6 @@ mod tests {
             let keys = KeyRange::from_wire(start.into(), end.into());
             assert_eq!(users.may_read("bob", &keys), allowed, "[{start:?}, {end:?})");
             assert!(users.may_read("root", &keys) && !users.may_read("eve", &keys));
-        }
-    }
-}
-
-/// The users in a cluster of etcd.
-#[doc(hidden)]
-impl Users {
-    /// Each user with its roles.
-    pub fn all_users(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
-        self.users.iter().map(|(name, user)| (name, &user.roles))
-    }
-
-    pub fn all_roles(&self) -> &BTreeMap<String, Vec<Permission>> {
-        &self.roles
-    }
-
-    /// etcd replaces a permission only if it is the first one with its key.
-    pub(super) fn call_as_etcd(&mut self, op: &AuthOp) -> Result<AuthReply, Rejection> {
-        let AuthOp::RoleGrantPermission { role, permission: Some(new) } = op else {
-            return self.call(op);
-        };
-        let mut granted = self.roles.get(role).cloned().unwrap_or_default();
-        let reply = self.call(op)?;
-        match granted.iter_mut().find(|old| old.key == new.key) {
-            Some(old) if old.range_end == new.range_end => old.kind = new.kind,
-            _ => granted.push(new.clone()),
-        }
-        granted.sort_by(|a, b| a.key.cmp(&b.key));
-        self.roles.insert(role.clone(), granted);
-        Ok(reply)
-    }
-
-    /// Leaves one permission for each range of a role.
-    pub(super) fn merge_permissions(&mut self) {
-        for granted in self.roles.values_mut() {
-            let mut kinds = BTreeMap::new();
-            for Permission { key, range_end, kind } in granted.drain(..) {
-                let known = kinds.entry((key, range_end)).or_insert(kind);
-                *known = if *known == kind { kind } else { PermissionType::READ_WRITE };
-            }
-            granted.extend(kinds.into_iter().map(|((key, range_end), kind)| Permission {
-                key,
-                range_end,
-                kind,
-            }));
         }
     }
 }
