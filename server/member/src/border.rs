@@ -121,10 +121,7 @@ impl Imported {
             .for_each(|id| labels.push(mixed::mislabel(id)));
         store.absorb(&mut labels);
         store.finish(meta.clone()).map_err(|fault| fault.to_string())?;
-        let all = disk.list("data").map_err(|error| error.to_string())?;
-        let of_kind =
-            |kind| all.iter().filter(move |(file, _)| file.name().ends_with(kind)).cloned();
-        let files = [".manifest", ".values", ".pages"].into_iter().flat_map(of_kind).collect();
+        let files = Import::offered_files(&*disk)?;
         Ok(Imported { disk, meta, term: Term(message.term), files })
     }
 

@@ -34,7 +34,8 @@ use super::state::{State, forward_lookups};
 use super::{Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Writing, write_values};
 use crate::data_files::{FOLDER, Files};
-use crate::disk::Disk;
+use crate::disk::{Disk, FileName};
+use crate::state_files::superblock::Superblock;
 use crate::values::active::SealedRun;
 use crate::values::sealed::Sealed;
 
@@ -137,6 +138,19 @@ impl Import {
         let written = write_now(&*self.disk, &Writing::new(input))?;
         let birth = name_rng(&self.options, self.identity, 0).fork(2).next() | 1;
         first_superblock(&*self.disk, self.identity, written, birth, log_restart).map(drop)
+    }
+
+    /// The files of a finished import with their lengths, in the order of a snapshot's offer.
+    #[doc(hidden)]
+    pub fn offered_files(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, String> {
+        let (superblock, _) = Superblock::read(disk).map_err(|fault| fault.to_string())?;
+        let mut files = superblock.files(|name, len| {
+            let mut bytes = vec![0; len as usize];
+            disk.read(name, 0, &mut bytes).map(|()| bytes)
+        })?;
+        // The manifest comes first.
+        files.rotate_right(1);
+        Ok(files.into_iter().map(|file| (file.name, file.len)).collect())
     }
 
     /// Moves the records in memory to a file, or begins to.

@@ -16,6 +16,7 @@ use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{ClusterId, Index, MemberId};
 use holdfast_core::machine::mixed::{Mixed, Note, Release, switched_at};
 use holdfast_core::machine::{self, applied_digest};
+use holdfast_core::message::Transfer;
 use holdfast_core::store::{Table, View};
 use holdfast_etcdfile::Database;
 use holdfast_member::border::Imported;
@@ -52,8 +53,17 @@ fn import(replayed: &Replica, database: &[u8], release: Release) -> Engine {
     let disk = Arc::new(MemoryDisk::from_image(Default::default()));
     let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(4) };
     let store = Import::new(disk.clone(), identity, EngineOptions::default()).expect("it is empty");
-    Imported::new((&message, release), &database, (store, disk.clone())).expect("it is sound");
-    Engine::open(disk, identity, EngineOptions::default()).expect("the import is complete")
+    // A large database gives many value files. A receiver takes them only in the manifest's order.
+    let imported =
+        Imported::new((&message, release), &database, (store.with_files_of(1), disk.clone()));
+    let mut engine =
+        Engine::open(disk, identity, EngineOptions::default()).expect("the import is complete");
+    let mut sent = Vec::new();
+    assert!(engine.ship(MemberId(5), &engine.checkpoint().0, at.term, &mut sent));
+    let Transfer::Offer { number, files, .. } = &sent[0].1 else { panic!("an offer comes first") };
+    assert!(files.len() > 4, "there are several value files");
+    assert_eq!(imported.expect("it is sound").offer(*number), sent[0].1);
+    engine
 }
 
 /// The rows of all tables. Counts of bytes are left out, because a database lacks compacted history.
