@@ -27,6 +27,9 @@ pub mod transport;
 
 use transport::TransportMix;
 
+/// The members of a take-over, including all spares. No other run has as many.
+pub(crate) const TAKEOVER_PLACES: usize = 15;
+
 /// The purpose of a random generator. The generator depends on the seed and on this number only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]

@@ -241,26 +241,13 @@ fn grant_permission(draft: &mut Draft<'_>, name: &str, permission: Option<&Permi
     }
     let mut role = known_role(draft, name)?;
     let range = |of: &Permission| (of.key.clone(), of.range_end.clone());
-    let place = match draft.mixed() {
-        Some(_) => place_in_etcd(&role.permissions, permission),
-        None => role.permissions.binary_search_by_key(&range(permission), range),
-    };
-    match place {
-        Ok(place) => role.permissions[place].kind = permission.kind,
-        Err(place) => role.permissions.insert(place, permission.clone()),
+    match (draft.mixed(), role.permissions.binary_search_by_key(&range(permission), range)) {
+        (Some(mixed), _) => mixed.release.grant(&mut role.permissions, permission),
+        (None, Ok(place)) => role.permissions[place].kind = permission.kind,
+        (None, Err(place)) => role.permissions.insert(place, permission.clone()),
     }
     set_role(draft, name, &role);
     Ok(changed(draft))
-}
-
-/// The permission that etcd replaces by a new one, or the place at which it inserts the new one. etcd
-/// sorts a role by key alone, and looks only at the first permission with the key.
-fn place_in_etcd(list: &[Permission], new: &Permission) -> Result<usize, usize> {
-    let first = list.partition_point(|one| one.key < new.key);
-    match list.get(first) {
-        Some(one) if one.key == new.key && one.range_end == new.range_end => Ok(first),
-        _ => Err(list.partition_point(|one| one.key <= new.key)),
-    }
 }
 
 fn revoke_permission(draft: &mut Draft<'_>, name: &str, key: &Bytes, end: &Bytes) -> Done {

@@ -20,6 +20,8 @@
 //! Worked example: n4 proposes the switch of n4, n5 and n6, while an operator adds an etcd as n7. The
 //! addition comes first in the log. All members refuse the switch, and the cluster stays mixed.
 
+mod grants;
+mod inverted;
 mod members;
 pub(super) mod rules;
 
@@ -30,7 +32,7 @@ use bytes::Bytes;
 
 use super::draft::Draft;
 use super::{auth, cluster};
-use crate::api::auth::Role;
+use crate::api::auth::{Permission, Role};
 use crate::api::membership::Version;
 use crate::api::rejection::Rejection;
 use crate::api::request::Op;
@@ -40,6 +42,7 @@ use crate::id::{Incarnation, Index, MemberId, RequestId};
 use crate::store::{Batch, Change, Mark, Table, View};
 
 pub use members::{is_mislabelled, mislabel};
+pub use rules::permits_inverted;
 
 const KEY: &[u8] = b"etcd";
 const MIXED: u8 = 1;
@@ -63,6 +66,13 @@ impl Release {
     /// The release without its patch number.
     pub fn version(self) -> Version {
         Version { major: self.0, minor: self.1 }
+    }
+
+    /// Adds a permission to a role's list, as etcd's own build of this release does.
+    #[doc(hidden)]
+    pub fn grant(self, list: &mut Vec<Permission>, new: &Permission) {
+        let go = if self < Release(3, 6, 5) { grants::GO_1_23 } else { grants::LATER_GO };
+        grants::grant(list, new, go);
     }
 
     /// The id of a request that an etcd of this release has numbered. No member has the id 0, so

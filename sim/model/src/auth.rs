@@ -6,6 +6,7 @@
 //!
 //! Leaves out passwords and tokens, which the edges handle.
 
+use super::intervals;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -31,12 +32,14 @@ pub struct Users {
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Vec<Permission>>,
+    /// Set while a command is checked with etcd's search for permissions.
+    pub(super) searches_as_etcd: bool,
 }
 
 impl Default for Users {
     fn default() -> Users {
         let (users, roles) = Default::default();
-        Users { enabled: false, revision: 1, users, roles }
+        Users { enabled: false, revision: 1, users, roles, searches_as_etcd: false }
     }
 }
 
@@ -259,7 +262,12 @@ impl Users {
         let start = std::iter::once(keys.start.to_vec());
         // An open range also contains keys after the last boundary.
         let open = (keys.end == RangeEnd::Open).then(|| vec![0xff; 64]);
-        let all = start.chain(inside).chain(open).all(|key| granted(&key));
+        let all = match &keys.end {
+            RangeEnd::Before(end) if self.searches_as_etcd && *end < keys.start => {
+                intervals::finds(&grants, &keys.start, end)
+            }
+            _ => start.chain(inside).chain(open).all(|key| granted(&key)),
+        };
         if all { Ok(()) } else { Err(Rejection::PermissionDenied) }
     }
 

@@ -28,6 +28,7 @@ use holdfast_core::id::{Index, LeaseId, MemberId, RevSub, Revision};
 
 pub mod auth;
 mod hash;
+mod intervals;
 mod members;
 mod mixed;
 mod range;

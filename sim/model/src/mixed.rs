@@ -55,7 +55,12 @@ impl Model {
         match op {
             Op::Compact { .. } | Op::LeaseGrant { .. } | Op::Alarm(_) | Op::Member(_) => {}
             Op::LeaseRevoke { id } if self.lease_keys(id.0).is_empty() => {}
-            _ => self.permit(who, op)?,
+            _ => {
+                self.users.searches_as_etcd = true;
+                let decision = self.permit(who, op);
+                self.users.searches_as_etcd = false;
+                decision?;
+            }
         }
         match op {
             Op::Audit(audit) if audit.from.0 == u64::MAX && audit.digests.first() == Some(&2) => {

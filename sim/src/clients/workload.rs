@@ -19,7 +19,7 @@ use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
 
-use crate::config::{RngPurpose, SeedConfig, WorkMix, member_id};
+use crate::config::{RngPurpose, SeedConfig, TAKEOVER_PLACES, WorkMix, member_id};
 use crate::hardware::clock::Moment;
 
 pub mod hostile;
@@ -87,7 +87,8 @@ impl Client {
             lock: lock::Contender::new(swarm, number),
             account: swarm.work.users.then(|| {
                 let rng = RngPurpose::Users.rng(swarm.seed).fork(100 + number as u64);
-                users::Account::new(number, rng)
+                let account = users::Account::new(number, rng);
+                if swarm.work.places == TAKEOVER_PLACES { account.beside_etcd() } else { account }
             }),
         }
     }

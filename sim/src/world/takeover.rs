@@ -56,7 +56,7 @@ const KEEPS_OTHERS: &str = "T3";
 const ONE_IN: u64 = 8;
 const RELEASE: Release = Release(3, 7, 1);
 const FOUNDERS: usize = 3;
-const PLACES: usize = 15;
+const PLACES: usize = crate::config::TAKEOVER_PLACES;
 
 /// Does this run, if the seed has it, and adds the result to its report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {

@@ -6,7 +6,8 @@
 //! | lease revocation | A lease without keys needs no user. | all |
 //! | update of a learner | It cannot be promoted afterwards (`mixed/members.rs`). | before 3.6.12 |
 //! | login | The token names the entry before its own. | all |
-//! | permission | It replaces only the first one with its key (`machine/auth.rs`). | all |
+//! | permission | It replaces only the first one with its key (`mixed/grants.rs`). | all |
+//! | deletion, transaction | The permission for an inverted range can be missed (`mixed/inverted.rs`). | all |
 //! | cluster version | It may fall. | all |
 //! | transaction | Nested transactions need no permission. | before 3.6.9 |
 //! | transaction | A put needs no permission for its lease or its previous value. | before 3.6.11 |
@@ -22,10 +23,10 @@
 //! Worked example: bob, who is not root, asks for a compaction. Every etcd would apply it. The member
 //! refuses it before the log.
 
+use super::inverted::Inverted;
 use super::{Mixed, Note, Release, members};
 use crate::api::alarm::AlarmOp;
-use crate::api::auth::AuthOp;
-
+use crate::api::auth::{AuthOp, Permission, ROOT};
 use crate::api::rejection::Rejection;
 use crate::api::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use crate::api::response::Body;
@@ -33,7 +34,7 @@ use crate::entry::command::Command;
 use crate::id::{Index, LeaseId};
 use crate::machine::draft::Draft;
 use crate::machine::guard::Act;
-use crate::machine::{Applied, Machine, lease_ttl, member, precheck};
+use crate::machine::{Applied, Machine, auth, lease_ttl, member, precheck};
 use crate::store::{Batch, Store, Table, View};
 
 /// A command in the form that has etcd's effect under Holdfast's rules.
@@ -133,7 +134,7 @@ impl Machine {
             (None, _) => {}
         }
         match op {
-            _ if !self.guard.state().enabled => Ok(()),
+            _ if !self.guard.state().enabled => return Ok(()),
             Op::Compact { .. } | Op::LeaseGrant { .. } | Op::Alarm(_) | Op::Member(_) => Ok(()),
             Op::LeaseRevoke { id } if !identity.is_system() => {
                 self.guard.lease(view, identity, *id)
@@ -144,6 +145,11 @@ impl Machine {
                 self.guard.permit(view, identity, Act::Txn(&checked))
             }
             _ => self.guard.permit(view, identity, Act::Op(op)),
+        }?;
+        let listed = |role: &str| auth::role(view, role).unwrap_or_default().permissions;
+        match permits_inverted(release, view, (identity, op), listed) {
+            true => Ok(()),
+            false => Err(Rejection::PermissionDenied),
         }
     }
 
@@ -172,6 +178,30 @@ impl Machine {
     }
 }
 
+/// Whether etcd allows the inverted ranges of a request that is allowed otherwise. `listed` gives the
+/// permissions of a role in etcd's order.
+#[doc(hidden)]
+pub fn permits_inverted(
+    release: Release,
+    view: &dyn View,
+    (who, op): (&Identity, &Op),
+    listed: impl Fn(&str) -> Vec<Permission>,
+) -> bool {
+    let mut ranges = Inverted::default();
+    match op {
+        Op::DeleteRange(delete) => ranges.add_delete(delete),
+        Op::Txn(txn) => ranges.add_txn(txn, !ignores_ranges(release), checks_nested(release)),
+        _ => {}
+    }
+    if ranges.is_empty() || who.is_system() || !auth::auth_state(view).enabled {
+        return true;
+    }
+    let roles = auth::user(view, &who.user).map(|user| user.roles).unwrap_or_default();
+    let permissions: Vec<_> = roles.iter().flat_map(|role| listed(role)).collect();
+    roles.iter().any(|role| role == ROOT)
+        || ranges.are_found(&permissions, release >= Release(3, 7, 0))
+}
+
 /// Carries out a command that has another effect in a mixed state. `None` for all others.
 pub(in crate::machine) fn decide(
     draft: &mut Draft<'_>,
@@ -191,6 +221,10 @@ pub(in crate::machine) fn decide(
     })
 }
 
+fn checks_nested(release: Release) -> bool {
+    release >= Release(3, 6, 9)
+}
+
 fn ignores_ranges(release: Release) -> bool {
     release < Release(3, 7, 0)
 }
@@ -206,7 +240,7 @@ fn drop_unchecked(release: Release, txn: &mut Txn) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match op {
             TxnOp::Put(put) => (put.lease, put.prev_kv) = (LeaseId::NONE, false),
-            TxnOp::Txn(inner) if release < Release(3, 6, 9) => **inner = Txn::default(),
+            TxnOp::Txn(inner) if !checks_nested(release) => **inner = Txn::default(),
             TxnOp::Txn(inner) => drop_unchecked(release, inner),
             TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
         }

@@ -1,12 +1,14 @@
 //! Applies the entries of etcd's log that its database lacks, to the state imported from the
 //! database.
 //!
-//! Holdfast's own state machine applies them. Its rules are etcd's, with five exceptions, which
-//! this file handles. Requests that etcd applies without checking permissions run with the
-//! permissions of the cluster itself. A lease's TTL is raised to the minimum here, because etcd
-//! does that when it applies the request. A remaining time of a lease names no entry of a grant. A permission for a range may add to an earlier one, instead of
-//! replacing it ([`Grants`]). Before etcd 3.7, a put in a transaction needs fewer permissions
-//! ([`is_doubtful`]).
+//! Holdfast's own state machine applies them. This file handles the rules in which etcd differs:
+//!
+//! - etcd applies some requests without a check. They run with the permissions of the cluster itself.
+//! - etcd raises a lease's TTL to the minimum when it applies the request.
+//! - A remaining time of a lease names no entry of a grant.
+//! - A permission for a range may add to an earlier one, instead of replacing it ([`Grants`]).
+//! - etcd can miss the permission for a range whose end lies before its start.
+//! - Before etcd 3.7, a put in a transaction needs fewer permissions ([`is_doubtful`]).
 //!
 //! etcd writes its database later than its log, so the database is imported first. Each later
 //! request becomes a command of Holdfast (`net/src/wire/etcd_log.rs`), so that there is only one
@@ -24,12 +26,13 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
+use holdfast_core::api::auth::{AuthOp, Permission, Secret};
 use holdfast_core::api::membership;
 use holdfast_core::api::request::{Identity, LeaseNote, Op, Txn, TxnOp};
 use holdfast_core::id::{LeaseId, MemberId, Position};
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, Guard};
+use holdfast_core::machine::mixed::{Release, permits_inverted};
 use holdfast_core::store::Store;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
 use holdfast_etcdfile::{MemberChange, State};
@@ -144,6 +147,10 @@ impl Replay<'_> {
             rules.follow_version(&entry);
             return Ok(());
         };
+        let listed = |role: &str| rules.grants.listed(role);
+        if !permits_inverted(rules.release(), applier.store(), (&who, &op), listed) {
+            return Ok(());
+        }
         match &mut op {
             Op::LeaseGrant { ttl, .. } => *ttl = (*ttl).max(self.config.limits.lease_ttl_min()),
             Op::LeaseCheckpoint(notes) => {
@@ -158,7 +165,7 @@ impl Replay<'_> {
                 rules.doubtful += u64::from(applier.apply(Identity::SYSTEM, op)?);
                 return Ok(());
             }
-            Op::Auth(op) => return rules.grants.apply(who, op.clone(), applier),
+            Op::Auth(op) => return rules.grants.apply(rules.release(), who, op.clone(), applier),
             _ => {}
         }
         applier.apply(who, op).map(drop)
@@ -215,6 +222,13 @@ struct Rules {
 }
 
 impl Rules {
+    /// The files do not name the release. In doubt, one that refuses less loses no acknowledged write.
+    /// The price: another release of 3.6 may have refused a nested inverted range, or may have given a
+    /// role of more than 12 permissions another order.
+    fn release(&self) -> Release {
+        if self.may_be_lenient { Release(3, 6, 8) } else { Release(3, 7, 0) }
+    }
+
     /// Notes the cluster's version if the entry sets it. A young database does not have it yet.
     fn follow_version(&mut self, entry: &Entry) {
         if let Ok(Logged { version: Some(Version { number }) }) = Logged::decode(&entry.data[..]) {
@@ -265,10 +279,6 @@ fn is_doubtful(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
 /// etcd compares a new permission only with the first one that has the same key. If their ranges
 /// differ, etcd adds the new permission, even if a later one has the same range. Holdfast has one
 /// permission for each range, so it is granted the union.
-///
-/// Permissions with the same key stay in the order of their grants here. etcd's sort keeps that order
-/// only for up to 12 permissions. In a larger role, a later grant may so add where etcd replaces, or
-/// the reverse.
 struct Grants(BTreeMap<Vec<u8>, Vec<Permission>>);
 
 impl Grants {
@@ -276,22 +286,30 @@ impl Grants {
         Grants(state.roles.iter().map(|role| (role.name.clone(), permissions_of(role))).collect())
     }
 
+    fn listed(&self, role: &str) -> Vec<Permission> {
+        self.0.get(role.as_bytes()).cloned().unwrap_or_default()
+    }
+
     /// Applies a change of users or roles.
     fn apply(
         &mut self,
+        release: Release,
         who: Identity,
         mut op: AuthOp,
         applier: &mut Applier<'_, impl Store>,
     ) -> Result<(), String> {
-        let listed = |role: &str| self.0.get(role.as_bytes()).cloned().unwrap_or_default();
         let changed = match &mut op {
             AuthOp::RoleGrantPermission { role, permission: Some(permission) } => {
-                let mut list = listed(role);
-                permission.kind = grant(&mut list, permission);
+                let mut list = self.listed(role);
+                release.grant(&mut list, permission);
+                let same = list.iter().filter(|one| {
+                    one.key == permission.key && one.range_end == permission.range_end
+                });
+                permission.kind = same.fold(permission.kind, |all, one| all.union(one.kind));
                 Some((role.clone(), list))
             }
             AuthOp::RoleRevokePermission { role, key, range_end } => {
-                let mut list = listed(role);
+                let mut list = self.listed(role);
                 list.retain(|one| one.key != *key || one.range_end != *range_end);
                 Some((role.clone(), list))
             }
@@ -303,17 +321,6 @@ impl Grants {
         }
         Ok(())
     }
-}
-
-/// Adds a permission to a role's list as etcd does. Returns what the list then allows for its range.
-fn grant(list: &mut Vec<Permission>, new: &Permission) -> PermissionType {
-    let has_range = |one: &Permission| one.key == new.key && one.range_end == new.range_end;
-    let first = list.partition_point(|one| one.key < new.key);
-    match list.get_mut(first).filter(|first| has_range(first)) {
-        Some(first) => first.kind = new.kind,
-        None => list.insert(list.partition_point(|one| one.key <= new.key), new.clone()),
-    }
-    list.iter().filter(|one| has_range(one)).fold(new.kind, |all, one| all.union(one.kind))
 }
 
 /// The salt for a password in an entry. All members that restore the same log must compute the same

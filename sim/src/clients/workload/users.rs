@@ -34,12 +34,17 @@ pub struct Account {
     unasked: u64,
     /// Root's remaining requests for the setup, in reverse order.
     setup: Vec<AuthQuery>,
+    /// Beside etcd: the role of each grant so far that begins at [`SHARED_KEY`].
+    shared_grants: Option<Vec<String>>,
 }
 
 /// The users other than root.
 const USERS: [&str; 3] = ["u0", "u1", "u2"];
 
 const ROLES: [&str; 3] = ["r0", "r1", "r2"];
+
+/// The start of two ranges. Each grant of one of them can add a permission to a role of etcd.
+const SHARED_KEY: &str = "k/";
 
 impl Account {
     /// The user of a client. Client 0 is root, and the others share three users.
@@ -54,7 +59,13 @@ impl Account {
             login: None,
             unasked: 0,
             setup: if root { setup() } else { Vec::new() },
+            shared_grants: None,
         }
+    }
+
+    /// Keeps roles at 12 permissions. The model does not know the order that etcd gives to more of them.
+    pub(crate) fn beside_etcd(self) -> Account {
+        Account { shared_grants: Some(Vec::new()), ..self }
     }
 
     /// The token that the client sends.
@@ -82,6 +93,14 @@ impl Account {
             return Some(Query::Write(Write::MemberChange(MemberChange::Promote { id })));
         }
         let query = if self.name == "root" { self.change() } else { self.look() };
+        if let AuthQuery::Op(AuthOp::RoleGrantPermission { role, permission: Some(new) }) = &query
+            && let Some(grants) = self.shared_grants.as_mut().filter(|_| new.key == SHARED_KEY)
+        {
+            if grants.iter().filter(|earlier| *earlier == role).count() == 6 {
+                return None;
+            }
+            grants.push(role.clone());
+        }
         Some(Query::Auth(query))
     }
 

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use bytes::Bytes;
 use holdfast_border::{entry, raftpb};
 use holdfast_core::api::alarm::AlarmOp;
-use holdfast_core::api::auth::{AuthOp, PermissionType, ROOT, Secret};
+use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, ROOT, Secret};
 use holdfast_core::api::membership::{MemberChange, Version};
 use holdfast_core::api::request::{
-    DeleteRange, Identity, KeyRange, LeaseNote, Op, Put, Range, RangeEnd, Txn, TxnOp,
+    DeleteRange, Identity, KeyRange, LeaseNote, Op, Put, Range, RangeEnd, TxnOp,
 };
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
@@ -50,6 +51,7 @@ pub fn record(program: &Path, seed: u64) -> Recording {
     history.odd_calls();
     history.leases();
     history.permissions();
+    history.large_role();
     history.updated_learner(&urls);
     history.fragile.extend(2..history.revision());
     for _ in 0..RANDOM_OPS {
@@ -189,6 +191,34 @@ impl History {
         }
     }
 
+    /// bob's role grows by many permissions with equal keys. He writes with inverted ranges meanwhile.
+    fn large_role(&mut self) {
+        let letter = |number: u64| Bytes::from(vec![b'd' + number as u8]);
+        for _ in 0..70 {
+            let first = self.draw.rng.below(12);
+            let end = letter(first + self.draw.rng.between(1, 3));
+            let range_end = self.draw.pick(&[Bytes::new(), end]);
+            let kind = PermissionType(self.draw.pick(&[0, 1, 2]));
+            let permission = Some(Permission { key: letter(first), range_end, kind });
+            self.ask(
+                ROOT,
+                Op::Auth(AuthOp::RoleGrantPermission { role: "bob".into(), permission }),
+            );
+            for depth in [1, 1, 1, 2] {
+                let start = self.draw.rng.between(1, 12);
+                let end = RangeEnd::Before(letter(self.draw.rng.below(start)));
+                let keys = KeyRange { start: letter(start), end };
+                let op = match self.draw.rng.below(4) {
+                    0 => TxnOp::Range(Range::of(keys)),
+                    other => TxnOp::DeleteRange(DeleteRange { keys, prev_kv: other == 1 }),
+                };
+                let mut request = nested(depth, op);
+                request.success.push(TxnOp::Put(put("a")));
+                self.ask("bob", Op::Txn(request));
+            }
+        }
+    }
+
     /// etcd before 3.6.12 lists the learner as a voter after the update.
     fn updated_learner(&mut self, urls: &[String]) {
         let (id, other) = (MemberId(7), MemberId(8));
@@ -219,7 +249,7 @@ impl History {
         Op::Member(self.draw.change(id, urls))
     }
 
-    /// Whether etcd keeps its quorum and its user root, and Holdfast knows the rule for the operation.
+    /// Whether etcd keeps its quorum and its user root, and survives the operation.
     fn is_comparable(&self, op: &Op) -> bool {
         let state = &self.etcd.state;
         let is_learner =
@@ -234,19 +264,13 @@ impl History {
                 | AuthOp::RoleDelete { name }
                 | AuthOp::UserRevokeRole { user: name, .. },
             ) => name != ROOT || state.auth_enabled,
-            // Go's sorting keeps the order of permissions with equal keys only for up to 12 of them.
-            Op::Auth(AuthOp::RoleGrantPermission { role, .. }) => {
-                state.roles.iter().all(|it| it.name != role.as_bytes() || it.permissions.len() < 12)
-            }
             _ => true,
         }
     }
 
     /// Sends an operation as a random user, in a random way.
     fn send(&mut self, op: Op) {
-        let needs_root = matches!(&op, Op::Txn(txn) if has_inverted_range(txn));
-        let is_root =
-            needs_root || self.draw.rng.chance(if matches!(op, Op::Auth(_)) { 85 } else { 35 });
+        let is_root = self.draw.rng.chance(if matches!(op, Op::Auth(_)) { 85 } else { 35 });
         let user = if is_root { ROOT } else { self.draw.pick(&[&NAMES[..], &[""]].concat()) };
         let (before, is_txn) = (self.revision(), matches!(op, Op::Txn(_)));
         match self.draw.rng.below(20) {
@@ -299,19 +323,4 @@ impl History {
     fn propose_as(&mut self, identity: Identity, op: Op) {
         self.etcd.propose(entry::to_etcd(&own_entry(identity, op)).expect("it has one command"));
     }
-}
-
-/// Whether a range ends before its start. etcd's permission for it depends on the shape of a search
-/// tree, which Holdfast does not have.
-fn has_inverted_range(txn: &Txn) -> bool {
-    let is_inverted =
-        |keys: &KeyRange| matches!(&keys.end, RangeEnd::Before(end) if *end < keys.start);
-    txn.compares.iter().any(|compare| is_inverted(&compare.keys))
-        || txn.success.iter().chain(&txn.failure).any(|op| match op {
-            TxnOp::Range(Range { keys, .. }) | TxnOp::DeleteRange(DeleteRange { keys, .. }) => {
-                is_inverted(keys)
-            }
-            TxnOp::Txn(inner) => has_inverted_range(inner),
-            TxnOp::Put(_) => false,
-        })
 }
