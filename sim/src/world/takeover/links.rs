@@ -278,6 +278,12 @@ impl TakeOver {
         let identity = EngineIdentity { cluster: CLUSTER, member: member_id(member) };
         let options = self.world.cx.config.engine_options(number);
         let store = Import::new(disk.clone(), identity, options).expect("the disk works");
+        // A large database fills many value files.
+        let store = if number.is_multiple_of(2) {
+            store.with_files_of(database.len() as u64 / 8)
+        } else {
+            store
+        };
         let imported = Imported::new((message, RELEASE), &database, (store, disk))?;
         self.end_feed(member, false);
         self.links.feeds.insert(member, Feed { imported, number, route });
