@@ -49,7 +49,7 @@ mod txn;
 mod watch;
 mod write;
 
-pub use etcd_log::{LoggedRequest, decode_logged};
+pub use etcd_log::{LoggedRequest, decode_logged, encode_publication};
 pub use fuzz::fuzz_wire;
 pub use header::Origin;
 pub use health::{

@@ -14,6 +14,7 @@ use holdfast_core::api::request::{
 use holdfast_net::proto::etcdserverpb::compare::TargetUnion;
 use holdfast_net::proto::etcdserverpb::request_op::Request;
 use holdfast_net::proto::{authpb, etcdserverpb as pb};
+use holdfast_net::wire::encode_publication;
 use prost::Message;
 use prost::encoding::message::encode as field;
 
@@ -43,22 +44,6 @@ pub(crate) struct DowngradeInfo {
     pub is_enabled: bool,
     #[prost(string, tag = "2")]
     pub target: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Publication {
-    #[prost(uint64, tag = "1")]
-    member: u64,
-    #[prost(message, required, tag = "2")]
-    attributes: Attributes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Attributes {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, repeated, tag = "2")]
-    client_urls: Vec<String>,
 }
 
 /// Appends the field of an operation.
@@ -97,8 +82,7 @@ pub(crate) fn encode(op: &Op, out: &mut Vec<u8>) {
         Op::Auth(op) => auth(op.clone(), out),
         Op::ClusterVersion(version) => field(1300, &VersionText { text: version.to_string() }, out),
         Op::Publish { member, name, client_urls } => {
-            let attributes = Attributes { name: name.clone(), client_urls: client_urls.clone() };
-            field(1301, &Publication { member: member.0, attributes }, out);
+            encode_publication(*member, name, client_urls, out)
         }
         Op::AlarmList
         | Op::Alarm(AlarmOp::List(_) | AlarmOp::Nothing)

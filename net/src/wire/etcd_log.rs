@@ -108,6 +108,14 @@ struct Attributes {
     client_urls: Vec<String>,
 }
 
+/// Appends the request with which a member publishes its name and its client URLs.
+#[doc(hidden)]
+pub fn encode_publication(member: MemberId, name: &str, urls: &[String], out: &mut Vec<u8>) {
+    let attributes = Some(Attributes { name: name.to_owned(), client_urls: urls.to_vec() });
+    let request = MemberAttributes { member: member.0, attributes };
+    prost::encoding::message::encode(MEMBER_ATTRIBUTES, &request, out);
+}
+
 /// A request of etcd's old API.
 #[derive(Clone, PartialEq, Message)]
 struct OldRequest {

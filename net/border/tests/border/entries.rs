@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use holdfast_border::entry::{from_etcd, to_etcd};
 use holdfast_border::raftpb::{self, CONF_CHANGE, ConfChange, NORMAL};
+use holdfast_core::api::auth::AuthOp;
 use holdfast_core::api::membership::{MemberChange, Version};
 use holdfast_core::api::request::{Identity, Op, Put, TxnOp};
 use holdfast_core::entry::command::Command;
@@ -174,4 +175,13 @@ fn unknown_and_large_entries_are_refused() {
         let why = translate(kind, data).map(drop).expect_err(wanted);
         assert!(why.contains(wanted), "{why}");
     }
+}
+
+/// An etcd with simple tokens would make the guessable token ".7" from entry 8.
+#[test]
+fn a_login_for_a_jwt_is_no_login_for_etcd() {
+    let login = AuthOp::Authenticate { user: "root".into(), token: "".into(), checked: 5 };
+    let mut sent =
+        to_etcd(&own_entry(Identity::default(), Op::Auth(login))).expect("it has a form");
+    assert_eq!(decode_key(&mut sent.data).expect("a field follows").0, 1013);
 }
