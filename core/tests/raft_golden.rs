@@ -32,6 +32,7 @@
 //! add n1 n4 [learner] [URL]  promote n1 n4  update n1 n4 URL  remove n1 n4    n1 is asked to do it
 //! join n4 [BIRTH]            n4 starts with an empty disk
 //! force n1                   n1 crashes, and starts with --force-new-cluster
+//! stateless n1               the next start of n1 finds its state damaged
 //! stray n1 a=1               adds a key to n1's data that no log entry has put there
 //! members n1                 the members that n1 knows
 //! lose n1 N                  the last N entries of n1's durable log disappear

@@ -151,15 +151,14 @@ impl Space {
     pub fn raise_alarm(
         &mut self,
         node: &NodeContext<'_>,
+        may_raise: bool,
         machine: &Machine,
         proposer: &mut Proposer,
     ) {
         let is_wanted = std::mem::take(&mut self.is_alarm_wanted)
             || !self.refused.is_empty()
             || self.is_disk_full();
-        // A learner beside members of etcd must not stop their writes (`node/mixed.rs`).
-        let is_wanted = is_wanted && !(machine.is_mixed() && node.role == Role::Learner);
-        if !is_wanted || self.is_alarm_raised(machine) || self.is_quiet(node) {
+        if !is_wanted || !may_raise || self.is_alarm_raised(machine) || self.is_quiet(node) {
             return;
         }
         self.quiet_until = node.now + node.limits.election_timeout;

@@ -21,6 +21,7 @@ use super::members::{ChangeContext, removed};
 use super::{IndexWaiter, Node, NodeContext};
 use crate::api::auth::TokenChange;
 use crate::api::response::{Body, Event};
+use crate::api::status::Role;
 use crate::limits::Limits;
 use crate::machine;
 use crate::node::fact::Fact;
@@ -133,7 +134,9 @@ impl Node {
     /// expired leases.
     fn queue_own_commands(&mut self, now: Instant, out: &mut Output) {
         let node = NodeContext::new(now, &self.config, &self.raft);
-        self.space.raise_alarm(&node, &self.machine, &mut self.proposer);
+        // A learner must not stop the writes of etcds. Without a state, it does not know whether there are any.
+        let may_raise = node.role != Role::Learner || !(self.is_mixed() || self.lacks_state());
+        self.space.raise_alarm(&node, may_raise, &self.machine, &mut self.proposer);
         let voters = || self.raft.voters();
         self.auditor.raise_alarm(&node, voters, self.machine.alarms(), &mut self.proposer);
         if self.leases.is_overdue {

@@ -42,6 +42,7 @@ impl Script {
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
+            "stateless" => self.world()?.stateless = Some(member(rest.first())?),
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
             "turn" => self.world()?.turns(member(rest.first())?, number(rest.get(1)).unwrap_or(1)),

@@ -18,6 +18,7 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
+use holdfast_core::node::repair::Losses;
 use holdfast_core::node::{Node, NodeConfig};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
@@ -67,6 +68,8 @@ pub struct World {
     pub tells: bool,
     /// The member whose next start has `--force-new-cluster`.
     pub force_new: Option<MemberId>,
+    /// The member whose next start finds its state damaged.
+    pub stateless: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
 }
@@ -95,6 +98,7 @@ impl World {
             genesis: genesis.clone(),
             tells,
             force_new: None,
+            stateless: None,
             is_parted: false,
         };
         for id in ids {
@@ -183,7 +187,9 @@ impl World {
         };
         let force_new = self.force_new.take_if(|forced| *forced == id).is_some();
         let boot = Boot { force_new, ..slot.disk.boot() };
-        let node = Node::new(config, boot, &slot.store, slot.now);
+        let lacks_state = self.stateless.take_if(|damaged| *damaged == id).is_some();
+        let losses = Losses { lacks_state, ..Losses::default() };
+        let node = Node::with_losses(config, boot, losses, &slot.store, slot.now);
         slot.node = Some(node.expect("a log that was written by a node starts one"));
         for peer in self.slots.keys().copied().collect::<Vec<_>>() {
             self.greet(id, peer);
