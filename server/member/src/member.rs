@@ -325,7 +325,18 @@ impl<R: Runtime> Member<R> {
         }
     }
 
+    /// A learner of a mixed cluster loads its data first. Until then it counts as not started, so it
+    /// can start again with an empty data directory.
     async fn publish(&self) {
+        let is_loading = || {
+            let sessions = self.sessions.borrow();
+            let state = sessions.view().snapshot();
+            Mixed::of(state).is_some()
+                && machine::members(state).iter().all(|it| it.id != self.config.boot.member)
+        };
+        while is_loading() {
+            self.runtime.sleep(PUBLISH_RETRY / 20).await;
+        }
         loop {
             let op = Op::Publish {
                 member: self.config.boot.member,

@@ -354,7 +354,7 @@ impl Peers {
                 () = &mut tick => {
                     if !std::mem::take(&mut heard) || known.is_none() {
                         known.iter().for_each(|heard| heard.0.tally.received_failures.add(1));
-                        return self.complain_limited(runtime, link.met(), FELL_SILENT);
+                        return self.fell_silent(runtime, &link, is_first);
                     }
                     tick.set(runtime.sleep(SILENCE));
                     continue;
@@ -399,6 +399,13 @@ impl Peers {
                 drop(within(runtime, stream.shutdown()).await);
                 return;
             }
+        }
+    }
+
+    /// Warns of a silent connection. The HTTP client of etcd opens spare ones, and may never use them.
+    fn fell_silent(&self, runtime: &impl Runtime, link: &Link, is_unused: bool) {
+        if !is_unused || !self.has_etcd() {
+            self.complain_limited(runtime, link.met(), FELL_SILENT);
         }
     }
 

@@ -41,6 +41,11 @@ impl Peers {
         self.etcd.get().map(|links| &**links)
     }
 
+    /// Whether any peer may be an etcd.
+    pub(super) fn has_etcd(&self) -> bool {
+        self.queues.borrow().keys().any(|peer| self.etcd_for(*peer).is_some())
+    }
+
     /// The links that reach a peer, if it may be an etcd.
     pub(super) fn etcd_for(&self, peer: MemberId) -> Option<&dyn EtcdLinks> {
         let is_own = || {
