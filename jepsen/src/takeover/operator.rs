@@ -197,7 +197,11 @@ impl Operator {
             sleep(self.dice.within(Duration::from_millis(400)));
             self.crash(victims)?;
         }
-        Ok(self.terminal.end(&line, process).map_err(|why| self.failures.push(why)).ok())
+        match self.terminal.end(&line, process) {
+            // etcd changes no members within 5 s of a new connection. The command must wait by itself.
+            Err(why) if victims.is_empty() && why.contains("unhealthy cluster") => Err(why),
+            output => Ok(output.map_err(|why| self.failures.push(why)).ok()),
+        }
     }
 
     fn prepare_newcomer(&mut self, program: &str) -> Result<usize, String> {

@@ -45,4 +45,7 @@ pub struct Report {
     /// Why the last comparison was not complete. Empty if it was.
     #[prost(string, tag = "7")]
     pub obstacle: String,
+    /// Whether the last few comparisons were all incomplete.
+    #[prost(bool, tag = "8")]
+    pub is_outdated: bool,
 }

@@ -6,7 +6,7 @@
 //!     odd number below it. So a cluster that begins with an even number ends with one voter more.
 //!  3. Only the removal of a learner is possible with an alarm, a downgrade, an unhealthy member, a
 //!     release before 3.6, or fewer than three voters. A mixed cluster with fewer voters only grows.
-//!  4. A step forward needs a complete comparison by each member of Holdfast since its start. After a
+//!  4. A step forward needs a recent, complete comparison by each member of Holdfast. After a
 //!     difference the steps only lead back.
 //!  5. Holdfast is given the leadership when it has most of the votes.
 //!
@@ -93,8 +93,8 @@ impl Seen {
     }
 
     fn check_comparison(&self) -> Result<(), String> {
-        let Some(report) = self.report().filter(|it| it.equal_hashes.min(it.equal_tables) == 0)
-        else {
+        let is_due = |it: &&Report| it.is_outdated || it.equal_hashes.min(it.equal_tables) == 0;
+        let Some(report) = self.report().filter(is_due) else {
             return Ok(());
         };
         let why = if report.obstacle.is_empty() { "wait for it" } else { &report.obstacle };
@@ -108,6 +108,10 @@ impl Seen {
             Condition::Unstarted => {
                 Err(format!("member {name} has never started: start it, or remove it"))
             }
+            Condition::Silent(why) if self.is_learner => Err(format!(
+                "the learner {name} does not answer ({why}). Wait if its log shows that it is catching up. \
+                 Otherwise {REPLACE}"
+            )),
             Condition::Silent(why) => {
                 Err(format!("member {name} does not answer ({why}): {REPLACE}"))
             }

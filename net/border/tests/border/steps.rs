@@ -181,6 +181,7 @@ fn without_an_equal_comparison_the_steps_only_lead_back() {
     let reports = [
         ("revision 7", Report { difference: "revision 7".into(), ..compared() }),
         ("not finished", Report { equal_hashes: 0, ..compared() }),
+        ("not finished", Report { is_outdated: true, ..compared() }),
         ("no access", Report { equal_tables: 0, obstacle: "no access".into(), ..compared() }),
     ];
     let mixed = walks().into_iter().filter(|model| model.voters(Etcd) > 0);

@@ -205,20 +205,19 @@ pub(super) async fn hash(
 }
 
 /// Whether a key is known to live since a revision. Only then are all hashes of etcd at that revision
-/// comparable with Holdfast's. The search gives up after 10,000 keys.
+/// comparable with Holdfast's. etcd's hash takes a key for dead at a revision that has deleted it and
+/// then put it. The search gives up after 10,000 keys.
 pub(super) fn has_key_since(state: &dyn View, revision: Revision) -> bool {
     let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
-    if revision >= state.mark().revision {
-        return state.count(&all) > 0;
-    }
     let (mut is_found, mut rows) = (false, 0..10_000);
     state.scan(&all, &mut |_, row| {
-        is_found = !row.is_tombstone() && row.created <= revision;
+        let is_first_change = row.modified.main == revision && row.modified.sub == 0;
+        is_found = !row.is_tombstone() && (row.created < revision || is_first_change);
         if is_found || rows.next().is_none() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     });
-    is_found
+    is_found || rows.is_empty() && revision >= state.mark().revision && state.count(&all) > 0
 }

@@ -6,7 +6,9 @@
 //!     (`compare/hashes.rs`). A large one is read in ranges (`compare/ranges.rs`).
 //!  3. The leader is spared while another etcd votes.
 //!  4. After the first complete comparison, each pause is [`REST`] times the work before it.
-//!  5. The first difference ends the comparisons, and stays in the report until the process ends.
+//!  5. The first difference ends the comparisons, and is saved in the file [`DIFFERENCE`]. A snapshot
+//!     after a restart would hide it.
+//!  6. Earlier comparisons stop counting after [`FAILURES_MAX`] incomplete rounds in a row.
 //!
 //! Worked example: a round with e2 takes 100 ms. Five seconds later the next round compares with e3.
 
@@ -15,6 +17,8 @@ mod ranges;
 mod source;
 mod tables;
 
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,6 +35,11 @@ use super::calls::LINEARIZABLE;
 use super::link::Link;
 use source::Sources;
 
+const DIFFERENCE: &str = "differs-from-etcd";
+const DIFFERS: &str =
+    "this member's data differ from etcd's: keep its data directory, and run `ctl takeover back`";
+const FAILURES_MAX: u32 = 5;
+
 const REST: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -42,6 +51,7 @@ const SMALL_BYTES: u64 = 64 << 20;
 #[derive(Default)]
 struct Progress {
     round: usize,
+    failures: u32,
     sources: Sources,
     compactions: hashes::Compactions,
     pass: ranges::Pass,
@@ -49,14 +59,27 @@ struct Progress {
 
 /// Compares until the switch, or until the first difference.
 pub(super) async fn run(border: Rc<Border>) {
-    let mut progress = Progress::default();
-    while border.is_mixed.get() && border.report(|report| report.difference.is_empty()) {
+    let (mut progress, file) = (Progress::default(), border.difference_file());
+    if file.exists() {
+        let saved = fs::read(&file).unwrap_or_default();
+        let difference = format!(
+            "{:.1000} (found before the last start)",
+            String::from_utf8_lossy(&saved).trim()
+        );
+        error!(difference, file = %file.display(), "{DIFFERS}");
+        border.report(|report| report.difference = difference);
+    }
+    while border.is_mixed.get() && !border.differs() {
         progress.round += 1;
         let (began, is_first) =
             (Instant::now(), border.report(|it| it.equal_hashes.min(it.equal_tables) == 0));
         let outcome = match choose(&border, progress.round) {
             Some((etcd, link)) => {
-                Pair { border: &border, link: &link, etcd: &etcd }.compare(&mut progress).await
+                let outcome =
+                    Pair { border: &border, link: &link, etcd: &etcd }.compare(&mut progress).await;
+                progress.failures = if outcome.is_ok() { 0 } else { progress.failures + 1 };
+                border.report(|report| report.is_outdated = progress.failures >= FAILURES_MAX);
+                outcome
             }
             None => Err("no voter of etcd is connected".to_owned()),
         };
@@ -81,6 +104,15 @@ fn choose(border: &Border, round: usize) -> Option<(Member, Rc<Link>)> {
 }
 
 impl Border {
+    /// Whether a comparison has found a difference.
+    pub(super) fn differs(&self) -> bool {
+        self.report(|report| !report.difference.is_empty())
+    }
+
+    fn difference_file(&self) -> PathBuf {
+        Path::new(&self.config.data_dir).join(DIFFERENCE)
+    }
+
     fn report<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {
         change(
             &mut self
@@ -108,7 +140,7 @@ impl Pair<'_> {
         } else {
             progress.compactions.compare(self).await
         };
-        if self.border.report(|report| !report.difference.is_empty()) {
+        if self.border.differs() {
             return Ok(());
         }
         let mut source = progress.sources.take(self)?;
@@ -139,15 +171,15 @@ impl Pair<'_> {
 
     fn differs(&self, revision: Revision, what: &str) {
         let (revision, etcd) = (revision.0, &self.etcd.name);
-        error!(
-            revision,
-            etcd,
-            difference = what,
-            "this member's data differ from etcd's: keep its data directory, and run `ctl takeover back`"
-        );
+        let difference = format!("at revision {revision}, compared with {etcd:?}: {what}");
+        let file = self.border.difference_file();
+        let paths = [&file, Path::new(&self.border.config.data_dir)];
+        let flush = |()| paths.iter().try_for_each(|path| File::open(path)?.sync_all());
+        if let Err(error) = fs::write(&file, &difference).and_then(flush) {
+            error!(%error, "a difference from etcd was not saved, so a restart will forget it");
+        }
+        error!(revision, etcd, difference = what, "{DIFFERS}");
         self.border.verified.take();
-        self.border.report(|report| {
-            report.difference = format!("at revision {revision}, compared with {etcd:?}: {what}")
-        });
+        self.border.report(|report| report.difference = difference);
     }
 }

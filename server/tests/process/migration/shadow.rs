@@ -93,7 +93,7 @@ fn hashes(keys: &[u8]) -> Vec<u32> {
 
 #[tokio::test]
 async fn a_shadow_tells_only_an_equal_hash_and_reports_the_first_difference() {
-    let pair = Pair::start("shadow-hashes").await;
+    let mut pair = Pair::start("shadow-hashes").await;
     let hash = |revision| {
         pair.ask(LEADER, "GET /members/hashkv", &json!({"revision": revision}).to_string())
     };
@@ -113,6 +113,32 @@ async fn a_shadow_tells_only_an_equal_hash_and_reports_the_first_difference() {
     );
     assert_eq!([2, 4, 7].map(|revision| hash(revision).status), [503; 3]);
     assert_eq!(pair.leader.state().log.len(), entries, "it proposes no alarm");
+
+    pair.leader.state().hashes = hashes(b"abcdef");
+    pair.cluster.kill(1);
+    pair.launch();
+    pair.cluster.says(1, "from here on (found before the last start)").await;
+}
+
+/// etcd's leader raises the cluster's version to the lowest one that its members name.
+#[tokio::test]
+async fn a_shadow_names_the_release_of_its_etcd() {
+    let mut pair = Pair::start("shadow-release").await;
+    pair.leader.state().release = "3.6.7";
+    let port = pair.cluster.layout.ports[1].1;
+    let named = || send(port, b"GET /version HTTP/1.1\r\n\r\n").json()["etcdserver"] == "3.6.7";
+    pair.cluster.blocking_wait_until(1, || named().then_some(())).expect("it follows");
+}
+
+/// etcd answers a removed member's post with status 500, like any other failure.
+#[tokio::test]
+async fn a_refused_post_does_not_end_a_shadow() {
+    let mut pair = Pair::start("shadow-posts").await;
+    pair.leader.state().refused_posts = 3;
+    let is_over = || (pair.leader.state().refused_posts == 0).then_some(());
+    pair.cluster.blocking_wait_until(1, is_over).expect("it posts again");
+    pair.put(b'b');
+    pair.wait_for("get b --consistency=s");
 }
 
 #[tokio::test]

@@ -164,6 +164,14 @@ impl Order {
             (Step::Add, Some(new)) if cluster.members.iter().any(|old| shares(new, old)) => {
                 return Err(refused("another member has that name, or one of those peer URLs"));
             }
+            (Step::Promote(id), _)
+                if cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner) =>
+            {
+                return Err(refused(
+                    "etcd lists the learner as a voter, and cannot promote it. Before 3.6.12, `member update` \
+                     causes that. Remove the learner with `takeover back`, and add a new one",
+                ));
+            }
             (Step::Add, _) | (Step::Switch, None) => self.chosen.is_none(),
             (Step::Start(id), Some(new)) => cluster.learner_at(&new.peer_urls) == Some(id),
             (_, Some(_)) => false,

@@ -64,9 +64,10 @@ impl Pair<'_> {
         let asked = if revision == compacted { Revision(0) } else { revision };
         let (theirs, _) = calls::hash(self.border, self.link, asked).await?;
         match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
-            (None, false) if compacted.0 > 0 => {
-                Err("etcd may still be compacting: wait for the next comparison".into())
-            }
+            (None, false) if compacted.0 > 0 => Err(
+                "etcd's hash is not reliable for a store without older keys: write a key, or wait"
+                    .into(),
+            ),
             (None, _) => {
                 self.differs(revision, "the hashes of the keys differ");
                 self.find_first(&state).await

@@ -24,6 +24,8 @@ pub struct State {
     /// The hashes from revision 1 on. Other revisions are answered with an error.
     pub hashes: Vec<u32>,
     pub has_removed_shadow: bool,
+    /// The number of further posts that fail.
+    pub refused_posts: u32,
     pub log: Vec<Entry>,
     /// The answers to reads that wait for the stream.
     reads: Vec<Message>,
@@ -70,6 +72,10 @@ impl State {
                 let hash = self.hashes.get(revision.as_u64().expect("a number") as usize - 1);
                 let page = json!({"hash": hash, "compact_revision": -1, "hash_revision": revision});
                 (if hash.is_some() { 200 } else { 500 }, page.to_string())
+            }
+            "/raft" if self.refused_posts > 0 => {
+                self.refused_posts -= 1;
+                (500, String::new())
             }
             "/raft" => {
                 match Message::read(body.into()).expect("it is a message") {

@@ -50,6 +50,8 @@ struct Status {
     applied: u64,
     #[prost(string, repeated, tag = "8")]
     errors: Vec<String>,
+    #[prost(bool, tag = "10")]
+    is_learner: bool,
     #[prost(message, required, tag = "13")]
     downgrade: pb::DowngradeInfo,
     #[prost(message, optional, tag = "2000")]
@@ -102,7 +104,9 @@ impl Cluster {
             } else {
                 member.name.escape_debug().to_string()
             },
-            is_learner: member.is_learner,
+            // etcd before 3.6.12 lists a learner as a voter after an update of its URLs.
+            is_learner: member.is_learner
+                || answers[&member.id].as_ref().is_ok_and(|it| it.is_learner && is_current(it)),
             condition: condition(member, &answers[&member.id]),
             is_current: answers[&member.id].as_ref().is_ok_and(is_current),
         });
