@@ -89,7 +89,6 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
     // For the plan, a chosen learner is one that is about to start. `--member` names one to remove.
     let is_voter = |id: &MemberId| cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner);
     let step = cluster
-        .survey
         .step(goal, chosen.filter(|id| newcomer.is_some() || is_voter(id)))
         .map_err(refused)?;
     let order = Order { goal, step, chosen, newcomer };
@@ -146,11 +145,13 @@ impl Newcomer {
                 "--initial-cluster cannot list the name {name:?}: choose a simpler one"
             )));
         }
-        Ok(Some(Newcomer {
-            name,
-            peer_urls: urls("peer-urls")?,
-            client_urls: urls("client-urls")?,
-        }))
+        let (peer_urls, client_urls) = (urls("peer-urls")?, urls("client-urls")?);
+        if let Some(url) = peer_urls.iter().find(|url| client_urls.contains(url)) {
+            return Err(wrong(format!(
+                "--peer-urls and --client-urls both have {url}: choose two ports"
+            )));
+        }
+        Ok(Some(Newcomer { name, peer_urls, client_urls }))
     }
 }
 
@@ -158,19 +159,13 @@ impl Order {
     /// Refuses flags that show that the operator expects another step.
     fn check(&self, cluster: &Cluster) -> Result<(), Exit> {
         let shares = |new: &Newcomer, old: &pb::Member| {
-            old.name == new.name || old.peer_ur_ls.iter().any(|url| new.peer_urls.contains(url))
+            let mut urls = old.peer_ur_ls.iter().chain(&old.client_ur_ls);
+            old.name == new.name
+                || urls.any(|url| new.peer_urls.contains(url) || new.client_urls.contains(url))
         };
         let fits = match (self.step, &self.newcomer) {
             (Step::Add, Some(new)) if cluster.members.iter().any(|old| shares(new, old)) => {
-                return Err(refused("another member has that name, or one of those peer URLs"));
-            }
-            (Step::Promote(id), _)
-                if cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner) =>
-            {
-                return Err(refused(
-                    "etcd lists the learner as a voter, and cannot promote it. Before 3.6.12, `member update` \
-                     causes that. Remove the learner with `takeover back`, and add a new one",
-                ));
+                return Err(refused("another member has that name, or one of those URLs"));
             }
             (Step::Add, _) | (Step::Switch, None) => self.chosen.is_none(),
             (Step::Start(id), Some(new)) => cluster.learner_at(&new.peer_urls) == Some(id),
@@ -211,8 +206,8 @@ impl Order {
                 } else {
                     None
                 };
-                let steps = [None, self.chosen, chosen]
-                    .map(|chosen| cluster.survey.step(self.goal, chosen));
+                let steps =
+                    [None, self.chosen, chosen].map(|chosen| cluster.step(self.goal, chosen));
                 match steps {
                     _ if steps.contains(&Ok(self.step)) => self.attempt(&client, &cluster).await?,
                     [Ok(_), ..] => {
@@ -299,8 +294,13 @@ impl Order {
 }
 
 fn may_pass(failure: &Failure) -> bool {
-    let passing =
-        [Rejection::LearnerNotReady, Rejection::NotLeader, Rejection::TimeoutLeaderTransfer];
+    let passing = [
+        Rejection::LearnerNotReady,
+        Rejection::NotLeader,
+        Rejection::TimeoutLeaderTransfer,
+        // etcd makes an id from the URLs and the second. A member that was just removed can have that id.
+        Rejection::MemberNotFound,
+    ];
     matches!(failure.status.code(), Code::Unavailable | Code::DeadlineExceeded)
         || passing.iter().any(|why| why.text() == failure.status.message())
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_border::report::{Question, Report};
-use holdfast_border::steps::{Condition, Program, Seen, Survey};
+use holdfast_border::steps::{Condition, Program, Seen, Step, Survey};
 use holdfast_client::client::text;
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
@@ -97,6 +97,8 @@ impl Cluster {
                 .filter(|it| answers[&it.id].as_ref().is_ok_and(|it| !is_current(it)));
             answers.extend(statuses(client, behind).await);
         }
+        let has_switched =
+            answers.values().flatten().flat_map(|it| &it.report).any(|it| !it.is_mixed);
         let seen = members.iter().map(|member| Seen {
             id: MemberId(member.id),
             name: if member.name.is_empty() {
@@ -107,7 +109,7 @@ impl Cluster {
             // etcd before 3.6.12 lists a learner as a voter after an update of its URLs.
             is_learner: member.is_learner
                 || answers[&member.id].as_ref().is_ok_and(|it| it.is_learner && is_current(it)),
-            condition: condition(member, &answers[&member.id]),
+            condition: condition(member, &answers[&member.id], has_switched),
             is_current: answers[&member.id].as_ref().is_ok_and(is_current),
         });
         let all = || answers.values().flatten();
@@ -127,6 +129,29 @@ impl Cluster {
         };
         let revision = all().map(|status| status.header.revision).min().unwrap_or(0);
         Ok(Cluster { members, survey, lags, revision })
+    }
+
+    /// The next step of the plan. Two refusals have causes that the plan cannot name.
+    pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
+        let mut members = self.survey.members.iter().zip(&self.members);
+        let mislabelled =
+            members.clone().find(|(seen, listed)| seen.is_learner && !listed.is_learner);
+        if let Some((Seen { name, .. }, _)) = mislabelled.filter(|_| goal == Program::Holdfast) {
+            return Err(format!(
+                "etcd lists the learner {name} as a voter, and cannot promote it. Before 3.6.12, \
+                 `member update` causes that. Remove the learner with `takeover back`, and add a new one"
+            ));
+        }
+        let leader = members.find(|(seen, _)| Some(seen.id) == self.survey.leader);
+        let has_laggard = self.survey.members.iter().any(|it| !it.is_current);
+        self.survey.step(goal, chosen).map_err(|why| match leader {
+            Some((leader, _)) if has_laggard && leader.difference().is_some() => format!(
+                "the leader {} differs from etcd, and sends no snapshot to an etcd that lags. Replace no \
+                 member yet, and choose another leader with `move-leader`",
+                leader.name
+            ),
+            _ => why,
+        })
     }
 
     /// The member with this name or id.
@@ -280,12 +305,68 @@ async fn statuses(
     asked.join_all().await.into_iter().collect()
 }
 
-fn condition(member: &pb::Member, answer: &Result<Status, String>) -> Condition {
+fn condition(
+    member: &pb::Member,
+    answer: &Result<Status, String>,
+    has_switched: bool,
+) -> Condition {
     match answer {
         Ok(Status { report: Some(report), .. }) => Condition::Holdfast(report.clone()),
+        // Older releases of Holdfast send no report.
+        Ok(_) if has_switched => Condition::Holdfast(Report::default()),
         Ok(status) => Release::parse(&status.version)
             .map_or(Condition::Silent("it names no version".into()), Condition::Etcd),
         Err(_) if member.client_ur_ls.is_empty() => Condition::Unstarted,
         Err(why) => Condition::Silent(why.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// etcd lists four voters. The last one runs Holdfast.
+    fn cluster(report: Report) -> Cluster {
+        let seen = |id| Seen {
+            id: MemberId(id),
+            name: format!("n{id}"),
+            is_learner: false,
+            condition: if id == 4 {
+                Condition::Holdfast(report.clone())
+            } else {
+                Condition::Etcd(Release::OLDEST)
+            },
+            is_current: true,
+        };
+        let survey = Survey {
+            members: (1..=4).map(seen).collect(),
+            leader: Some(MemberId(1)),
+            ..Survey::default()
+        };
+        let members = (1..=4).map(|id| pb::Member { id, ..Default::default() }).collect();
+        Cluster { members, survey, lags: BTreeMap::new(), revision: 1 }
+    }
+
+    #[test]
+    fn a_learner_that_is_listed_as_a_voter_can_only_leave() {
+        let mut cluster = cluster(Report {
+            is_mixed: true,
+            equal_hashes: 1,
+            equal_tables: 1,
+            ..Report::default()
+        });
+        cluster.survey.members[3].is_learner = true;
+        assert!(
+            cluster.step(Program::Holdfast, None).is_err_and(|why| why.contains("member update"))
+        );
+        assert_eq!(cluster.step(Program::Etcd, None), Ok(Step::Remove(MemberId(4))));
+    }
+
+    #[test]
+    fn an_etcd_under_a_leader_that_differs_is_not_to_be_replaced() {
+        let mut cluster =
+            cluster(Report { is_mixed: true, difference: "a key".into(), ..Report::default() });
+        (cluster.survey.leader, cluster.survey.members[0].is_current) = (Some(MemberId(4)), false);
+        assert!(cluster.step(Program::Etcd, None).is_err_and(|why| why.contains("move-leader")));
     }
 }

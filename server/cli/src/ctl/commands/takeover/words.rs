@@ -26,7 +26,10 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
             program(goal)
         ),
         Step::Start(id) => {
-            format!("start the learner {}, and wait until it has loaded the data", name(id))
+            format!(
+                "start the learner {}, and wait until it has loaded the data; its log shows any failure",
+                name(id)
+            )
         }
         Step::Promote(id) => format!("promote {}", name(id)),
         Step::Remove(id) if cluster.must_be_named(id, goal) => format!(
@@ -42,7 +45,6 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
 
 fn planned(cluster: &Cluster, goal: Program) -> String {
     cluster
-        .survey
         .step(goal, None)
         .map_or_else(|why| format!("none now, because {why}"), |next| step(cluster, goal, next))
 }
@@ -126,7 +128,7 @@ pub(super) fn json(cluster: &Cluster) -> String {
         })
     });
     let plan = |goal| {
-        let (kind, member) = match cluster.survey.step(goal, None) {
+        let (kind, member) = match cluster.step(goal, None) {
             Ok(Step::Add) => ("add", None),
             Ok(Step::Start(id)) => ("start", Some(id)),
             Ok(Step::Promote(id)) => ("promote", Some(id)),
