@@ -70,7 +70,7 @@ pub(super) async fn run_with_help(
     ended
 }
 
-/// The commands that help with a fault. `None` if its cause lies in the flags or in the machine.
+/// What helps with a fault. `None` if its cause says enough.
 fn advice(fault: &Fault, config: &Config) -> Option<String> {
     let (name, dir) = (&config.name, config.data_dir.display());
     let says = |words: &[&str]| words.iter().any(|words| fault.cause.contains(words));
@@ -81,6 +81,8 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
         Some(format!("`holdfast ctl member add {name} --peer-urls URL` adds the new member"))
     } else if says(&["this program reads"]) {
         None
+    } else if says(&["No space left on device"]) {
+        Some(format!("Free some space on the disk of {dir}, and start the member again"))
     } else if node::is_old_copy(fault) || says(&["may not be used again"]) {
         Some(replace)
     } else if matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]) {
