@@ -85,6 +85,11 @@ impl Faults {
         !self.is_ruined() && (self.has_damage() || !self.bad_disks.failing.is_empty())
     }
 
+    /// Whether a fault of the schedule damages the files of one member.
+    pub(crate) fn is_damage(&self, place: usize) -> bool {
+        matches!(self.schedule[place].kind, FaultKind::BadDisk { what: BadDisk::Damage { .. }, .. })
+    }
+
     /// Whether a member has damage, or will soon have.
     pub(crate) fn has_damage(&self) -> bool {
         self.bad_disks.episode.is_some()

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_core::api::query::Query;
+use holdfast_core::id::MemberId;
 use holdfast_core::machine::mixed::Release;
 
 use super::report::Report;
@@ -134,6 +135,12 @@ impl TakeOver {
     }
 
     fn handle(&mut self, event: Event) -> Verdict {
+        if let Event::BeginFault(place) = event
+            && self.world.faults.is_damage(place)
+            && self.counts_removed_member()
+        {
+            return Ok(());
+        }
         let World { cluster, faults, cx, .. } = &mut self.world;
         let is_early = cx.now() < Moment(0).after(cx.config.chaos);
         match event {
@@ -174,6 +181,17 @@ impl TakeOver {
             event => self.world.handle(event),
         }
         Ok(())
+    }
+
+    /// Whether a voter of etcd has not applied a committed removal. The removed member is a failed one
+    /// for that voter, so a lost log would be the second failure among four voters.
+    fn counts_removed_member(&self) -> bool {
+        let model = self.world.cx.model();
+        let is_voter = |id| model.members().get(&MemberId(id)).is_some_and(|it| !it.is_learner);
+        self.etcds.values().filter(|etcd| is_voter(etcd.raft.id)).any(|etcd| {
+            let voters = self.replay.members(etcd.raft.applied).voters;
+            voters.into_iter().any(|id| model.removed().contains(&MemberId(id)))
+        })
     }
 
     fn do_border_work(&mut self) -> Verdict {
