@@ -35,7 +35,7 @@ pub(super) fn finds(grants: &[&Permission], start: &[u8], end: &[u8]) -> bool {
     (0..items.len()).filter(contains).any(|at| !ancestors(&items, at).iter().any(stops))
 }
 
-/// Restores the colours after the item `at` has become red.
+/// Rebalances the red-black tree after the item `at` has become red.
 fn balance(items: &mut [Item], at: usize) {
     let (parent, top) = match ancestors(items, at)[..] {
         [] => return items[at].is_red = false,

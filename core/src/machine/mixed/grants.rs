@@ -4,8 +4,8 @@
 //! order of equal keys decides what a user may do later. That order comes from Go's unstable sort, a
 //! pattern-defeating quicksort.
 //!
-//! Law: the result has Go's order for a sorted list with one more item at its end. Go sorts such a list
-//! by insertion, unless its length is in [`PARTITIONED`].
+//! Law: a grant to a sorted role gives the same order as in etcd. Go keeps the order of equal keys then,
+//! unless the number of permissions is in [`PARTITIONED`].
 //!
 //! Worked example: a role may read `[a, c)` and write `[a, b)`. A grant to read `[a, b)` adds a third
 //! permission, and the role may still write.
@@ -34,7 +34,8 @@ pub(super) fn grant(list: &mut Vec<Permission>, new: &Permission, shifts: Shifts
     }
 }
 
-/// `floor` is the key before `part`. Heapsort takes over when uneven splits have used up `shuffles`.
+/// Sorts a part of the list. `floor` is the pivot to its left. Each uneven partition causes a shuffle,
+/// and heapsort sorts the rest after `shuffles` of them.
 fn sort<'a>(
     mut part: &'a mut [Permission],
     mut floor: Option<&'a [u8]>,

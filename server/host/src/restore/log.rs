@@ -222,9 +222,9 @@ struct Rules {
 }
 
 impl Rules {
-    /// The files do not name the release. In doubt, one that refuses less loses no acknowledged write.
-    /// The price: another release of 3.6 may have refused a nested inverted range, or may have given a
-    /// role of more than 12 permissions another order.
+    /// The release whose rules apply. The files name no patch release, so this takes a lenient one, which
+    /// loses no acknowledged write. The real release may differ in two cases. From 3.6.9 on, etcd can
+    /// refuse a nested range that ends before its start. Before 3.6.5, it sorts large roles differently.
     fn release(&self) -> Release {
         if self.may_be_lenient { Release(3, 6, 8) } else { Release(3, 7, 0) }
     }

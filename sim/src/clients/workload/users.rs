@@ -43,7 +43,7 @@ const USERS: [&str; 3] = ["u0", "u1", "u2"];
 
 const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 
-/// The start of two ranges. Each grant of one of them can add a permission to a role of etcd.
+/// Two ranges of [`permission`] begin at this key. etcd can add a duplicate at each grant of either.
 const SHARED_KEY: &str = "k/";
 
 impl Account {

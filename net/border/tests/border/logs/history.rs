@@ -191,7 +191,8 @@ impl History {
         }
     }
 
-    /// bob's role grows by many permissions with equal keys. He writes with inverted ranges meanwhile.
+    /// Grants bob many permissions with equal keys. After each grant, bob sends transactions with a
+    /// range that ends before its start.
     fn large_role(&mut self) {
         let letter = |number: u64| Bytes::from(vec![b'd' + number as u8]);
         for _ in 0..70 {
