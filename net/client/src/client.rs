@@ -9,6 +9,7 @@
 //! Worked example: with `--endpoints a:2379,b:2379`, the member `a` accepts connections, but never
 //! answers. `b` answers a `get` a quarter of a second later.
 
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -31,6 +32,7 @@ use crate::link::{Fault, Link};
 use crate::local::{self, LocalMember};
 use crate::options::{Caller, Options, pings};
 use crate::secure::Route;
+use crate::secure::unreached::Unreached;
 use crate::{API_VERSION, method};
 
 /// Calls one cluster. Clones share the connection.
@@ -41,6 +43,8 @@ pub struct Client {
     line: Arc<Mutex<Line>>,
     /// When all calls end with a timeout.
     deadline: Option<Instant>,
+    /// Why there is no connection; `None` if the user is not told.
+    unreached: Option<Arc<Unreached>>,
 }
 
 /// A member that the client can call.
@@ -157,7 +161,7 @@ impl Client {
         let targets = targets.map(|route| route.map(Destination::Network));
         let targets = targets.collect::<Result<_, Exit>>()?;
         let (options, line) = (Arc::new(options), Arc::default());
-        Ok(Client { options, targets, line, deadline: None })
+        Ok(Client { options, targets, line, deadline: None, unreached: None })
     }
 
     /// A client of members in this process. There must be at least one.
@@ -169,6 +173,7 @@ impl Client {
             targets,
             line: Arc::default(),
             deadline: None,
+            unreached: None,
         }
     }
 
@@ -183,6 +188,13 @@ impl Client {
     pub fn with_caller(&self, caller: Caller) -> Client {
         let options = Arc::new(Options { caller, ..Options::clone(&self.options) });
         Client { options, ..self.with_own_connection() }
+    }
+
+    /// The same client, which tells the user why no endpoint is connected. It does so when a call
+    /// times out, and after a long wait.
+    #[doc(hidden)]
+    pub fn explaining(self) -> Client {
+        Client { unreached: Some(Arc::default()), ..self }
     }
 
     /// The same client without a time limit for its calls.
@@ -414,24 +426,49 @@ impl Client {
                     sleep(pause).await;
                 }
                 let opened = timeout(options.dial_limit(), open(&target, &options)).await;
-                (opened.ok().flatten(), at)
+                (opened.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())), at)
             }
         };
         let count = self.targets.len();
         let mut untried = (0..count).map(|step| (first + step) % count);
         let mut attempts = JoinSet::new();
+        let mut explain_at = Some(Instant::now() + UNEXPLAINED_MAX);
         loop {
+            if explain_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.explain();
+            }
             if let Some(at) = untried.next() {
+                // An endpoint counts as silent until its first attempt ends.
+                self.note_unreached(at, &ErrorKind::TimedOut.into());
                 attempts.spawn(attempt(at, None));
             }
             match timeout(PATIENCE, attempts.join_next()).await {
-                Ok(Some(Ok((Some(link), at)))) => return Ok((link, at)),
-                Ok(Some(Ok((None, at)))) if !self.targets[at].is_gone() => {
+                Ok(Some(Ok((Ok(link), at)))) => {
+                    if let Some(unreached) = &self.unreached {
+                        unreached.clear();
+                    }
+                    return Ok((link, at));
+                }
+                Ok(Some(Ok((Err(error), at)))) if !self.targets[at].is_gone() => {
+                    self.note_unreached(at, &error);
                     attempts.spawn(attempt(at, Some(BETWEEN_DIALS)));
                 }
                 Ok(None) => return Err(Status::failed_precondition(local::GONE).into()),
                 Ok(Some(_)) | Err(_) => {}
             }
+        }
+    }
+
+    fn note_unreached(&self, at: usize, error: &io::Error) {
+        if let (Some(unreached), Destination::Network(route)) = (&self.unreached, &self.targets[at])
+        {
+            unreached.note(at, route, error);
+        }
+    }
+
+    fn explain(&self) {
+        if let Some(unreached) = &self.unreached {
+            unreached.report(&self.options.secure);
         }
     }
 
@@ -468,8 +505,12 @@ impl Client {
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let Some(deadline) = self.deadline else { return work.await };
+        let had_time = Instant::now() < deadline;
         if let Ok(result) = timeout_at(deadline, work).await {
             return result;
+        }
+        if had_time {
+            self.explain();
         }
         let is_login =
             self.has_password() && self.line.try_lock().is_ok_and(|line| line.token.is_none());
@@ -477,26 +518,28 @@ impl Client {
     }
 }
 
-/// A connection to one endpoint, if it answers.
-async fn open(target: &Destination, options: &Options) -> Option<Link> {
+/// A connection to one endpoint.
+async fn open(target: &Destination, options: &Options) -> io::Result<Link> {
     match target {
         Destination::Network(route) => open_route(route, options).await,
         Destination::Local(member) => {
             let endpoint = Endpoint::from_static("http://localhost");
-            Link::open(member.connect()?, &endpoint, options.receive_max).await.ok()
+            let stream = member.connect().ok_or(ErrorKind::ConnectionRefused)?;
+            Link::open(stream, &endpoint, options.receive_max).await
         }
     }
 }
 
-async fn open_route(target: &Route, options: &Options) -> Option<Link> {
+async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     let scheme = if target.tls.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", target.authority())).ok()?;
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", target.authority()))
+        .map_err(io::Error::other)?;
     if let Some((interval, wait)) = pings(options.keepalive) {
         endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(wait);
     }
     let stream = target.connect().await;
-    let stream = stream.map_err(|error| options.secure.explain(target, &error)).ok()?;
-    Link::open(stream, &endpoint, options.receive_max).await.ok()
+    let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
+    Link::open(stream, &endpoint, options.receive_max).await
 }
 
 fn metadata(token: &Token) -> MetadataMap {
@@ -602,3 +645,5 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The pause between two attempts to connect to one endpoint.
 const BETWEEN_DIALS: Duration = Duration::from_millis(100);
+/// How long a client waits for a connection before it tells the user the cause.
+const UNEXPLAINED_MAX: Duration = Duration::from_secs(5);

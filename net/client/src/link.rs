@@ -13,6 +13,7 @@ use std::fmt::{self, Display, Formatter};
 use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready as poll_ready};
 
 use bytes::Bytes;
@@ -60,18 +61,22 @@ impl Link {
     /// most `receive_max` bytes.
     ///
     /// # Errors
-    /// The stream ended before the server sent anything.
+    /// The stream ended, or its TLS has failed, before the server sent anything.
     pub async fn open(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         endpoint: &Endpoint,
         receive_max: usize,
     ) -> io::Result<Link> {
         let (said, mut phase) = watch::channel(Phase::Silent);
-        let once = Once(Some(MonitoredStream { stream, said }));
+        let failure = Arc::new(OnceLock::new());
+        let once = Once(Some(MonitoredStream { stream, said, failure: failure.clone() }));
         let channel = endpoint.connect_with_connector(once).await.map_err(io::Error::other)?;
         let heard = phase.wait_for(|phase| *phase != Phase::Silent).await;
         if !heard.is_ok_and(|phase| *phase == Phase::Open) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(match failure.get() {
+                Some(why) => io::Error::new(io::ErrorKind::InvalidData, why.as_str()),
+                None => io::ErrorKind::UnexpectedEof.into(),
+            });
         }
         // The callers have checked the size of the requests.
         let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
@@ -205,6 +210,9 @@ impl Error for Unsent {}
 struct MonitoredStream<T> {
     stream: T,
     said: watch::Sender<Phase>,
+    /// The error of TLS that has ended the stream. With TLS 1.3, a client learns only at its first
+    /// read that the server refuses its certificate.
+    failure: Arc<OnceLock<String>>,
 }
 
 impl<T> MonitoredStream<T> {
@@ -227,6 +235,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for MonitoredStream<T> {
     ) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         let result = poll_ready!(Pin::new(&mut self.stream).poll_read(context, into));
+        if let Err(error) = &result
+            && error.kind() == io::ErrorKind::InvalidData
+        {
+            self.failure.get_or_init(|| error.to_string());
+        }
         let is_end = result.is_err() || (into.filled().len() == before && into.remaining() > 0);
         self.note(if is_end { Phase::Broken } else { Phase::Open });
         Poll::Ready(result)

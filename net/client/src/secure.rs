@@ -9,6 +9,8 @@
 //! Worked example: with `--cacert ca.crt --endpoints 10.0.0.1:2379`, the server needs a certificate
 //! for 10.0.0.1 that `ca.crt` has signed.
 
+pub(crate) mod unreached;
+
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::io;
@@ -161,14 +163,12 @@ impl Secure {
     /// attempt does not help against a wrong certificate or a wrong proxy. An endpoint that accepts
     /// no connection is not mentioned.
     pub fn explain(&self, route: &Route, error: &io::Error) {
-        if error.get_ref().is_some_and(|cause| cause.is::<NoTunnel>()) {
-            self.report_once(format!("{}: {error}", route.address));
-        } else if error.kind() == io::ErrorKind::InvalidData {
-            self.report_once(format!("{}: no TLS connection: {error}", route.address));
+        if is_tunnel(error) || error.kind() == io::ErrorKind::InvalidData {
+            self.report_once(unreached::line(route, error));
         }
     }
 
-    fn report_once(&self, why: String) {
+    pub(crate) fn report_once(&self, why: String) {
         let mut explained = self.explained.lock().unwrap_or_else(PoisonError::into_inner);
         if explained.insert(why.clone()) {
             (self.report)(&why);
@@ -261,6 +261,10 @@ async fn tcp(address: &str) -> io::Result<TcpStream> {
     let stream = prepared(TcpStream::connect(address).await?)?;
     sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS_MAX)?;
     Ok(stream)
+}
+
+fn is_tunnel(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<NoTunnel>())
 }
 
 /// The HTTP proxy cannot be reached, or has not connected to the endpoint.

@@ -7,7 +7,7 @@
 //! the server does not rely on these checks, and repeats them.
 //!
 //! Worked example: `holdfast ctl put a 1 -w json` connects to 127.0.0.1:2379, sends one put, prints
-//! one line of JSON and returns 0. If no server listens there, it prints
+//! one line of JSON and returns 0. If no server listens there, it prints the cause and
 //! `Error: context deadline exceeded` after five seconds and returns 1.
 
 pub mod client;

@@ -137,7 +137,11 @@ fn an_endpoint_that_never_answers_holds_up_nothing() {
     assert_eq!(with(&["member", "list", "-w", "json"]).code, 0);
     assert_eq!(with(&["watch", "b", "a"]).code, 5, "it is refused by the other one");
     let alone = ctl(&["--endpoints", &silent, "--command-timeout=300ms", "get", "a"], b"");
-    assert_eq!((alone.code, alone.err.as_str()), (1, "Error: context deadline exceeded\n"));
+    let cause = format!("{silent}: no connection: the endpoint does not answer");
+    assert_eq!(
+        (alone.code, alone.err),
+        (1, format!("{cause}\nError: context deadline exceeded\n"))
+    );
 }
 
 /// A server that speaks HTTP/2 until a request is complete, and then closes the connection. Counts

@@ -10,6 +10,7 @@ mod failover;
 mod forms;
 mod mirror;
 mod pages;
+mod unreached;
 mod world;
 
 use std::ffi::{OsStr, OsString};

@@ -100,7 +100,8 @@ fn two_clusters_with_the_same_id_are_told_apart() {
 fn a_mirror_without_a_destination_says_so() {
     let source = Cluster::start("alone", 1);
     let ended = source.ctl(&["--command-timeout=300ms", "make-mirror", "127.0.0.1:1"], "");
-    let said = "Error: the destination 127.0.0.1:1: context deadline exceeded\n";
+    let said = "127.0.0.1:1: no connection: connection refused\n\
+                Error: the destination 127.0.0.1:1: context deadline exceeded\n";
     assert_eq!((ended.code, ended.err.as_str()), (1, said));
 }
 

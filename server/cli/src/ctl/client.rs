@@ -29,11 +29,18 @@ impl Client {
         Client::new(Settings::of(session).await?)
     }
 
-    /// A client that connects when it is first needed.
+    /// A client that connects when it is first needed. If it gets no connection, it prints the
+    /// causes to the standard error.
     ///
     /// # Errors
     /// An endpoint is no address, or a file for TLS cannot be used.
     pub fn new(settings: Settings) -> Result<Client, Exit> {
+        let Client { settings, cluster } = Client::quiet(settings)?;
+        Ok(Client { settings, cluster: cluster.explaining() })
+    }
+
+    /// Like [`Client::new`], for a caller that expects endpoints to be down, or has a log.
+    pub(crate) fn quiet(settings: Settings) -> Result<Client, Exit> {
         let cluster = ClusterClient::new(settings.options())?.until(settings.deadline);
         Ok(Client { settings: Arc::new(settings), cluster })
     }

@@ -23,7 +23,7 @@ pub async fn client(flags: Vec<Vec<u8>>) -> Result<Client, String> {
     let client = match command_line::parse(&words) {
         Ok(command_line::Parsed::Run(invocation)) => {
             let mut session = Session { invocation, env: Vec::new() };
-            Settings::of(&mut session).await.and_then(Client::new)
+            Settings::of(&mut session).await.and_then(Client::quiet)
         }
         Ok(command_line::Parsed::Help(_)) => return Err("the flags ask for a help page".to_owned()),
         Err(exit) => Err(exit),

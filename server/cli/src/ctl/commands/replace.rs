@@ -122,7 +122,7 @@ impl Replacement {
         let urls = members.iter().flat_map(|member| &member.client_ur_ls);
         let mut asked = JoinSet::new();
         for url in urls.chain(&settings.endpoints).collect::<BTreeSet<_>>() {
-            let client = Client::new(settings.for_endpoint(url))?;
+            let client = Client::quiet(settings.for_endpoint(url))?;
             asked.spawn(async move {
                 Some(
                     client
