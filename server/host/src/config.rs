@@ -41,6 +41,8 @@ mod host;
 pub mod ids;
 mod scan;
 mod sections;
+#[doc(hidden)]
+pub mod size;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -420,10 +422,11 @@ fn edge_threads(values: &Values) -> Result<Option<usize>, ConfigError> {
 fn memory_bytes(values: &Values, flag: &str) -> Result<Option<usize>, ConfigError> {
     match values.text(flag) {
         "auto" => Ok(None),
-        given => match given.parse() {
+        given => match size::expanded(given).parse() {
             Ok(bytes) if bytes > 0 => Ok(Some(bytes)),
             _ => Err(ConfigError::unfit(format!(
-                "--{flag} {given:?} is neither auto nor a number of at least 1"
+                "--{flag} {given:?} is neither auto nor a number of at least 1: use {}, below 16EiB",
+                size::WANTED
             ))),
         },
     }

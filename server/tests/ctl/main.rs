@@ -10,6 +10,7 @@ mod failover;
 mod forms;
 mod mirror;
 mod pages;
+mod sizes;
 mod unreached;
 mod world;
 

@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_host::config::size;
 use holdfast_host::go_notation;
 
 /// The type of a flag's value.
@@ -24,7 +25,7 @@ use holdfast_host::go_notation;
 pub enum Kind {
     /// True when given without a value.
     Switch,
-    /// A signed number, in Go's notations.
+    /// A signed number, in Go's notations. It may have a unit if the flag's name has the word `bytes`.
     Number,
     /// A number from 0 on, in Go's notations.
     Count,
@@ -82,6 +83,10 @@ impl Flag {
         let shown = shown(value);
         match self.kind {
             Kind::Switch => go_notation::parse_bool(&shown).map(Value::Switch),
+            Kind::Number if size::is_bytes(self.name) => {
+                let bytes = go_notation::parse_int(&size::expanded(&shown), 0);
+                bytes.map(Value::Number).map_err(|why| format!("{why}: use {}", size::WANTED))
+            }
             Kind::Number => go_notation::parse_int(&shown, 0).map(Value::Number),
             Kind::Count => go_notation::parse_uint(&shown, 0).map(Value::Count),
             Kind::Span => go_notation::parse_duration(&shown).map(Value::Span),

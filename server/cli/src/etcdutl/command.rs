@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use holdfast_host::config::size;
 
 use super::print::Form;
 use super::{Failure, NAME};
@@ -170,7 +171,7 @@ pub struct Restore {
     #[arg(long)]
     pub skip_hash_check: bool,
     /// Has no effect: files are not mapped into memory
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = |text: &str| size::expanded(text).parse::<u64>())]
     pub initial_memory_map_size: Option<u64>,
     /// Raises the newest revision, so that watchers notice the restore. Needs --mark-compacted. From an archive, it is always
     /// raised, if not by this

@@ -18,7 +18,7 @@ use std::io;
 
 use super::flags::{Flag, Kind, Support};
 use super::scan::{Values, check};
-use super::{ConfigError, value};
+use super::{ConfigError, size, value};
 use keys::Key;
 use yaml::{Setting, Value};
 
@@ -237,9 +237,12 @@ fn text_of(flag: &'static Flag, value: &Value) -> Result<Option<String>, String>
     if is_default {
         return Ok(None);
     }
-    if check(flag, &text).is_err() {
+    if let Err(why) = check(flag, &text) {
         return Err(match flag.kind {
-            Kind::Urls => check(flag, &text).expect_err("it has just failed"),
+            Kind::Urls => why,
+            _ if size::is_bytes(flag.name) => {
+                format!("{:?} is not {}: {why}", one_text(value), wanted(flag))
+            }
             _ => format!("{:?} is not {}", one_text(value), wanted(flag)),
         });
     }
@@ -261,6 +264,7 @@ fn takes_list(flag: &Flag) -> bool {
 fn wanted(flag: &Flag) -> &'static str {
     match flag.kind {
         _ if takes_list(flag) => "a list, or one text with commas",
+        _ if size::is_bytes(flag.name) => "a valid size",
         Kind::Text => "one text",
         Kind::Switch => "true or false",
         Kind::Count => "a whole number that is not negative",

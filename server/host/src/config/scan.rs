@@ -14,7 +14,7 @@ use super::file::{self, Origin};
 use super::flags::{self, FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT, removed};
 use super::sections::cluster;
 use super::url::{self, MemberUrl};
-use super::{ConfigError, Machine, value};
+use super::{ConfigError, Machine, size, value};
 
 /// The request of a command line.
 pub enum Scanned {
@@ -131,6 +131,8 @@ pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
         _ if flag.standing == Support::Ignored => Ok(()),
         Kind::Text => Ok(()),
         Kind::Switch => value::switch(value).map(drop),
+        Kind::Count if size::is_bytes(flag.name) => value::check_size(value, value::count),
+        Kind::Signed if size::is_bytes(flag.name) => value::check_size(value, value::signed),
         Kind::Count => value::count(value).map(drop),
         Kind::Signed => value::signed(value).map(drop),
         Kind::Duration => value::duration_ns(value).map(drop),
@@ -223,7 +225,9 @@ impl Values {
             self.given.entry(flag.name).or_insert_with(|| flag.default.to_owned());
             return;
         }
-        self.given.insert(flag.name, value.to_owned());
+        let is_size = flag.kind != Kind::Text && size::is_bytes(flag.name);
+        self.given
+            .insert(flag.name, if is_size { size::expanded(value) } else { value.to_owned() });
     }
 
     /// The path of the file that replaces flags and variables.

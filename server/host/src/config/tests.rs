@@ -553,7 +553,7 @@ const BAD_VALUES: &[(Args, &str)] = &[
     ),
     (
         &["--experimental-answer-memory-bytes=0"],
-        "--experimental-answer-memory-bytes \"0\" is neither auto nor a number of at least 1",
+        "--experimental-answer-memory-bytes \"0\" is neither auto nor a number of at least 1: use a number of bytes, or a size such as 512MiB or 2GB, below 16EiB",
     ),
     (
         &["start"],

@@ -3,6 +3,7 @@
 //!
 //! Worked example: `0x10` is the number 16, `1h30m` is 5,400 s, `T` is on.
 
+use super::size;
 use crate::go_notation;
 
 /// On or off.
@@ -30,6 +31,14 @@ pub fn signed(text: &str) -> Result<i64, String> {
     let magnitude = i128::from(count(magnitude)?);
     let value = if negative { -magnitude } else { magnitude };
     i64::try_from(value).map_err(|_| OUT_OF_RANGE.into())
+}
+
+/// Checks a number of bytes, which may have a unit. `parse` reads the plain number.
+pub fn check_size<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<(), String> {
+    match parse(&size::expanded(text)) {
+        Err(why) if why == MALFORMED => Err(format!("{why}: use {}", size::WANTED)),
+        result => result.map(drop),
+    }
 }
 
 /// A duration in nanoseconds: `300ms`, `1.5h`, `-2m3s`, `0`.
