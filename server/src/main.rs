@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-use holdfast_cli::dispatch::{Program, chosen};
+use holdfast_cli::dispatch::{Program, advice, chosen};
 use holdfast_cli::proxy::command;
 use holdfast_cli::proxy::command::{Parsed, Proxy};
 use holdfast_cli::{ctl, etcdutl, proxy};
@@ -33,20 +33,25 @@ fn main() -> ExitCode {
     let name = args.next().unwrap_or_default();
     let args: Vec<_> = args.collect();
     match chosen(&name, &args) {
-        Program::Server => serve(),
+        Program::Server => serve(&args),
         Program::Ctl(args) => std::process::exit(ctl::main(args, std::env::vars_os().collect())),
         Program::Util(args) => std::process::exit(etcdutl::main(&args)),
         Program::Proxy(proxy, args) => run_proxy(proxy, &args),
     }
 }
 
-fn serve() -> ExitCode {
+fn serve(args: &[OsString]) -> ExitCode {
     match config::from_process() {
         Ok(Command::Run(config)) => run(*config),
         Ok(Command::Help(text) | Command::Version(text)) => {
             // A closed output is no error: its reader has read enough.
             let _ = std::io::stdout().write_all(text.as_bytes());
             ExitCode::SUCCESS
+        }
+        // A mistyped command starts no member, so no collector of logs reads the answer.
+        Err(error) if let Some(advice) = advice(args) => {
+            ctl::complain(&format!("Error: {}\n{advice}\n", error.cause()));
+            ExitCode::from(error.exit_code)
         }
         Err(error) => {
             logging::report_end(&error.message, ConfigError::LOGGED, &[("error", &error.cause())]);

@@ -9,6 +9,8 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
+use holdfast_host::config::nearest;
+
 use crate::proxy::command::Proxy;
 use crate::{ctl, etcdutl};
 
@@ -34,11 +36,36 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
     if let Some(args) = etcdutl::requested(name, args) {
         return Program::Util(args);
     }
+    if let [help, topic, rest @ ..] = args
+        && help == "help"
+        && topic != "help"
+    {
+        return chosen(called, &[&[topic.clone(), help.clone()], rest].concat());
+    }
     let first = args.first().and_then(|word| word.to_str());
     match first.and_then(Proxy::of) {
         Some(proxy) => Program::Proxy(proxy, args[1..].to_vec()),
         None => Program::Server,
     }
+}
+
+/// What to type instead of a command that the server has refused. `None` if the arguments do not
+/// begin with a command.
+#[doc(hidden)]
+pub fn advice(args: &[OsString]) -> Option<String> {
+    let (help, word) = match args {
+        [help, topic, ..] if help == "help" => ("help ", topic),
+        _ => ("", args.first()?),
+    };
+    let word = word.to_string_lossy();
+    let commands = ["ctl", "util", "gateway", "grpc-proxy", "help", "--version"];
+    let meant = match nearest(word.trim_start_matches("etcd"), commands.into_iter()) {
+        _ if word.starts_with('-') => return None,
+        Some(command) => command.to_owned(),
+        None if ctl::command_line::is_command(&word) => format!("ctl {word}"),
+        None => return Some("Run 'holdfast help' for usage.".to_owned()),
+    };
+    Some(format!("Did you mean 'holdfast {help}{meant}'?"))
 }
 
 /// etcd's name for the tool that a file name stands for. The file name may contain more words, such

@@ -50,6 +50,8 @@ mod url;
 mod value;
 
 pub use access::{Access, Allowed};
+#[doc(hidden)]
+pub use flags::nearest;
 pub use gates::{FeatureGates, GATES};
 use scan::{Scanned, Values};
 pub use sections::archive::ArchiveFlags;

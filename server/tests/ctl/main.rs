@@ -8,6 +8,7 @@ mod connecting;
 mod deaf;
 mod failover;
 mod forms;
+mod help;
 mod mirror;
 mod pages;
 mod sizes;

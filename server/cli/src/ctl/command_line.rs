@@ -167,6 +167,11 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
     Ok(Parsed::Run(Invocation { action, flags, inherited, operands }))
 }
 
+/// Whether a word is the name of a command, or of a group of commands.
+pub(crate) fn is_command(word: &str) -> bool {
+    ROOT.below.iter().any(|command| command.name == word)
+}
+
 /// The usage of the whole tool.
 pub(super) fn root_usage() -> String {
     usage(&[&ROOT])

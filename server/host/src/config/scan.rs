@@ -18,7 +18,7 @@ use super::{ConfigError, Machine, size, value};
 
 /// The request of a command line.
 pub enum Scanned {
-    /// `-h` or `--help`.
+    /// `-h`, `--help` or `help`.
     Help,
     /// `--version`.
     Version,
@@ -46,6 +46,9 @@ pub fn scan(
     env: &[(String, String)],
     machine: &Machine<'_>,
 ) -> Result<Scanned, ConfigError> {
+    if args.first().is_some_and(|word| word == "help") {
+        return help(args.get(1));
+    }
     let mut values = Values::default();
     let mut at = 0;
     while let Some((name, inline)) = args.get(at).map(|arg| split(arg)).transpose()?.flatten() {
@@ -81,6 +84,17 @@ pub fn scan(
     }
     values.warn_of_flags();
     Ok(Scanned::Values(values))
+}
+
+/// Answers `help`. The tools and the proxies answer for their own topics.
+fn help(topic: Option<&String>) -> Result<Scanned, ConfigError> {
+    match topic.filter(|topic| !topic.starts_with('-') && *topic != "help") {
+        None => Ok(Scanned::Help),
+        Some(topic) => Err(ConfigError::unfit(format!(
+            "unknown help topic {:?}: the topics are ctl, util, gateway and grpc-proxy",
+            secrets::argument(topic)
+        ))),
+    }
 }
 
 /// The name of a flag and the value after `=`; `None` if the argument is no flag.

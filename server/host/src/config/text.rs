@@ -1,5 +1,7 @@
 //! What `--help` and `--version` print.
 
+mod groups;
+
 use std::fmt::Write;
 
 use holdfast_net::wire::SERVER_VERSION;
@@ -28,11 +30,15 @@ pub fn version() -> String {
     )
 }
 
-/// The text of `--help`: the flags with their defaults.
+/// The text of `--help`: the flags in groups, with their defaults.
 pub fn help() -> String {
     let mut text = String::from(HEAD);
-    for flag in FLAGS.iter().filter(|flag| flag.standing == Support::Served) {
-        let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help);
+    let served = FLAGS.iter().filter(|flag| flag.standing == Support::Served);
+    for (title, _) in groups::GROUPS {
+        let _ = writeln!(text, "\n{title}:");
+        for flag in served.clone().filter(|flag| groups::title_of(flag.name) == *title) {
+            let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help);
+        }
     }
     text.push_str("\nAccepted with a warning until they take effect:\n");
     for flag in FLAGS.iter().filter(|flag| flag.standing == Support::Accepted) {
@@ -72,7 +78,9 @@ const HEAD: &str = "Usage:
   holdfast -h | --help
     Show this.
 
-Each flag is also an environment variable: --data-dir is ETCD_DATA_DIR. One dash is as good as two.
+  holdfast help [command]
+    Show this, or the help of a command: holdfast help ctl get.
 
-Flags, with their defaults:
+Each flag is also an environment variable: --data-dir is ETCD_DATA_DIR. One dash is as good as two.
+A number of bytes may have a unit: 512MiB, 2GB, 8Gi. Each flag below is shown with its default.
 ";

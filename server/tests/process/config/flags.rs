@@ -134,7 +134,7 @@ const REFUSALS: &[Refusal] = &[
     (&["--name=a"], &[("ETCD_NAME", "b")], 1, "conflicting environment variable is shadowed"),
     (&["--heartbeat-interval=250"], &[], 1, "should be at least as 5 times as"),
     (&["--logger=slog"], &[], 1, "unknown logger option \"slog\": use zap"),
-    (&["start"], &[], 1, "\"start\" is not a valid flag"),
+    (&["--name=a", "start"], &[], 1, "\"start\" is not a valid flag"),
     (&["--log-outputs=/no/such/folder/log"], &[], 1, "cannot open the log file"),
 ];
 

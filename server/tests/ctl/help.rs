@@ -1,0 +1,63 @@
+//! Tests of `holdfast help`, and of the answer to a mistyped command.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+/// The exit code, the standard output and the standard error.
+fn run(words: &str) -> (Option<i32>, String, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let ended = command.args(words.split(' ')).output().expect("the binary runs");
+    let text = |bytes| String::from_utf8(bytes).expect("it prints text");
+    (ended.status.code(), text(ended.stdout), text(ended.stderr))
+}
+
+#[test]
+fn help_shows_the_page_of_its_topic() {
+    for topic in [
+        "",
+        "help",
+        "ctl",
+        "ctl member add",
+        "util",
+        "util snapshot",
+        "gateway",
+        "grpc-proxy start",
+    ] {
+        let page = run(format!("help {topic}").trim());
+        assert!(page.0 == Some(0) && page.1.contains("Usage:"), "{topic}: {page:?}");
+        assert_eq!(page, run(format!("{topic} --help").trim()), "{topic}");
+    }
+}
+
+#[test]
+fn a_mistyped_command_gets_advice_in_plain_text() {
+    for (words, advice) in [
+        ("clt get a", "Did you mean 'holdfast ctl'?"),
+        ("etcdctl", "Did you mean 'holdfast ctl'?"),
+        ("member list", "Did you mean 'holdfast ctl member'?"),
+        ("version", "Did you mean 'holdfast --version'?"),
+        ("help gatway", "Did you mean 'holdfast help gateway'?"),
+        ("start", "Run 'holdfast help' for usage."),
+    ] {
+        let (code, out, err) = run(words);
+        assert!(err.starts_with("Error: "), "{err}");
+        assert_eq!((code, out.as_str(), err.lines().last()), (Some(1), "", Some(advice)));
+    }
+}
+
+#[test]
+fn the_groups_of_flags_are_the_sections_of_the_manual() {
+    let mut documented = BTreeMap::new();
+    for section in include_str!("../../../docs/CONFIGURATION.md").split("\n## ") {
+        let rows = section.lines().filter(|row| !row.contains("| No effect"));
+        let flags = rows.filter_map(|row| row.strip_prefix("| `--")?.split('`').next());
+        documented.extend(flags.map(|flag| (flag, section.lines().next().unwrap_or_default())));
+    }
+    assert!(documented.len() > 100, "{documented:?}");
+    let (_, page, _) = run("--help");
+    for (flag, title) in documented {
+        let groups = page.split("\n\n").filter(|group| group.contains(&format!("\n  --{flag} '")));
+        let titles: Vec<_> = groups.filter_map(|group| group.split(':').next()).collect();
+        assert_eq!(titles, [title], "add --{flag} to config/text/groups.rs");
+    }
+}
