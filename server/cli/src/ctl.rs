@@ -3,8 +3,8 @@
 //! This file has the entry point, the exit codes, and the function for each command.
 //!
 //! Laws: 1. what a script reads (standard output, exit codes, the text after `Error: `) is
-//! etcdctl's, byte for byte; 2. a mistake in the operands is reported before anything is sent; 3.
-//! the server does not rely on these checks, and repeats them.
+//! etcdctl's, byte for byte; 2. a mistake in the operands is reported before anything is changed;
+//! 3. the server does not rely on these checks, and repeats them.
 //!
 //! Worked example: `holdfast ctl put a 1 -w json` connects to 127.0.0.1:2379, sends one put, prints
 //! one line of JSON and returns 0. If no server listens there, it prints the cause and

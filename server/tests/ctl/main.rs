@@ -9,6 +9,7 @@ mod deaf;
 mod failover;
 mod forms;
 mod help;
+mod members;
 mod mirror;
 mod pages;
 mod sizes;

@@ -109,13 +109,7 @@ pub const ROOT: Command = Command {
         )
         .details(MIRROR),
         group("member", "Looks after the members", NONE, MEMBER),
-        leaf(
-            "move-leader",
-            "<transferee-member-id>",
-            "Hands leadership over",
-            NONE,
-            Action::MoveLeader,
-        ),
+        leaf("move-leader", "<name or id>", "Hands leadership over", NONE, Action::MoveLeader),
         group("role", "Makes roles, and says what they may do", NONE, ROLE),
         group("user", "Makes users, and grants them roles", NONE, USER),
         leaf("options", "", "Lists the options of every command", NONE, Action::Options),
@@ -365,11 +359,11 @@ done, so an interrupted command loses nothing. docs/TAKEOVER.md has the whole wa
 const MEMBER: &[Command] = &[
     leaf("add", "<memberName> [options]", "Adds a member", MEMBER_ADD_FLAGS, Action::MemberAdd),
     leaf("list", "", "Shows the members", MEMBER_LIST_FLAGS, Action::MemberList),
-    leaf("promote", "<memberID>", "Gives a learner its vote", NONE, Action::MemberPromote),
-    leaf("remove", "<memberID>", "Removes a member", NONE, Action::MemberRemove),
+    leaf("promote", "<name or id>", "Gives a learner its vote", NONE, Action::MemberPromote),
+    leaf("remove", "<name or id>", "Removes a member", NONE, Action::MemberRemove),
     leaf(
         "replace",
-        "<memberName> [options]",
+        "<name or id> [options]",
         "Replaces a member that has lost its data",
         MEMBER_UPDATE_FLAGS,
         Action::MemberReplace,
@@ -377,7 +371,7 @@ const MEMBER: &[Command] = &[
     .details(REPLACE),
     leaf(
         "update",
-        "<memberID> [options]",
+        "<name or id> [options]",
         "Gives a member other peer URLs",
         MEMBER_UPDATE_FLAGS,
         Action::MemberUpdate,

@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout};
 use tonic::codegen::tokio_stream;
 
 use super::cluster::{ask_each, endpoints};
+use super::member::operand::MemberOperand;
 use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
@@ -87,13 +88,13 @@ pub async fn defrag(mut session: Session) -> Result<(), Exit> {
 
 /// Runs `move-leader`.
 pub async fn move_leader(mut session: Session) -> Result<(), Exit> {
-    let target_id = transferee(session.operands())?;
+    let target = MemberOperand::of(session.operands(), transferee)?;
     let settings = Settings::of(&mut session).await?;
-    let shown = |leader| move |answer| Answer::MoveLeader(leader, target_id, answer);
-    settings.printer.text(&shown(0)(pb::MoveLeaderResponse::default()))?;
+    settings.printer.text(&Answer::MoveLeader(0, 0, pb::MoveLeaderResponse::default()))?;
     let (client, leader) = find_leader(&settings).await?;
-    let request = pb::MoveLeaderRequest { target_id };
-    client.perform(&method::MOVE_LEADER, &request, shown(leader)).await
+    let target_id = target.id(&client).await?;
+    let shown = |answer| Answer::MoveLeader(leader, target_id, answer);
+    client.perform(&method::MOVE_LEADER, &pb::MoveLeaderRequest { target_id }, shown).await
 }
 
 /// A client for the leader's endpoint, and the leader's id. All endpoints are asked at once, so

@@ -7,6 +7,8 @@
 //! cluster 9`, in which blanks fill the ids up to 16 characters. An empty line and the four
 //! variables for the start of the new member follow.
 
+pub(super) mod operand;
+
 use holdfast_client::client::text;
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
@@ -17,6 +19,7 @@ use holdfast_net::proto::etcdserverpb as pb;
 use crate::ctl::Session;
 use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Change, NewMember};
+use operand::MemberOperand;
 
 /// Runs `member add`.
 pub async fn add(mut session: Session) -> Result<(), Exit> {
@@ -33,32 +36,43 @@ pub async fn add(mut session: Session) -> Result<(), Exit> {
 
 /// Runs `member remove`.
 pub async fn remove(mut session: Session) -> Result<(), Exit> {
-    let id = id_of(session.operands())?;
+    let member = MemberOperand::of(session.operands(), id_of)?;
+    let (client, id) = prepare(&mut session, member).await?;
     let shown = |answer: pb::MemberRemoveResponse| {
         changed(id, "removed from", answer.header, answer.members)
     };
     let request = pb::MemberRemoveRequest { id };
-    Client::of(&mut session).await?.perform(&method::MEMBER_REMOVE, &request, shown).await
+    client.perform(&method::MEMBER_REMOVE, &request, shown).await
 }
 
 /// Runs `member update`.
 pub async fn update(mut session: Session) -> Result<(), Exit> {
-    let id = id_of(session.operands())?;
+    let member = MemberOperand::of(session.operands(), id_of)?;
     let peer_ur_ls = urls_of(&session)?.split(',').map(str::to_owned).collect();
+    let (client, id) = prepare(&mut session, member).await?;
     let shown =
         |answer: pb::MemberUpdateResponse| changed(id, "updated in", answer.header, answer.members);
     let request = pb::MemberUpdateRequest { id, peer_ur_ls };
-    Client::of(&mut session).await?.perform(&method::MEMBER_UPDATE, &request, shown).await
+    client.perform(&method::MEMBER_UPDATE, &request, shown).await
 }
 
 /// Runs `member promote`.
 pub async fn promote(mut session: Session) -> Result<(), Exit> {
-    let id = id_of(session.operands())?;
+    let member = MemberOperand::of(session.operands(), id_of)?;
+    let (client, id) = prepare(&mut session, member).await?;
     let shown = |answer: pb::MemberPromoteResponse| {
         changed(id, "promoted in", answer.header, answer.members)
     };
     let request = pb::MemberPromoteRequest { id };
-    Client::of(&mut session).await?.perform(&method::MEMBER_PROMOTE, &request, shown).await
+    client.perform(&method::MEMBER_PROMOTE, &request, shown).await
+}
+
+/// The client for a change, and the member's id. A wrong output format is refused before any call.
+async fn prepare(session: &mut Session, member: MemberOperand) -> Result<(Client, u64), Exit> {
+    let client = Client::of(session).await?;
+    client.settings.printer.text(&changed(0, "", None, Vec::new()))?;
+    let id = member.id(&client).await?;
+    Ok((client, id))
 }
 
 pub(super) fn changed(

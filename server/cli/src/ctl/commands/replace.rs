@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
-use super::member::{changed, name_of, urls_of};
+use super::member::{changed, name_of, operand, urls_of};
 use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
@@ -45,6 +45,7 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// One run of the command. Each request has the time limit of a command.
 struct Replacement {
     client: Client,
+    /// The member's name. It is the operand until the member is found.
     name: String,
 }
 
@@ -59,7 +60,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let given: Option<Vec<String>> = given.map(|urls| urls.split(',').map(str::to_owned).collect());
     let client = Client::of(&mut session).await?;
     client.settings.printer.text(&changed(0, "", None, Vec::new()))?;
-    let run = Replacement { client, name };
+    let mut run = Replacement { client, name };
     let learner = run.learner(given).await?;
     let answer = run.promote(learner).await?;
     run.client.settings.printer.show(&answer)
@@ -67,22 +68,21 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
 
 impl Replacement {
     /// The id of the new member. Removes the old member and adds the new one, unless that is done.
-    async fn learner(&self, given: Option<Vec<String>>) -> Result<u64, Exit> {
-        let (name, members) = (&self.name, self.list().await?.members);
+    async fn learner(&mut self, given: Option<Vec<String>>) -> Result<u64, Exit> {
+        let members = self.list().await?.members;
+        let (found, name) = (self.identify(&members)?, &self.name);
         let unstarted = members.iter().filter(|member| member.is_learner && member.name.is_empty());
         let unstarted: Vec<&pb::Member> = unstarted.collect();
-        let named: Vec<&pb::Member> = members.iter().filter(|one| one.name == *name).collect();
-        let old = match (&named[..], &unstarted[..], &given) {
-            ([old], ..) => *old,
-            ([], _, Some(urls)) => return self.add(urls).await,
-            ([], [learner], None) => return Ok(learner.id),
-            ([], ..) => {
+        let old = match (found, &unstarted[..], &given) {
+            (Some(old), ..) => old,
+            (None, _, Some(urls)) => return self.add(urls).await,
+            (None, [learner], None) => return Ok(learner.id),
+            (None, ..) => {
                 return refuse(format!(
                     "no member is called {name}. If an interrupted run has removed it, run the \
-                     command again with --peer-urls"
+                     command again with --peer-urls, and with the name instead of an id"
                 ));
             }
-            _ => return refuse(format!("several members are called {name}: use member remove")),
         };
         let running = self.running(&members).await?;
         let other_learner = members.iter().find(|one| one.is_learner && one.id != old.id);
@@ -114,6 +114,23 @@ impl Replacement {
         }
         self.remove(old.id, &urls).await?;
         self.add(&urls).await
+    }
+
+    /// Finds the member of the operand, and takes its name, which its successor must have.
+    fn identify<'a>(&mut self, members: &'a [pb::Member]) -> Result<Option<&'a pb::Member>, Exit> {
+        let found = operand::find(members, &self.name).or_else(refuse)?;
+        if let Some(pb::Member { id, name, .. }) = found.filter(|it| it.name != self.name) {
+            if name.is_empty() {
+                return refuse(format!(
+                    "member {id:x} has never started: start it, or use member remove"
+                ));
+            }
+            complain(&format!(
+                "Member {id:x} is {name:?}. Use this name to continue an interrupted run\n"
+            ));
+            self.name.clone_from(name);
+        }
+        Ok(found)
     }
 
     /// The ids of the members that answer at the endpoints, or at the client URLs in the list.

@@ -164,7 +164,8 @@ async fn the_command_replaces_a_stopped_member_and_continues_after_an_interrupti
     cluster.put(0, "without").await;
     let replace = ["member", "replace", &name, "--command-timeout=2s"];
     let mut first = Command::new(binary());
-    first.arg("ctl").args(replace).args(["--endpoints", &cluster.client_url(0)]);
+    first.args(["ctl", "member", "replace", &format!("n{old:x}"), replace[3]]);
+    first.args(["--endpoints", &cluster.client_url(0)]);
     let mut first = first.stderr(Stdio::null()).spawn().expect("the binary runs");
     for at in 0..2 {
         cluster.says(at, "added member").await;

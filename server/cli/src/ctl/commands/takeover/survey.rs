@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{PAUSE, refused};
 use crate::ctl::client::Client;
+use crate::ctl::commands::member::operand;
 use crate::ctl::settings::Settings;
 
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -155,19 +156,9 @@ impl Cluster {
     }
 
     /// The member with this name or id.
-    pub fn find(&self, name: &str) -> Result<MemberId, String> {
-        let named: Vec<_> = self
-            .members
-            .iter()
-            .filter(|it| it.name == name || u64::from_str_radix(name, 16) == Ok(it.id))
-            .collect();
-        match named[..] {
-            [member] => Ok(MemberId(member.id)),
-            _ => Err(format!(
-                "{} members are called {name:?}: take an id from `takeover status`",
-                named.len()
-            )),
-        }
+    pub fn find(&self, word: &str) -> Result<MemberId, String> {
+        let found = operand::find(&self.members, word)?;
+        found.map(|member| MemberId(member.id)).ok_or_else(|| operand::unknown(&self.members, word))
     }
 
     /// The learner with one of these peer URLs.
