@@ -12,6 +12,7 @@ mod help;
 mod members;
 mod mirror;
 mod pages;
+mod progress;
 mod sizes;
 mod unreached;
 mod world;

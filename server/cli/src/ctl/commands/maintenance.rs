@@ -8,6 +8,8 @@
 //! Worked example: `snapshot save f` writes `f.part`, compares its last 32 bytes with the SHA-256
 //! of the rest, renames it to `f` and prints `Snapshot saved at f`.
 
+mod progress;
+
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -36,6 +38,7 @@ use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
+use progress::Progress;
 
 /// Runs `alarm list`.
 pub async fn alarm_list(mut session: Session) -> Result<(), Exit> {
@@ -225,7 +228,7 @@ async fn receive(
     part: &Path,
 ) -> Result<(String, u64), Exit> {
     let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
-    let mut version = String::new();
+    let (mut version, mut progress) = (String::new(), Progress::start());
     let ((to_writer, pieces), path) = (mpsc::channel(WAITING_PIECES), part.to_owned());
     let writer = tokio::task::spawn_blocking(move || write_pieces(pieces, file, &path));
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
@@ -233,6 +236,7 @@ async fn receive(
     })? {
         version = piece.version;
         bytes += piece.blob.len() as u64;
+        progress.update(bytes, piece.remaining_bytes);
         // The last 32 bytes are the hash of all bytes before them.
         let (early, last) = piece.blob.split_at(piece.blob.len().saturating_sub(HASH_BYTES));
         hash.update(held.drain(..(held.len() + last.len()).saturating_sub(HASH_BYTES)));
