@@ -18,6 +18,7 @@ mod border;
 mod choices;
 mod disk;
 mod etcd;
+mod kubernetes;
 mod node;
 pub mod patch;
 pub mod seeds;
@@ -33,6 +34,7 @@ pub use bolt::bolt;
 pub use border::etcd_peer;
 pub use disk::{checkpoint, wal_replay};
 pub use etcd::etcd_log;
+pub use kubernetes::kubernetes;
 pub use node::node_inputs;
 use patch::patched;
 pub use transfers::transfer;
@@ -45,7 +47,7 @@ const PAGE: usize = 4096;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     ("wal_replay", wal_replay),
     ("checkpoint", checkpoint),
     ("transfer", transfer),
@@ -63,6 +65,7 @@ pub const TARGETS: [Target; 17] = [
     ("etcd_log", etcd_log),
     ("etcd_peer", etcd_peer),
     ("certificates", certificates),
+    ("kubernetes", kubernetes),
 ];
 
 /// Handles bytes from a peer: frames, messages and the handshake.

@@ -104,6 +104,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "etcd_log" => etcd_logs(),
         "etcd_peer" => crate::border::seeds(&commands()),
         "certificates" => certificates(),
+        "kubernetes" => crate::kubernetes::seeds(),
         _ => Vec::new(),
     }
 }

@@ -114,6 +114,11 @@ fn certificates_take_anything() {
 }
 
 #[test]
+fn kubernetes_takes_anything() {
+    mutate("kubernetes", MUTATIONS);
+}
+
+#[test]
 fn connections_take_anything() {
     mutate("http2", MUTATIONS);
 }

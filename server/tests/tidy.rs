@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 22] = [
+const EDGES: [(&str, &str); 23] = [
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -26,16 +26,23 @@ const EDGES: [(&str, &str); 22] = [
     // Tests import the databases of recorded logs.
     ("net/border", "core etcdfile member net storage"),
     ("net/client", "core net tls"),
+    ("server/kubernetes", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
-    ("server/host", "archive bolt border client core etcdfile jepsen member net storage tls"),
-    ("server/cli", "archive bolt border client core etcdfile host member net storage tls"),
+    (
+        "server/host",
+        "archive bolt border client core etcdfile jepsen kubernetes member net storage tls",
+    ),
+    (
+        "server/cli",
+        "archive bolt border client core etcdfile host kubernetes member net storage tls",
+    ),
     ("server", "archive bolt border cli client core etcdfile host jepsen member net storage tls"),
     ("sim", "archive border core etcdfile member model net report storage"),
     ("sim/madsim", "core host member net sim storage tls"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),
-    ("fuzz", "archive bolt border core etcdfile host member model net sim storage tls"),
+    ("fuzz", "archive bolt border core etcdfile host kubernetes member model net sim storage tls"),
     ("fuzz/run", ""),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net server storage"),
