@@ -9,6 +9,7 @@ mod deaf;
 mod failover;
 mod forms;
 mod help;
+mod kubernetes;
 mod members;
 mod mirror;
 mod pages;

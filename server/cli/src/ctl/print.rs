@@ -9,6 +9,7 @@
 
 pub mod fields;
 pub mod json;
+pub(super) mod kubernetes;
 pub mod protobuf;
 pub mod simple;
 pub mod table;

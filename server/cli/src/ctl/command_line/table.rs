@@ -512,6 +512,8 @@ const GET_FLAGS: &[Flag] = &[
     Flag::number("min-mod-rev", "last written at or after this revision"),
     Flag::number("max-mod-rev", "last written at or before this revision"),
     Flag::switch("stream", "take the answer in pieces, by RangeStream"),
+    Flag::switch("decode", "print Kubernetes objects as YAML, with --write-out=simple"),
+    Flag::switch("show-secrets", "print the values of Secrets, with --decode"),
 ];
 
 const PUT_FLAGS: &[Flag] = &[

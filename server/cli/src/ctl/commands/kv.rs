@@ -21,6 +21,7 @@ use tonic::codegen::tokio_stream;
 
 use crate::ctl::client::Client;
 use crate::ctl::flags::Flags;
+use crate::ctl::print::kubernetes::Decoding;
 use crate::ctl::print::{Answer, Format};
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
@@ -40,14 +41,21 @@ pub async fn get(mut session: Session) -> Result<(), Exit> {
         let text = "print-value-only is only for `--write-out=simple`";
         return Err(Exit::new(Exit::BAD_ARGS, text));
     }
+    let decoding = Decoding::of(flags, *printer)?;
+    let shown = |mut answer: pb::RangeResponse| {
+        if let Some(decoding) = decoding {
+            decoding.apply(&mut answer.kvs);
+        }
+        Answer::Get(answer)
+    };
     let client = Client::new(settings)?;
     if !flags.switch("stream") {
-        return client.perform(&method::RANGE, &request, Answer::Get).await;
+        return client.perform(&method::RANGE, &request, shown).await;
     }
     let printer = client.settings.printer;
     printer.text(&Answer::Get(pb::RangeResponse::default()))?;
     let answer = client.persist(|| in_pieces(&client, &request)).await?;
-    printer.show(&Answer::Get(answer))
+    printer.show(&shown(answer))
 }
 
 /// Reads a range by RangeStream. Nothing is printed before the range is complete, so that another

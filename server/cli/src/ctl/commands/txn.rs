@@ -112,6 +112,10 @@ fn op(line: &[u8]) -> Result<Request, Exit> {
             kv::warn_of_range(&flags, operands);
             Ok(Request::RequestDeleteRange(request))
         }
+        _ if flags.switch("decode") || flags.switch("show-secrets") => {
+            let text = "`--decode` and `--show-secrets` do not work in a transaction; use `get`";
+            Err(Exit::new(Exit::INVALID_INPUT, text))
+        }
         _ => kv::range_request(&flags, operands).map(Request::RequestRange),
     }
 }
