@@ -66,6 +66,7 @@ use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::api::response::Response;
 use holdfast_core::api::status::Status;
 use holdfast_core::id::RequestId;
+use holdfast_core::machine::guard::Act;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::Fault;
@@ -77,6 +78,7 @@ use holdfast_storage::snapshot::Snapshot;
 use crate::auth::Credential;
 use crate::driver::{DriverInput, Publication};
 use crate::telemetry::delays::Delays;
+use crate::telemetry::load::ConsensusTimes;
 use access::Access;
 pub use calls::IndexCounts;
 use calls::{Calls, Continuation, Intake, RequestPurpose};
@@ -404,6 +406,25 @@ impl Edge {
     /// The name of the caller. Empty if it has none, or while authentication is off.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
+    }
+
+    /// As [`Edge::user`], but it neither verifies nor prolongs a token.
+    pub(crate) fn name_of(&self, by: &Credential) -> Bytes {
+        self.access.name_of(by)
+    }
+
+    /// Checks a permission by the state last published, as a read does.
+    ///
+    /// # Errors
+    /// The token is invalid, or the permission is missing.
+    #[doc(hidden)]
+    pub fn permit(&mut self, by: &Credential, act: Act<'_>) -> Result<(), Rejection> {
+        self.access.permit(self.state.snapshot(), by, act)
+    }
+
+    /// The times of a call's last request to the driver, once the driver has replied.
+    pub(crate) fn consensus_times(&self, call: StreamId) -> Option<ConsensusTimes> {
+        self.calls.requests.times_of(call)
     }
 
     /// Number of complete answers that were not taken.

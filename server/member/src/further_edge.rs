@@ -44,6 +44,7 @@ use crate::reception;
 use crate::reception::{Accepted, PageRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
 use crate::services::{SessionCounts, Sessions};
+use crate::telemetry::load::SharedReport;
 use crate::telemetry::spans::{Spans, Traced};
 
 /// The pause before requests that did not fit into the mailbox are offered again.
@@ -165,6 +166,7 @@ pub struct EdgeSeed {
     snapshot: Snapshot,
     pages: UnboundedSender<PageRequest>,
     pub(crate) comparisons: Comparisons,
+    pub(crate) load_report: SharedReport,
 }
 
 impl EdgeSeed {
@@ -182,6 +184,7 @@ impl EdgeSeed {
             snapshot: snapshot.clone(),
             pages: pages.sender.clone(),
             comparisons: Comparisons::default(),
+            load_report: SharedReport::default(),
         };
         (1..=config.further_edges).map(seed).collect()
     }
@@ -204,7 +207,8 @@ pub struct EdgeWorker<R: Runtime> {
 impl<R: Runtime> EdgeWorker<R> {
     /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
-        let EdgeSeed { number, mailboxes, config, snapshot, pages, comparisons } = seed;
+        let EdgeSeed { number, mailboxes, config, snapshot, pages, comparisons, load_report } =
+            seed;
         let worker = u8::try_from(number).expect("the configuration bounds the edges");
         let streams = Rc::new(streams(&config, worker).counting(mailboxes.tallies.clone()));
         let edge = Edge::new(edge_config(&config, number), snapshot, helpers);
@@ -213,6 +217,7 @@ impl<R: Runtime> EdgeWorker<R> {
         let mut sessions =
             Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake));
         *sessions.comparisons() = comparisons;
+        *sessions.load_report() = load_report;
         let spans = config.spans.clone();
         let seed = config.boot.seed ^ number as u64;
         let spans = spans.map(|sink| Spans::new(sink, seed, &streams));

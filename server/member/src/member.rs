@@ -187,6 +187,7 @@ impl<R: Runtime> Member<R> {
         let mut seeds = self.seeds.take();
         for seed in &mut seeds {
             seed.comparisons = self.sessions.borrow_mut().comparisons().clone();
+            seed.load_report = self.sessions.borrow_mut().load_report().clone();
         }
         seeds
     }

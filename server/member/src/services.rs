@@ -24,6 +24,7 @@ mod codec;
 mod context;
 mod health;
 pub mod learner;
+mod load;
 pub mod multi_step;
 mod multi_step_calls;
 mod own_calls;
@@ -52,6 +53,7 @@ use crate::auth::{Caller, Credential};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeCounts};
 use crate::telemetry::delays::Delays;
+use crate::telemetry::load::{EdgeLoad, SharedReport};
 use crate::telemetry::prefix_usage::PrefixUsage;
 use crate::telemetry::slow_log::SlowOptions;
 use backups::Backups;
@@ -134,6 +136,18 @@ impl Sessions {
     #[doc(hidden)]
     pub fn delays(&self) -> Delays {
         Delays { transport: self.context.calls.streams().delays(), ..self.view().delays() }
+    }
+
+    /// The load since the last call of this method.
+    #[doc(hidden)]
+    pub fn take_load(&mut self) -> EdgeLoad {
+        EdgeLoad { delays: self.delays(), ..self.context.take_load() }
+    }
+
+    /// The report of the load that these services give to `ctl top`.
+    #[doc(hidden)]
+    pub fn load_report(&mut self) -> &mut SharedReport {
+        &mut self.context.load.report
     }
 
     /// The client's call that an internal call belongs to.
@@ -233,6 +247,7 @@ impl Sessions {
             }
             Method::Snapshot => self.backups.begin(caller, &message, context),
             _ if multi_step::is_multi_step(method) => {
+                context.count_request((stream, &caller.by), method, None, message.len());
                 self.multi_step.begin(caller, method, &message, context);
             }
             _ => self.unary.begin(caller, method, message, context),

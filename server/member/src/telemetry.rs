@@ -4,6 +4,8 @@
 
 #[doc(hidden)]
 pub mod delays;
+#[doc(hidden)]
+pub mod load;
 pub mod notation;
 pub mod observer;
 #[doc(hidden)]

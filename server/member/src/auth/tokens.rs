@@ -80,6 +80,11 @@ impl SimpleTokens {
         Some(user.clone())
     }
 
+    /// The user of a token. This does not count as a use of the token.
+    pub(crate) fn holder(&self, token: &str) -> Option<&[u8]> {
+        self.users.get(token).map(|(user, _)| &user[..])
+    }
+
     fn assign(&mut self, now: Instant, token: &str, user: Bytes) {
         self.expire(now);
         while self.users.len() >= self.most

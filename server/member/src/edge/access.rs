@@ -29,6 +29,8 @@ use crate::auth::{AuthOptions, Credential, TokenOptions};
 
 /// Number of signed tokens that are remembered as verified.
 const VERIFIED_MAX: usize = 1024;
+/// The most bytes of a user's name in reports.
+const NAME_BYTES_MAX: usize = 128;
 
 /// The tokens that an edge accepts, and the permissions of their users.
 pub(super) struct Access {
@@ -133,6 +135,20 @@ impl Access {
             }),
             _ => Ok(Identity::default()),
         }
+    }
+
+    /// The caller's name for reports, if it is known without a check. A certificate has a name
+    /// while authentication is off, too.
+    pub(super) fn name_of(&self, by: &Credential) -> Bytes {
+        let name = match (by, &self.tokens) {
+            (Credential::Certificate(name), _) => Some(name.as_bytes()),
+            (Credential::Token(token), Tokens::Simple(simple)) => simple.holder(&token.0),
+            (Credential::Token(token), Tokens::Signed { verified, .. }) => {
+                verified.get(&*token.0).map(|claims| &claims.user[..])
+            }
+            _ => None,
+        };
+        name.unwrap_or_default().iter().take(NAME_BYTES_MAX).copied().collect()
     }
 
     /// Checks whether the caller may do this, by the tables of `view`, the state last published.

@@ -20,7 +20,7 @@ use super::renewals::RenewalStream;
 use super::require_leader::RequireLeader;
 use super::table::CallTable;
 use super::unary::LoggedRequest;
-use crate::auth::Credential;
+use super::watches::WatchStream;
 use crate::telemetry::slow_log::{EndedCall, SlowCalls, SlowOptions};
 
 /// A call that has not ended.
@@ -34,8 +34,8 @@ pub(super) struct OpenCall {
 pub(super) enum CallState {
     /// A call that is one query to the edge.
     Unary(LoggedRequest),
-    /// A watch stream, with the credential for all its requests.
-    Watch(Credential),
+    /// A watch stream.
+    Watch(WatchStream),
     /// A keepalive stream.
     Renewals(RenewalStream),
     /// A health watch that has reported the server as serving.

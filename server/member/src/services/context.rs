@@ -17,6 +17,7 @@ use holdfast_net::payload::Payload;
 use super::SessionsConfig;
 use super::calls::{CallState, OpenCall, OpenCalls};
 use super::codec::Codec;
+use super::load::LoadRecorder;
 use crate::auth::Credential;
 use crate::border::Comparisons;
 use crate::driver::DriverInput;
@@ -36,6 +37,7 @@ pub(super) struct CallContext {
     pub calls: OpenCalls,
     pub codec: Codec,
     pub comparisons: Comparisons,
+    pub load: LoadRecorder,
     /// The edge's requests for the next turn of the driver.
     inbox: Vec<DriverInput>,
     wake: Rc<dyn Fn()>,
@@ -52,6 +54,7 @@ impl CallContext {
             calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),
             codec: Codec::new(config.origin, config.limits),
             comparisons: Comparisons::default(),
+            load: LoadRecorder::new(config.origin.member.0, config.slow),
             inbox: Vec::new(),
             wake: config.wake,
             clock: config.clock,
@@ -146,7 +149,8 @@ impl CallContext {
     /// Removes a call that gets no further message, also from the edge (law 3).
     pub fn forget(&mut self, stream: StreamId) {
         self.calls.set_writable(stream);
-        match self.calls.close_unanswered(stream).map(|call| call.state) {
+        let call = self.calls.close_unanswered(stream);
+        match call.inspect(|call| self.record_end(stream, call, None)).map(|call| call.state) {
             Some(CallState::Unary(_)) => self.edge.cancel(stream),
             Some(CallState::Watch(_)) => self.edge.close_watch(WatchStreamId(stream.0)),
             // Late answers to renewals find no call and are dropped.

@@ -49,6 +49,7 @@ pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext
         Ok(query) => query,
         Err(status) => return end_after_answers(stream, status, context),
     };
+    context.count_request((stream, &by), Method::LeaseKeepAlive, None, message.len());
     let before = context.edge.answers_waiting();
     context.ask(CallQuery { call: stream, query, by });
     let is_refused = context.edge.answers_waiting() > before;

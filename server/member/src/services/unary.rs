@@ -8,6 +8,7 @@ use holdfast_border::report::{Addition, Question, Report};
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
+use holdfast_core::machine::guard::Act;
 use holdfast_core::machine::mixed::Mixed;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
@@ -17,8 +18,9 @@ use prost::Message;
 use super::calls::CallState;
 use super::context::CallContext;
 use super::learner;
-use crate::auth::Caller;
+use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
+use crate::telemetry::load::{LoadAnswer, LoadQuestion};
 use crate::telemetry::prefix_usage::PrefixUsage;
 
 /// The service of unary calls. It samples their keys and users for metrics.
@@ -35,6 +37,9 @@ pub(super) struct LoggedRequest {
     pub only_reads: bool,
     /// Whether a Status call asks for the report of a take-over.
     wants_report: bool,
+    /// Whether a Status call asks for the report of the load.
+    wants_load: bool,
+    pub by: Credential,
 }
 
 impl UnaryCalls {
@@ -67,12 +72,12 @@ impl UnaryCalls {
         let only_reads = is_read_only_txn || method == Method::Range;
         let wants_report = method == Method::Status
             && Question::decode(&message[..]).is_ok_and(|it| it.wants_report);
+        let wants_load = method == Method::Status
+            && LoadQuestion::decode(&message[..]).is_ok_and(|it| it.wants_load);
         let (len, prefix) = (message.len(), logged_prefix(method, message));
-        context.open(
-            call,
-            method,
-            CallState::Unary(LoggedRequest { prefix, len, only_reads, wants_report }),
-        );
+        let request =
+            LoggedRequest { prefix, len, only_reads, wants_report, wants_load, by: by.clone() };
+        context.open(call, method, CallState::Unary(request));
         if is_read_only_txn {
             context.calls.streams().set_reading(call);
         } else if let Query::Write(Write::LeaseGrant { ttl, .. }) = &query {
@@ -81,6 +86,7 @@ impl UnaryCalls {
         if self.usage.is_sample() {
             self.usage.add(&query, &context.edge.user(&by));
         }
+        context.count_request((call, &by), method, Some(&query), len);
         context.ask(CallQuery { call, query, by });
     }
 }
@@ -94,10 +100,20 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             if matches!(call.state, CallState::Unary(LoggedRequest { wants_report: true, .. })) {
                 message = with_report(&message, context);
             }
+            if let CallState::Unary(LoggedRequest { wants_load: true, by, .. }) = &call.state {
+                if let Err(rejection) = context.edge.permit(by, Act::Admin) {
+                    return context.end(stream, wire::status_of(rejection));
+                }
+                let json =
+                    context.load.report.lock().expect("nothing panics with the lock").clone();
+                message = extended(&message, &LoadAnswer { json });
+            }
+            context.record_end(stream, &call, Some(Ok(message.len())));
             context.calls.log_if_slow(stream, &call, Some((&answer, message.len())));
             context.send(stream, message, true);
         }
         Err(rejection) => {
+            context.record_end(stream, &call, Some(Err(rejection)));
             context.calls.log_if_slow(stream, &call, None);
             context.end(stream, wire::status_of(rejection));
         }
@@ -112,7 +128,11 @@ fn with_report(status: &Payload, context: &CallContext) -> Payload {
         is_downgrading: mixed.is_some_and(|mixed| mixed.downgrade.is_some()),
         ..context.comparisons.lock().expect("nothing panics with the lock").clone()
     };
-    let addition = Addition { report: Some(report) }.encode_to_vec();
+    extended(status, &Addition { report: Some(report) })
+}
+
+fn extended(status: &Payload, addition: &impl Message) -> Payload {
+    let addition = addition.encode_to_vec();
     status.pieces().flatten().copied().chain(addition).collect::<Bytes>().into()
 }
 

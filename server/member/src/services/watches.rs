@@ -6,16 +6,18 @@
 //! response is encoded for the first stream, and the others share these bytes.
 
 use bytes::Bytes;
+use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::id::Term;
-use holdfast_core::watch::{WatchResponse, WatchStreamId};
+use holdfast_core::id::{Revision, Term};
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
 use holdfast_net::wire;
 
-use super::calls::{CallState, OpenCall};
+use super::calls::CallState;
 use super::context::CallContext;
-use crate::auth::Caller;
+use crate::auth::{Caller, Credential};
 
 /// The service of clients' watch streams.
 #[derive(Default)]
@@ -26,7 +28,34 @@ pub(super) struct WatchStreams {
     last_sent: Option<EncodedResponse>,
 }
 
+/// The most bytes of a key that a stream keeps for reports of the load.
+const KEY_BYTES_MAX: usize = 128;
+
+/// One watch stream. [`crate::telemetry::load::WatchPosition`] explains the fields for reports.
+#[derive(Default)]
+pub(super) struct WatchStream {
+    /// The credential for all its requests.
+    pub by: Credential,
+    pub key: Box<[u8]>,
+    pub watchers: u32,
+    pub revision: Revision,
+    pub sent_at: Instant,
+}
+
+impl WatchStream {
+    fn note(&mut self, request: &WatchRequest) {
+        if let WatchRequest::Create(create) = request {
+            if self.watchers == 0 {
+                self.key = create.keys.start.iter().take(KEY_BYTES_MAX).copied().collect();
+            }
+            self.watchers = self.watchers.saturating_add(1);
+        }
+    }
+}
+
 struct EncodedResponse {
+    /// The revision of its last event.
+    revision: Option<Revision>,
     term: Term,
     response: WatchResponse,
     message: Payload,
@@ -35,17 +64,21 @@ struct EncodedResponse {
 pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     let now = context.arrival_time();
     context.edge.open_watch(now, WatchStreamId(caller.call.0));
-    context.open(caller.call, Method::Watch, CallState::Watch(caller.by));
+    let stream = WatchStream { by: caller.by, ..WatchStream::default() };
+    context.open(caller.call, Method::Watch, CallState::Watch(stream));
 }
 
 impl WatchStreams {
     /// Passes a request of a stream's client to the edge.
     pub fn request(&mut self, stream: StreamId, message: &Bytes, context: &mut CallContext) {
         let (now, id) = (context.arrival_time(), WatchStreamId(stream.0));
-        let Some(OpenCall { state: CallState::Watch(by), .. }) = context.calls.get(stream) else {
+        let Some(CallState::Watch(watch)) = context.calls.state_mut(stream) else {
             return;
         };
-        match wire::decode_watch(message) {
+        let (decoded, by) = (wire::decode_watch(message), &watch.by.clone());
+        decoded.iter().flatten().for_each(|request| watch.note(request));
+        context.count_request((stream, by), Method::Watch, None, message.len());
+        match decoded {
             Ok(Some(request)) => match context.edge.watch(now, id, request, by) {
                 Ok(()) if context.edge.is_watch_congested(id) => {
                     self.poll(stream, usize::MAX, context)
@@ -74,8 +107,21 @@ impl WatchStreams {
                 .take_if(|last| last.term != term || !last.response.shares_all_of(&response));
             let encoded = self.last_sent.get_or_insert_with(|| {
                 let message = context.codec.encode_watch(term, &response);
-                EncodedResponse { term, response, message }
+                let last = response.events.last().and_then(|event| KeyValue::decode(&event.kv));
+                EncodedResponse {
+                    revision: last.map(|kv| kv.mod_revision),
+                    term,
+                    response,
+                    message,
+                }
             });
+            let now = context.calls.streams().now();
+            if let Some(revision) = encoded.revision
+                && let Some(CallState::Watch(watch)) = context.calls.state_mut(stream)
+            {
+                (watch.revision, watch.sent_at) = (revision, now);
+            }
+            context.count_events(stream, encoded.message.len());
             context.calls.streams().tallies().events.add(events as u64);
             context.send(stream, encoded.message.clone(), false);
         }

@@ -106,7 +106,7 @@ impl PrefixUsage {
 }
 
 /// The first key of a request. If the request writes, also the number of bytes.
-fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
+pub(crate) fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
     match query {
         Query::Range(range) | Query::RangePiece(range) => Some((&range.keys.start[..], None)),
         Query::Write(Write::Put(put)) => {

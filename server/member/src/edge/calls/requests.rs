@@ -27,6 +27,7 @@ use crate::driver::DriverInput;
 use crate::edge::EdgeConfig;
 use crate::edge::login::Checked;
 use crate::edge::reads::PendingRead;
+use crate::telemetry::load::ConsensusTimes;
 
 /// The purpose of a request to the driver.
 #[derive(Clone, Debug)]
@@ -108,6 +109,9 @@ pub(in crate::edge) struct Requests {
     /// Number of reads whose read index is requested.
     indexing: usize,
     indexes: IndexCounts,
+    /// The times of the last replies, at the places of their calls. Two calls rarely share a place.
+    /// Then the earlier call has no phases if it turns out slow.
+    times: Vec<Option<(StreamId, ConsensusTimes)>>,
     lease_ids: Rng,
     timeout: Duration,
     /// How long after its deadline a request is given up (law 3).
@@ -125,6 +129,7 @@ impl Requests {
             gathered: Vec::new(),
             indexing: 0,
             indexes: IndexCounts::default(),
+            times: Vec::new(),
             lease_ids: Rng::new(config.seed),
             timeout: config.limits.request_timeout,
             grace: config.limits.election_timeout,
@@ -218,7 +223,28 @@ impl Requests {
     pub(super) fn take(&mut self, number: u64) -> Option<OpenRequest> {
         let request = self.open.remove(number)?;
         self.indexing -= request.purpose.reads();
+        self.note_times(&request);
         Some(request)
+    }
+
+    fn note_times(&mut self, request: &OpenRequest) {
+        let asked = Instant(request.deadline.0.saturating_sub(self.timeout.as_nanos() as u64));
+        let times = ConsensusTimes { asked, replied: self.now };
+        let reads =
+            if let RequestPurpose::Reads(reads) = &request.purpose { &reads[..] } else { &[] };
+        for call in reads.iter().map(|read| read.call).chain(request.purpose.call()) {
+            let place = call.place() % TIMES_MAX;
+            if self.times.len() <= place {
+                self.times.resize(place + 1, None);
+            }
+            self.times[place] = Some((call, times));
+        }
+    }
+
+    /// The times of the last request of a call that has its reply.
+    pub fn times_of(&self, call: StreamId) -> Option<ConsensusTimes> {
+        let (noted, times) = (*self.times.get(call.place() % TIMES_MAX)?)?;
+        (noted == call).then_some(times)
     }
 
     /// Takes out the oldest request with its number, if it is to be given up (law 3).
@@ -298,6 +324,9 @@ pub struct IndexCounts {
     /// Number of failed ones.
     pub failed: u64,
 }
+
+/// The most calls whose times of consensus are kept.
+const TIMES_MAX: usize = 1 << 14;
 
 /// The time after which etcd repeats the request for a read index.
 const SLOW_INDEX: Duration = Duration::from_millis(500);

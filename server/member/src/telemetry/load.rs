@@ -1,0 +1,224 @@
+//! What an edge reports about the load of its clients, for the console and for `ctl top`.
+//!
+//! The host takes an [`EdgeLoad`] from each edge periodically, and makes one report of them.
+//! `ctl top` gets that report with the call Status, which etcd answers without one.
+//!
+//! Laws: (1) the first messages of a period and all large messages are counted exactly, and the
+//! others are sampled; (2) a table has a bounded number of rows, and loses no traffic when it is full.
+//!
+//! Worked example: a client sends 200,000 puts in a period. About 1,600 of them are sampled, and
+//! their weights add up to about 200,000.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::Revision;
+use holdfast_core::support::rng::Rng;
+use holdfast_core::time::Instant;
+use holdfast_net::call::Method;
+
+use super::delays::Delays;
+
+/// A rare list of this size can cost more than all sampled calls, so it is always counted.
+const LARGE_BYTES: usize = 32 << 10;
+/// The mean distance between two samples grows by one after each such number of messages.
+const MESSAGES_PER_STEP: u64 = 128;
+const DISTANCE_MAX: u64 = 256;
+/// From these numbers of rows on, a table adds no new subjects, and then no new clients.
+const SUBJECT_ROWS_MAX: usize = 256;
+const CLIENT_ROWS_MAX: usize = 512;
+
+/// The newest report as JSON. All edges of a member share it.
+pub type SharedReport = Arc<Mutex<Bytes>>;
+
+/// A request for the status that asks for the report, too.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LoadQuestion {
+    #[prost(bool, tag = "2001")]
+    pub wants_load: bool,
+}
+
+/// What a member then adds to its status.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LoadAnswer {
+    #[prost(bytes = "bytes", tag = "2001")]
+    pub json: Bytes,
+}
+
+/// The load of one edge in one period.
+#[derive(Debug, Default)]
+pub struct EdgeLoad {
+    pub traffic: TrafficTable,
+    pub slow: Vec<SlowCall>,
+    /// The watch streams that may lag, beginning with the oldest revision.
+    pub watches: Vec<WatchPosition>,
+    pub delays: Delays,
+}
+
+/// All connections of one user from one address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Client {
+    pub address: Option<IpAddr>,
+    pub user: Bytes,
+}
+
+/// What a message concerns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// The first two folders of its key.
+    Prefix(Bytes),
+    /// The path of a method, for a message without a key.
+    Method(&'static str),
+    /// The table was full.
+    Other,
+}
+
+/// The sums of some messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub requests: u64,
+    /// The requests that change keys.
+    pub writes: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    /// The client's port in the last sample. It leads to the client's process.
+    pub port: u16,
+}
+
+impl Traffic {
+    pub fn add(&mut self, other: &Traffic) {
+        self.requests += other.requests;
+        self.writes += other.writes;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+        self.port = other.port;
+    }
+}
+
+/// The traffic by client and subject. `None` stands for the clients that have found no room.
+#[derive(Debug, Default)]
+pub struct TrafficTable(pub BTreeMap<(Option<Client>, Subject), Traffic>);
+
+impl TrafficTable {
+    pub(crate) fn add(&mut self, client: Client, subject: Subject, traffic: &Traffic) {
+        let mut row = (Some(client), subject);
+        if self.0.len() >= SUBJECT_ROWS_MAX && !self.0.contains_key(&row) {
+            row.1 = Subject::Other;
+        }
+        if self.0.len() >= CLIENT_ROWS_MAX && !self.0.contains_key(&row) {
+            row.0 = None;
+        }
+        self.0.entry(row).or_default().add(traffic);
+    }
+}
+
+/// A call with one answer that has taken long.
+#[derive(Clone, Debug)]
+pub struct SlowCall {
+    pub method: Method,
+    pub remote: Option<SocketAddr>,
+    pub user: Bytes,
+    /// The keys of the request, without values.
+    pub request: String,
+    pub only_reads: bool,
+    pub arrived: Instant,
+    /// `None` if the call needed no consensus, or ended without the driver's reply.
+    pub consensus: Option<ConsensusTimes>,
+    pub ended: Instant,
+    /// The size of the answer, or the error. `None` if the client has given up.
+    pub outcome: Option<Result<usize, Rejection>>,
+}
+
+/// When an edge passed a request to the driver, and when it got the reply.
+#[derive(Clone, Copy, Debug)]
+pub struct ConsensusTimes {
+    pub asked: Instant,
+    pub replied: Instant,
+}
+
+/// How far a watch stream has come.
+#[derive(Clone, Debug)]
+pub struct WatchPosition {
+    pub remote: Option<SocketAddr>,
+    pub user: Bytes,
+    /// The beginning of the first watcher's key.
+    pub key: Bytes,
+    /// The watchers that the client has asked for on this stream.
+    pub watchers: u32,
+    /// The revision of the last event that was sent, and when it was sent.
+    pub revision: Revision,
+    pub sent_at: Instant,
+    /// Whether the client takes no more messages now.
+    pub is_blocked: bool,
+}
+
+/// Chooses the messages to count (law 1). The distances are random, because clients have patterns.
+#[derive(Debug)]
+pub(crate) struct Sampler {
+    rng: Rng,
+    seen: u64,
+    distance: u64,
+    left: u64,
+}
+
+impl Sampler {
+    pub fn new(seed: u64) -> Sampler {
+        Sampler { rng: Rng::new(seed), seen: 0, distance: 1, left: 1 }
+    }
+
+    pub fn begin_period(&mut self) {
+        (self.seen, self.distance, self.left) = (0, 1, 1);
+    }
+
+    /// The number of messages that a message of this size stands for, if it is to be counted.
+    #[inline]
+    pub fn weight(&mut self, bytes: usize) -> Option<u64> {
+        if bytes >= LARGE_BYTES {
+            return Some(1);
+        }
+        self.left -= 1;
+        (self.left == 0).then(|| {
+            self.seen += self.distance;
+            let mean = (self.seen / MESSAGES_PER_STEP).clamp(1, DISTANCE_MAX);
+            self.left = 1 + self.rng.below(2 * mean - 1);
+            std::mem::replace(&mut self.distance, self.left)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_are_few_and_find_the_share_of_a_regular_client() {
+        let mut sampler = Sampler::new(1);
+        let samples: Vec<(u64, u64)> =
+            (0..200_000).filter_map(|at| Some((at, sampler.weight(10)?))).collect();
+        let quarter: u64 =
+            samples.iter().filter(|(at, _)| at % 4 == 0).map(|(_, weight)| weight).sum();
+        assert!((1_300..2_000).contains(&samples.len()), "{}", samples.len());
+        assert!((40_000..60_000).contains(&quarter), "{quarter}");
+        assert_eq!(sampler.weight(LARGE_BYTES), Some(1));
+        sampler.begin_period();
+        assert!((0..250).all(|_| sampler.weight(10) == Some(1)));
+    }
+
+    #[test]
+    fn a_full_table_loses_no_traffic() {
+        let mut table = TrafficTable::default();
+        for name in (0..5_000).map(|number| Bytes::from(number.to_string())) {
+            let client = Client { address: None, user: name.clone() };
+            table.add(
+                client,
+                Subject::Prefix(name),
+                &Traffic { requests: 1, ..Traffic::default() },
+            );
+        }
+        assert_eq!(table.0.len(), CLIENT_ROWS_MAX + 1);
+        assert_eq!(table.0.values().map(|row| row.requests).sum::<u64>(), 5_000);
+    }
+}
