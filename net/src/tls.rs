@@ -71,6 +71,12 @@ impl<IO> TlsStream<IO> {
         &self.session
     }
 
+    /// The connection below TLS.
+    #[doc(hidden)]
+    pub fn inner(&self) -> &IO {
+        &self.io
+    }
+
     /// Returns the connection and the session, to continue elsewhere. The session contains the
     /// bytes that were read but not taken.
     pub fn into_parts(self) -> (IO, Box<Connection>) {

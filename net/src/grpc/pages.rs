@@ -35,6 +35,8 @@ pub struct PageRequest {
     pub head: PageHead,
     /// The user that the client's certificate names.
     pub certified_user: Option<Arc<str>>,
+    /// The client's address.
+    pub remote: Option<std::net::SocketAddr>,
     /// Its body.
     pub body: PageBody,
     /// Takes its answer.
@@ -167,6 +169,7 @@ impl Pages {
             (self.server)(PageRequest {
                 head: *head,
                 certified_user: user.cloned(),
+                remote: shared.remote,
                 body: PageBody(body),
                 answer: PageAnswer {
                     parts,

@@ -48,7 +48,7 @@ pub(super) struct SharedConnection {
     /// Set by [`Streams::drain`].
     pub(super) draining: Cell<bool>,
     /// The client's address, if it is known.
-    remote: Option<SocketAddr>,
+    pub remote: Option<SocketAddr>,
     number: u64,
     /// The connection's use of memory as the pools know it, and whether it was held back then.
     counted: Cell<(MemoryUse, bool)>,

@@ -7,7 +7,7 @@
 //! Leaves out the translation itself (`net/border`).
 //!
 //! Laws:
-//!  1. Nothing runs here unless the state is mixed.
+//!  1. No task runs here unless the state is mixed.
 //!  2. The member names the oldest release among its etcds as its own. So it neither raises the cluster's
 //!     version, nor holds back an upgrade or a downgrade of the etcds.
 //!  3. A leader raises the cluster's version only to that of its oldest etcd, and only while all etcds answer.
@@ -128,6 +128,31 @@ impl Border {
     /// Whether the state is mixed, and does not list this member yet.
     pub fn is_joining(&self) -> bool {
         self.is_mixed.get() && !self.known.borrow().members.contains_key(&self.own())
+    }
+
+    /// The body of a page at a peer's URLs, whichever program the peer runs. `None` if the peer has no
+    /// such page.
+    pub async fn page_of(
+        &self,
+        peer: MemberId,
+        urls: &[String],
+        path: &str,
+    ) -> Result<Option<bytes::Bytes>, String> {
+        let (client, mut failure) = (client::Client::new(peer), "it has no peer URL".to_owned());
+        client.listed.replace(urls.to_vec());
+        for _ in urls {
+            match client.call(self, http::Method::GET, path, client::whole("")).await {
+                Ok(answer) => return Ok(client::success(answer).ok()),
+                Err(why) => failure = why,
+            }
+            client.move_on();
+        }
+        Err(failure)
+    }
+
+    /// The release of a peer that is an etcd.
+    pub fn etcd_release(&self, peer: MemberId) -> Option<Release> {
+        self.etcd(peer)?.release.get()
     }
 
     fn set_mixed(self: &Rc<Border>, is_mixed: bool) {

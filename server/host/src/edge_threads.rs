@@ -21,6 +21,7 @@ use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
 use holdfast_member::services::SessionCounts;
 use holdfast_member::telemetry::delays::Delays;
+use holdfast_member::telemetry::load::EdgeLoad;
 use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Detached, Socket};
@@ -56,6 +57,7 @@ enum Order {
     Serve(Accepted<Detached>, Counted),
     Count(oneshot::Sender<SessionCounts>),
     Delays(oneshot::Sender<Delays>),
+    Load(oneshot::Sender<EdgeLoad>),
 }
 
 struct Thread {
@@ -153,6 +155,11 @@ impl EdgeThreads {
         self.ask(Order::Delays).await.into_iter().fold(delays, Delays::with)
     }
 
+    /// The load of each thread since the last call of this method.
+    pub(crate) async fn take_loads(&self) -> Vec<EdgeLoad> {
+        self.ask(Order::Load).await
+    }
+
     /// The answers of the threads that answer in time.
     async fn ask<T>(&self, order: fn(oneshot::Sender<T>) -> Order) -> Vec<T> {
         let mut answers = Vec::new();
@@ -197,7 +204,7 @@ impl Spread<Socket> for EdgeThreads {
                 Order::Serve(Accepted { io, tls, first, place }, _) => {
                     Some(Accepted { io: io.attach().ok()?, tls, first, place })
                 }
-                Order::Count(_) | Order::Delays(_) => None,
+                Order::Count(_) | Order::Delays(_) | Order::Load(_) => None,
             },
         }
     }
@@ -237,6 +244,7 @@ async fn obey(
             // Sending fails if the scraper has gone.
             Order::Count(asker) => drop(asker.send(worker.counts())),
             Order::Delays(asker) => drop(asker.send(worker.sessions().borrow().delays())),
+            Order::Load(asker) => drop(asker.send(worker.sessions().borrow_mut().take_load())),
         }
     }
 }

@@ -8,7 +8,8 @@
 //! Only the page of metrics can be compressed.
 //!
 //! Laws:
-//!  1. Paths, methods, status codes, bodies and content types are etcd's; other paths are 404.
+//!  1. Paths, methods, status codes, bodies and content types are etcd's; other paths are 404,
+//!     except for those of the console.
 //!  2. The head of a request has at most [`HEAD_BYTES_MAX`]. A connection without a whole request
 //!     is closed after the time in its [`HttpOptions`].
 //!  3. Metrics URLs serve only metrics and health. They check neither host nor origin, as in etcd.
@@ -22,8 +23,10 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,6 +50,7 @@ use json_gateway::{Gateway, socket};
 mod access;
 mod activity;
 mod body;
+pub(crate) mod console;
 mod health;
 #[doc(hidden)]
 pub mod http2;
@@ -103,6 +107,12 @@ pub trait Probe {
 
     /// Counts the result of a health check. A failed check has a reason, which is logged.
     fn checked(&self, check: Check, failure: Option<&str>);
+
+    /// The member's console, if it serves one.
+    #[doc(hidden)]
+    fn console(&self) -> Option<Rc<console::Console>> {
+        None
+    }
 }
 
 /// The versions that `/version` shows.
@@ -139,6 +149,15 @@ impl From<Bytes> for AcceptedConnection {
     fn from(first_bytes: Bytes) -> AcceptedConnection {
         AcceptedConnection { first_bytes, ..AcceptedConnection::default() }
     }
+}
+
+/// What a connection says about its client. Each request has it as an extension.
+#[derive(Clone, Debug, Default)]
+struct Visitor {
+    remote: Option<SocketAddr>,
+    is_secure: bool,
+    /// The user that the client's certificate names.
+    certified_user: Option<Arc<str>>,
 }
 
 /// A pause.
@@ -192,8 +211,21 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
     P: Probe + 'static,
 {
+    let known = Visitor { is_secure: visitor.is_secure, ..Visitor::default() };
+    serve_visitor(io, (visitor, known), probe, options).await;
+}
+
+async fn serve_visitor<T, P>(
+    io: T,
+    (accepted, visitor): (AcceptedConnection, Visitor),
+    probe: Rc<P>,
+    options: Rc<HttpOptions>,
+) where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    P: Probe + 'static,
+{
     let activity = Rc::new(Activity::default());
-    let AcceptedConnection { first_bytes, is_secure, is_named } = visitor;
+    let AcceptedConnection { first_bytes, is_secure, is_named } = accepted;
     let patience = {
         let options = options.clone();
         move || (options.sleep)(options.head_timeout * options.idle_head_timeouts)
@@ -203,7 +235,8 @@ where
     let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
     let service = {
         let (activity, options, upgraded) = (activity.clone(), options.clone(), upgraded.clone());
-        service_fn(move |request: Request<Incoming>| {
+        service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(visitor.clone());
             let (probe, options) = (probe.clone(), options.clone());
             let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
             async move {
@@ -238,7 +271,13 @@ where
 async fn serve_page(page: PageRequest, probe: Rc<impl Probe>, options: Rc<HttpOptions>) {
     let is_named = page.certified_user.as_ref().is_some_and(|name| !name.is_empty());
     let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
-    let handler = async |request, line| {
+    let visitor = Visitor {
+        remote: page.remote,
+        is_secure: true,
+        certified_user: page.certified_user.clone(),
+    };
+    let handler = async |mut request: Request<RequestBody>, line| {
+        request.extensions_mut().insert(visitor);
         // HTTP/2 forbids the fields that ask for a WebSocket.
         handle(request, &*probe, &options, (true, is_named), (line, &Cell::default())).await
     };
@@ -344,6 +383,16 @@ async fn answer(
             Some(reply) => reply,
             None => respond(&request, probe, Surface::Metrics).await,
         };
+    }
+    // `--cors` does not apply to the console.
+    if elsewhere.is_none() && console::takes(&request) {
+        match probe.console() {
+            Some(console) => return Box::pin(console.answer(request, line)).await,
+            None if request.uri().path() == console::ROOT => {
+                return error(StatusCode::NOT_FOUND, console::OFF);
+            }
+            None => {}
+        }
     }
     let fields = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {

@@ -15,6 +15,7 @@ pub mod go_notation;
 pub mod http;
 pub mod logging;
 pub mod metrics;
+mod monitor;
 mod old_paths;
 pub mod restore;
 #[cfg(test)]

@@ -85,6 +85,7 @@ mod peers;
 mod phases;
 mod prefixes;
 mod process;
+mod recent;
 mod replacements;
 mod tls;
 mod work;
@@ -100,6 +101,7 @@ use leadership::Leadership;
 pub use memory::MemorySources;
 use phases::Phases;
 pub use prefixes::{Part, largest};
+pub(crate) use prefixes::{after, between};
 pub(crate) use process::resident_bytes;
 use replacements::Replacements;
 use work::Work;
@@ -174,11 +176,11 @@ pub struct Metrics {
     heartbeat: Duration,
     gates: Option<FeatureGates>,
     work: Work,
-    phases: Phases,
-    leadership: Leadership,
-    damage: Damage,
+    pub(crate) phases: Phases,
+    pub(crate) leadership: Leadership,
+    pub(crate) damage: Damage,
     pub(crate) replacements: Replacements,
-    ages: Ages,
+    pub(crate) ages: Ages,
     /// When the last turn ended.
     now: Cell<Instant>,
     edges: Cell<EdgeCounts>,
@@ -206,7 +208,7 @@ pub struct Metrics {
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
     tls: Vec<(&'static str, Arc<Tallies>)>,
-    memory: Option<MemorySources>,
+    pub(crate) memory: Option<MemorySources>,
 }
 
 /// The results of one check of `/livez` or `/readyz`.
@@ -293,7 +295,12 @@ impl Metrics {
         assert!(self.sources.set(sources).is_ok(), "a member has its sources once");
     }
 
-    fn peers(&self) -> Option<Rc<Peers>> {
+    /// The call counters of each thread.
+    pub(crate) fn calls(&self) -> &[Arc<CallTallies>] {
+        self.sources.get().map_or(&[], |sources| &sources.calls)
+    }
+
+    pub(crate) fn peers(&self) -> Option<Rc<Peers>> {
         self.sources.get()?.peers.upgrade()
     }
 
@@ -460,8 +467,7 @@ impl Metrics {
 
     /// The rest of the page, which takes longer and can be written on any thread.
     pub fn rest(&self) -> Rest {
-        let calls = self.sources.get().map(|sources| sources.calls.clone());
-        Rest { calls: calls.unwrap_or_default(), extensive: self.extensive }
+        Rest { calls: self.calls().to_vec(), extensive: self.extensive }
     }
 
     fn render_server(&self, page: &mut Page<'_>) {

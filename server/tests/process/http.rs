@@ -1,6 +1,7 @@
 //! Tests of the JSON gateway and of the other services over HTTP.
 
 mod apisix;
+mod console;
 mod gateway;
 mod gateway_twin;
 mod http2;

@@ -527,6 +527,13 @@ pub const FLAGS: &[Flag] = &[
         "Host names that HTTP requests may be sent to, comma-separated; * or nothing for all.",
     ),
     flag(
+        "enable-console",
+        Switch,
+        Served,
+        "false",
+        "Serve the console at /ui/. Without this flag, it is on if all client URLs are on loopback.",
+    ),
+    flag(
         "enable-pprof",
         Switch,
         Served,

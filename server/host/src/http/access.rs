@@ -65,7 +65,7 @@ impl Access {
 }
 
 /// `host` of `host:port`; an address of IPv6 without its brackets.
-fn name_of(place: &str) -> &str {
+pub(super) fn name_of(place: &str) -> &str {
     match place.strip_prefix('[').and_then(|rest| rest.split_once("]:")) {
         Some((address, _)) => address,
         None => match place.split_once(':') {

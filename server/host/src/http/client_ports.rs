@@ -99,7 +99,7 @@ impl ClientHttp {
     }
 }
 
-fn gateway(member: &Member<TokioRuntime>) -> Gateway {
+pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
     let sleep = |duration| -> Sleep { Box::pin(tokio::time::sleep(duration)) };
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
     *options = member.config.connections.clone();

@@ -88,8 +88,9 @@ pub async fn serve(
 ) {
     let PageRequest { head, body, answer, .. } = page;
     let has_body = head.method != Method::HEAD.as_str();
-    // The JSON gateway has a budget of its own, and its streams can stay open for good.
-    let _turn = match head.path.starts_with(b"/v3") {
+    // The JSON gateway has a budget of its own, and its streams can stay open for good. So can
+    // the watch of the console.
+    let _turn = match head.path.starts_with(b"/v3") || head.path == b"/ui/api/watch"[..] {
         true => None,
         false => match answer.turn().await {
             None => return,

@@ -32,7 +32,7 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use crate::http::{Body, HangUp, RequestBody};
+use crate::http::{Body, HangUp, RequestBody, Visitor};
 
 mod call;
 mod convert;
@@ -43,6 +43,7 @@ mod talk;
 
 use call::Call;
 pub use call::MemberServices;
+pub(super) use call::{Answers, Open};
 use convert::{error_json, read, write};
 use objects::{Object, Objects, Patience, Source};
 pub use room::MemoryBudget;
@@ -102,7 +103,8 @@ impl Gateway {
         };
         let patience = Patience { sleep: self.sleep, duration: PATIENCE };
         let objects = Objects::new(source, self.json_bytes_max, patience, self.room.clone());
-        let call = self.inside.call(route, metadata(&head.headers));
+        let remote = head.extensions.get::<Visitor>().and_then(|visitor| visitor.remote);
+        let call = self.inside.call(route, metadata(&head.headers)).by(remote, None);
         let sleep = self.sleep;
         let limit = async move {
             match timeout {
@@ -233,7 +235,7 @@ fn refusal(status: &Status) -> Response<Body> {
 const JSON: &str = "application/json";
 
 /// The HTTP status for a gRPC status.
-fn http_status(code: Code) -> StatusCode {
+pub(super) fn http_status(code: Code) -> StatusCode {
     let number = match code {
         Code::Ok => 200,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,

@@ -30,8 +30,9 @@ use tracing::warn;
 
 use crate::config::HttpFlags;
 use crate::edge_threads::EdgeThreads;
+use crate::http::console::Console;
 use crate::http::json_gateway::Gateway;
-use crate::http::{self, AcceptedConnection, HttpOptions, Probe, Surface, Versions};
+use crate::http::{self, AcceptedConnection, HttpOptions, Probe, Surface, Versions, Visitor};
 use crate::metrics::{Check, Metrics, StoreFacts, largest};
 
 /// The access of health checks and metrics to a member.
@@ -42,6 +43,7 @@ pub struct MemberProbe {
     /// When to search for the largest prefixes again.
     parts_due: Cell<Option<Instant>>,
     ready: Readiness,
+    console: Option<Rc<Console>>,
 }
 
 /// The period of this search. Each takes some milliseconds on another thread.
@@ -55,12 +57,17 @@ impl MemberProbe {
         metrics: Rc<Metrics>,
     ) -> MemberProbe {
         let ready = Readiness::at_once();
-        MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready }
+        MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready, console: None }
     }
 
     /// The same probe for a member that serves calls only when `ready` says so.
     pub(crate) fn with_readiness(self, ready: Readiness) -> MemberProbe {
         MemberProbe { ready, ..self }
+    }
+
+    /// The same probe for a member that may serve a console.
+    pub(crate) fn with_console(self, console: Option<Rc<Console>>) -> MemberProbe {
+        MemberProbe { console, ..self }
     }
 
     /// The members in this member's state, in the order of their ids.
@@ -186,6 +193,10 @@ impl Probe for MemberProbe {
         page
     }
 
+    fn console(&self) -> Option<Rc<Console>> {
+        self.console.clone()
+    }
+
     fn checked(&self, check: Check, failure: Option<&str>) {
         self.metrics.checked(check, failure.is_none());
         if let Some(reason) = failure {
@@ -228,13 +239,20 @@ fn sleep(duration: Duration) -> Sleep {
 
 impl Gate<Socket> for HttpGate {
     fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
-        let is_named = match &io {
-            MaybeTls::Tls(stream) if self.names_users => common_name(stream.session()).is_some(),
-            _ => false,
+        let (socket, name) = match &io {
+            MaybeTls::Tls(stream) => (stream.inner(), common_name(stream.session())),
+            MaybeTls::Plain(socket) => (socket, None),
         };
-        let is_secure = matches!(io, MaybeTls::Tls(_));
-        let visitor = AcceptedConnection { first_bytes: first, is_secure, is_named };
-        Box::pin(http::serve(io, visitor, self.probe.clone(), self.options.clone()))
+        let certified_user = name.filter(|_| self.names_users).map(Arc::from);
+        let (is_secure, is_named) = (matches!(io, MaybeTls::Tls(_)), certified_user.is_some());
+        let accepted = AcceptedConnection { first_bytes: first, is_secure, is_named };
+        let visitor = Visitor { remote: socket.peer(), is_secure, certified_user };
+        Box::pin(http::serve_visitor(
+            io,
+            (accepted, visitor),
+            self.probe.clone(),
+            self.options.clone(),
+        ))
     }
 
     fn answer(&self, request: PageRequest) -> Sleep {

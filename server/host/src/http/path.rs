@@ -83,7 +83,7 @@ fn cleaned(path: &str) -> String {
     format!("/{}", segments.join("/"))
 }
 
-fn redirect(method: &Method, place: &str) -> Reply {
+pub(super) fn redirect(method: &Method, place: &str) -> Reply {
     let mut reply = Response::new(Body::whole(Bytes::new()));
     if [Method::GET, Method::HEAD].contains(method) {
         let escapes = [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;")];

@@ -1,4 +1,5 @@
-//! Answers HTTP/1 requests at the peer URLs: `/members`, `/version` and `/raft/probing`.
+//! Answers HTTP/1 requests at the peer URLs: `/members`, `/version`, `/raft/probing`, and the
+//! summary for the consoles of other members.
 //!
 //! Leaves out TLS and the limits on connections, which are those of peers
 //! ([`holdfast_member::peers`]).
@@ -28,6 +29,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
+use super::console::{Overview, SUMMARY_PATH};
 use super::member_pages::MemberProbe;
 use super::{HEAD_BYTES_MAX, HEADERS_MAX, PLAIN, Reply, error, only_get, path, typed, version};
 use crate::border::{Border, Visit};
@@ -46,6 +48,7 @@ pub(crate) struct PeerPort {
     pub probe: Rc<MemberProbe>,
     pub cluster: ClusterId,
     pub border: Rc<Border>,
+    pub overview: Rc<Overview>,
 }
 
 impl PeerPages for PeerPort {
@@ -69,6 +72,12 @@ impl PeerPages for PeerPort {
                 let mut reply = match path::normalize(&mut request, false) {
                     None if visit.takes(&request) => {
                         visit.answer(request, || self.member_list()).await.map(Either::Left)
+                    }
+                    None if request.uri().path() == SUMMARY_PATH
+                        && only_get(&request).is_none() =>
+                    {
+                        let summary = self.overview.summary().await.to_string();
+                        typed(StatusCode::OK, "application/json", summary).map(Either::Right)
                     }
                     moved => moved
                         .or_else(|| self.page(&request))

@@ -7,13 +7,17 @@ use std::cell::Cell;
 
 use holdfast_core::node::fact::Fact;
 use holdfast_member::telemetry::series::{Counter, Page};
+use serde_json::json;
+
+use super::recent::Recent;
 
 /// The counters of damage.
 #[derive(Debug, Default)]
 pub struct Damage {
     pub found: Counter,
     pub repaired: Counter,
-    places: Cell<u64>,
+    pub places: Cell<u64>,
+    pub events: Recent,
     pub lacks_data: Cell<bool>,
     passes: Counter,
     scrubbed_bytes: Counter,
@@ -22,9 +26,17 @@ pub struct Damage {
 impl Damage {
     /// Takes a fact.
     pub fn learn(&self, fact: &Fact) {
+        let note = |kind| self.events.add(json!({ "kind": kind, "text": fact.to_string() }));
         match fact {
-            Fact::Damaged { .. } => self.found.add(1),
-            Fact::Repaired { .. } => self.repaired.add(1),
+            Fact::Damaged { .. } => {
+                self.found.add(1);
+                note("found");
+            }
+            Fact::Repaired { .. } => {
+                self.repaired.add(1);
+                note("repaired");
+            }
+            Fact::Unrepaired { .. } => note("waiting"),
             Fact::DamageLeft { places, lacks_data } => {
                 self.places.set(*places as u64);
                 self.lacks_data.set(*lacks_data);

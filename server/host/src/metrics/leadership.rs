@@ -12,6 +12,9 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Term};
 use holdfast_core::node::fact::Fact;
 use holdfast_member::telemetry::series::{Counter, Page};
+use serde_json::json;
+
+use super::recent::Recent;
 
 /// Why a member became a candidate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,13 +56,29 @@ pub struct Leadership {
     followed: Counter,
     /// How often this member offered its leadership because its disk was slow.
     offers: Counter,
+    pub elections: Recent,
+    /// The term of the last of them.
+    elected_in: Cell<Term>,
 }
 
 impl Leadership {
     /// Takes a fact. `is_connected` says whether a peer is connected.
     pub fn learn(&self, own: MemberId, fact: &Fact, is_connected: &dyn Fn(MemberId) -> bool) {
         match fact {
-            Fact::LeaderChanged { leader: Some(leader), .. } => self.leader.set(Some(*leader)),
+            Fact::LeaderChanged { leader: Some(leader), term } => {
+                let former = self.leader.replace(Some(*leader));
+                if self.elected_in.replace(*term) != *term {
+                    // Only the winner knows the reason. The others know whether the former leader is gone.
+                    let reason =
+                        REASONS.iter().find(|(_, why)| *leader == own && *why == self.why.get());
+                    let is_gone =
+                        former.is_some_and(|former| former != own && !is_connected(former));
+                    self.elections.add(json!({
+                        "term": term.0, "leader": format!("{:x}", leader.0),
+                        "reason": reason.map(|(name, _)| name), "was_former_gone": is_gone,
+                    }));
+                }
+            }
             Fact::LeadershipOffered { .. } => self.offers.add(1),
             Fact::BecameRole { role, term } => {
                 let (before, old_term) = (self.role.replace(*role), self.term.replace(*term));

@@ -32,6 +32,12 @@ const BATCHES_MAX: usize = 64;
 /// A write is slow from this duration on. etcd warns of requests that take this long to apply.
 const SLOW: Duration = Duration::from_millis(100);
 
+/// Batches from this duration on are kept, up to this number, to explain slow calls.
+const KEPT_FROM: Duration = Duration::from_millis(10);
+const KEPT_MAX: usize = 1024;
+/// An edge gets its replies within this time after the turn that has applied them.
+const HANDOVER: Duration = Duration::from_millis(10);
+
 const NAMES: [&str; 4] = ["queue", "disk", "replication", "apply"];
 
 /// When the entries of one turn reached each phase.
@@ -53,6 +59,7 @@ pub struct Phases {
     waiting: Cell<Option<Instant>>,
     last: Cell<Index>,
     batches: RefCell<VecDeque<Batch>>,
+    kept: RefCell<VecDeque<Batch>>,
     took: [Histogram; 4],
     slow: [Counter; 4],
 }
@@ -63,6 +70,7 @@ impl Default for Phases {
             waiting: Cell::default(),
             last: Cell::default(),
             batches: RefCell::default(),
+            kept: RefCell::default(),
             took: std::array::from_fn(|_| Histogram::exponential(0.0001, 2.0, 18)),
             slow: Default::default(),
         }
@@ -107,7 +115,32 @@ impl Phases {
         }
         while let Some(batch) = batches.pop_front_if(|batch| batch.is_over()) {
             self.observe(&batch);
+            if turn.ended.since(batch.asked) >= KEPT_FROM {
+                let mut kept = self.kept.borrow_mut();
+                kept.truncate(KEPT_MAX - 1);
+                kept.push_front(batch);
+            }
         }
+    }
+
+    /// The ends of the phases of a write, from the first batch that was written after the write was
+    /// `asked` for, and was done when the driver `replied`.
+    pub fn ends_of_write(
+        &self,
+        asked: Instant,
+        replied: Instant,
+    ) -> Option<[(&'static str, Instant); 4]> {
+        let kept = self.kept.borrow();
+        let fits = |batch: &&Batch| {
+            let done = batch.applied.max(batch.committed);
+            batch.written >= asked
+                && done.is_some_and(|done| done <= replied + HANDOVER && replied <= done + HANDOVER)
+        };
+        let batch = kept.iter().rev().find(fits)?;
+        // If the peers were faster than this member's disk, the write has not waited for that disk.
+        let disk = batch.durable.filter(|durable| Some(*durable) <= batch.committed);
+        let ends = [batch.written, disk.unwrap_or(batch.written), batch.committed?, replied];
+        Some(std::array::from_fn(|at| (NAMES[at], ends[at])))
     }
 
     fn observe(&self, batch: &Batch) {

@@ -177,13 +177,14 @@ fn below(prefix: &[u8]) -> KeyRange {
     between(prefix, after(prefix))
 }
 
-fn between(from: &[u8], end: Option<Vec<u8>>) -> KeyRange {
+/// The keys from one on, and before `end` if there is one.
+pub(crate) fn between(from: &[u8], end: Option<Vec<u8>>) -> KeyRange {
     let end = end.map_or(RangeEnd::Open, |end| RangeEnd::Before(end.into()));
     KeyRange { start: Bytes::copy_from_slice(from), end }
 }
 
 /// The first key after all those with a prefix, if there can be one.
-fn after(prefix: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn after(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < 0xff)?;
     let mut after = prefix[..=last].to_vec();
     after[last] += 1;

@@ -73,7 +73,7 @@ impl Archived {
     }
 
     /// Lists the unencrypted archive that the members of `cluster` write to a URL.
-    pub(super) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
+    pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
         Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
     }
 

@@ -36,9 +36,11 @@ use crate::config::{ArchiveFlags, Config, HttpFlags};
 use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
 use crate::http::client_ports::ClientHttp;
+use crate::http::console::{Console, Overview};
 use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
 use crate::http::peer_pages::PeerPort;
 use crate::metrics::{Metrics, Sources};
+use crate::monitor::Monitor;
 
 /// How a process ended.
 #[derive(Debug)]
@@ -197,18 +199,24 @@ pub(super) async fn run_until_stopped(
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
     if let Some(flags) = config.archive {
-        spawn_local(ArchivedValues::new(&member, disk, flags).run());
+        spawn_local(ArchivedValues::new(&member, disk.clone(), flags).run());
     }
     let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
-    let probe = Rc::new(probe.with_readiness(member.readiness()));
-    let cluster = member.config.boot.cluster;
     let border = Border::start(&member, flags.map(|flags| flags.tls.clone()));
-    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster, border }));
+    let sessions = member.sessions.clone();
+    let history =
+        Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
+    let overview = Rc::new(Overview::new(&member, metrics.clone(), border.clone(), &disk));
+    let console = flags.and_then(|flags| Console::new(&member, flags, overview.clone(), history));
+    let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
+    let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
+    let cluster = member.config.boot.cluster;
+
+    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster, border, overview }));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
@@ -219,7 +227,12 @@ pub(super) async fn run_until_stopped(
     }
     let mut web = ClientHttp::open(&member, probe, config.http).await?;
     web.accept();
-    serve_until_stopped(&member, (web.beside_grpc(), threads), control, || web.start()).await
+    let gate = web.beside_grpc();
+    let on_ready = || {
+        web.start();
+        console.inspect(|console| console.log_addresses());
+    };
+    serve_until_stopped(&member, (gate, threads), control, on_ready).await
 }
 
 impl FurtherEdges for EdgeThreads {

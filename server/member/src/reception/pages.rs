@@ -103,6 +103,7 @@ pub async fn serve_only_pages<R: Runtime>(
 ) {
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));
     options.certified_user.clone_from(&session.user);
+    options.remote = runtime.remote(&io);
     // The numbers of requests that have begun, and that have ended.
     let counts = Rc::new([Cell::new(0_u64), Cell::new(0)]);
     let (own, counted) = (runtime.clone(), counts.clone());

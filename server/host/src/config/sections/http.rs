@@ -32,12 +32,11 @@ pub(in crate::config) fn read(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {both}"
         )));
     }
+    let Allowed(hosts, _) = Allowed::of(values.text("host-whitelist").split(','));
+    let console = values.is_given("enable-console").then(|| values.switch("enable-console"));
     Ok(HttpFlags {
         listen,
-        access: Access {
-            origins: origins(values.text("cors"))?,
-            hosts: Allowed::of(values.text("host-whitelist").split(',')),
-        },
+        access: Access { origins: origins(values.text("cors"))?, hosts: Allowed(hosts, console) },
         gateway: values.switch("enable-grpc-gateway"),
         profiles: values.switch("enable-pprof") || values.text("log-level") == "debug",
     })

@@ -17,7 +17,7 @@ pub const GROUPS: &[(&str, &str)] = &[
     ("TLS for both", "tls- cipher- self-signed-"),
     ("Users", "auth- bcrypt-"),
     ("Limits for clients", "max- grpc- watch- memory-bytes answer- scrub- edge-"),
-    ("HTTP", "enable-grpc-gateway cors host-whitelist"),
+    ("HTTP", "enable-grpc-gateway enable-console cors host-whitelist"),
     ("Space and history", "quota- sticky- auto-compaction- compaction- snapshot- bootstrap-"),
     ("Archive", "archive-"),
     ("Comparing the data of the members", "corrupt- compact-hash- initial-corrupt-"),

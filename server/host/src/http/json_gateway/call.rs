@@ -5,8 +5,10 @@
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::{Future, pending, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::ResponseFuture;
@@ -73,6 +75,16 @@ pub struct Answer {
 }
 
 impl Call {
+    /// The same call for a client at this address, and with this user of a certificate.
+    pub(in crate::http) fn by(
+        mut self,
+        remote: Option<SocketAddr>,
+        user: Option<Arc<str>>,
+    ) -> Call {
+        (self.inside.options.remote, self.inside.options.certified_user) = (remote, user);
+        self
+    }
+
     /// Makes a call with one request and one answer.
     ///
     /// # Errors

@@ -1,0 +1,228 @@
+// Uses the console in a browser, against three members. The tests run in order, and share the cluster.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { after, afterEach, test } from "node:test";
+import { folder, run, startBrowser, startCluster } from "./rig.js";
+
+const MARKUP = `<img src=x onerror="document.title='hacked'">&amp;'#?%`;
+const flags = [`--experimental-archive-url=${folder}/archive`, "--warning-apply-duration=1ns"];
+const { urls, members, ctl, call, put } = await startCluster(3, flags);
+const browser = await startBrowser();
+const page = await browser.newPage();
+const complaints = [];
+page.setDefaultTimeout(90000);
+page.on("pageerror", (error) => complaints.push(error.stack));
+page.on("console", (line) => /Content Security|Trusted/i.test(line.text()) && complaints.push(line.text()));
+page.on("request", (request) => request.url().startsWith(`${urls[0]}/`) || complaints.push(request.url()));
+afterEach(() => assert.deepEqual(complaints.splice(0), []));
+after(() => browser.close());
+
+const card = (name) => page.getByRole("region", { name, exact: true });
+const sees = (text, within = page) => within.getByText(text).first().waitFor();
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).first().click();
+const texts = (selector) => page.locator(selector).allTextContents();
+const fixture = (name) => readFileSync(new URL(`../../kubernetes/tests/fixtures/${name}.bin`, import.meta.url));
+
+async function open(name, query = {}) {
+  await page.goto("about:blank");
+  await page.goto(`${urls[0]}/ui/#${name}?${new URLSearchParams(query)}`);
+}
+
+async function logIn(name, password) {
+  await page.getByLabel("User").fill(name);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+test("an empty store says so, and hostile keys and values stay text", async () => {
+  await open("keys");
+  await sees("There is no key");
+  await press("Start");
+  await sees(/^live$/);
+  const shown = `${MARKUP}/\\xe2\\x80\\xae\\x0a\\\\\\xff`;
+  await call("lease/grant", { ID: 7, TTL: 3600 });
+  await put(Buffer.concat([Buffer.from(`${MARKUP}/\u202e\n\\`), Buffer.from([255])]), `${MARKUP}\u202e`, 7);
+  await card("Live watch").getByRole("link", { name: shown }).click();
+  await sees(`${MARKUP}\\u{202e}`, card("Value"));
+  for (const [name, titles] of [
+    ["load", ["Leases", "Slow requests"]],
+    ["keys", ["Folders and keys"]],
+    ["lease", ["Attached keys"]],
+  ]) {
+    await open(name, { id: "7" });
+    for (const title of titles) await sees("<img src=x", card(title));
+    assert.equal(await page.locator("main img").count(), 0);
+  }
+});
+
+test("lists have pages, and the keyboard reaches a key", async () => {
+  await Promise.all(Array.from({ length: 60 }, (_, at) => put(`/many/${100 + at}`, "x")));
+  await open("keys");
+  await sees("61 keys");
+  await page.keyboard.press("/");
+  await page.keyboard.type("/many/\n");
+  await sees("60 keys, 600 B");
+  await sees("36 other keys");
+  await card("Folders and keys").getByRole("button", { name: "Next" }).press("Enter");
+  await sees("Page 2");
+  assert.equal((await texts("tbody tr")).length, 10);
+  for (const key of ["Shift+Tab", "Shift+Tab", "Enter"]) await page.keyboard.press(key);
+  await sees("x", page.locator(".code"));
+  assert.deepEqual(await texts("h1"), ["All keys/many/159"]);
+});
+
+test("values have their formats, and two versions have a difference", async () => {
+  for (const [value, kind, line] of [
+    ["a: 1\nb: 2\n", "YAML", "b: 2"],
+    [[0, 255, 65], "hex", "00 ff 41"],
+    ["", "text", "The value is empty"],
+    [fixture("pod"), "Kubernetes YAML", "kind: Pod"],
+    ['{"id":12345678901234567890,"on":true}', "JSON", '"id": 12345678901234567890,'],
+    ['{"id":12345678901234567890,"on":"{,}"}', "JSON", '"on": "{,}"'],
+  ]) {
+    await put("/app/config", value);
+    await open("key", { key: "/app/config" });
+    await sees(line, card("Value"));
+    assert.deepEqual(await texts(".badge"), [kind]);
+  }
+  await page.getByRole("button", { name: "Compare" }).nth(1).click();
+  await sees("from version 5 to 6");
+  assert.deepEqual([await texts("del"), await texts("ins")], [['  "on": true'], ['  "on": "{,}"']]);
+});
+
+test("the values of a Secret reach the browser only on request", async () => {
+  const yaml = readFileSync(new URL("../../kubernetes/tests/fixtures/secret.yaml", import.meta.url), "utf8");
+  const [, secret] = /^ {2}password: (\S+)/m.exec(yaml);
+  await put("/registry/secrets/default/db", fixture("secret"));
+  const answer = page.waitForResponse("**/api/value");
+  await open("key", { key: "/registry/secrets/default/db" });
+  const sent = await (await answer).text();
+  assert.ok(sent.includes("kind: Secret") && !sent.includes(secret) && !sent.includes(atob(secret)), sent);
+  await press("Show secret values");
+  await sees(secret);
+});
+
+test("the root path leads to members, charts, elections and the archive", async () => {
+  await ctl(...["m1", "m3"].map((name) => `move-leader ${name} --endpoints=${urls.slice(1)}`));
+  await page.goto(urls[0]);
+  await sees("3 of 3 voters reachable");
+  await sees("The leader handed over.");
+  await sees("Restorable from");
+  await sees(/^[\d.]+$/, card("Requests a second"));
+  assert.equal(await card("Members").locator(".bar").count(), 9);
+});
+
+test("a narrow, dark window needs no sideways scrolling", async () => {
+  await page.setViewportSize({ width: 360, height: 700 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  for (const name of ["cluster", "keys", "key", "load"]) {
+    await open(name, { key: "/app/config" });
+    await page.locator("td").first().waitFor();
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, name);
+  }
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const dark = await background();
+  await press("Theme: auto");
+  assert.notEqual(await background(), dark);
+  await page.setViewportSize({ width: 1280, height: 800 });
+});
+
+test("a page of another origin can neither read nor frame the console", async () => {
+  const server = createServer((_, answer) => answer.end(`<!doctype html><iframe src="${urls[0]}/ui/"></iframe>`));
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  const other = await browser.newPage();
+  await other.goto(`http://127.0.0.1:${server.address().port}`);
+  assert.match(other.frames()[1].url(), /^chrome-error:/);
+  const question = { method: "POST", headers: { "x-holdfast-console": "1" } };
+  const reads = (path, options) =>
+    other.evaluate(
+      (args) =>
+        fetch(...args).then(
+          () => true,
+          () => false,
+        ),
+      [urls[0] + path, options],
+    );
+  assert.deepEqual(
+    [await reads("/version"), await reads("/ui/"), await reads("/ui/api/folder", question)],
+    [true, false, false],
+  );
+  await other.close();
+});
+
+const USERS = [
+  "user add root:r",
+  "user add bob:b",
+  "role add app",
+  "user grant-role bob app",
+  "role grant-permission app read /app/ --prefix",
+  "auth enable",
+];
+
+test("a restricted user sees only the permitted keys", async () => {
+  await ctl(...USERS);
+  await open("keys");
+  await logIn("bob", "wrong");
+  await sees("invalid user ID or password");
+  await logIn("bob", "b");
+  await sees("1 key,");
+  await sees("/app/config", card("Folders and keys"));
+  assert.deepEqual(await texts("td a"), ["/app/config"]);
+  await open("key", { key: "/many/100" });
+  await sees("Permission denied", card("Value"));
+  await open("cluster");
+  await sees("This page needs the role root.");
+  await press("Log out");
+  await logIn("root", "r");
+  await sees("Healthy");
+});
+
+test("lost members, a lost majority and a lost connection are shown", async () => {
+  for (const [at, text] of [
+    [2, "Degraded"],
+    [1, "This member has no leader"],
+    [0, "The member does not answer"],
+  ]) {
+    members[at].kill("SIGKILL");
+    await sees(text);
+  }
+});
+
+test("a client certificate names the user, over both versions of HTTP", async () => {
+  const [cert, key] = [`${folder}/bob.crt`, `${folder}/bob.key`];
+  const request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=bob -addext subjectAltName=IP:127.0.0.1";
+  await run("openssl", [...request.split(" "), "-out", cert, "-keyout", key]);
+  const tls = [`--cert-file=${cert}`, `--key-file=${key}`, `--trusted-ca-file=${cert}`, "--client-cert-auth"];
+  const own = ["--cert", cert, "--key", key, "--cacert", cert];
+  const cluster = await startCluster(1, tls, { scheme: "https", ctlFlags: own });
+  const [origin] = cluster.urls;
+  await cluster.ctl("put /app/a 1", "put /other 2", ...USERS);
+  const secure = await browser.newPage({
+    ignoreHTTPSErrors: true,
+    clientCertificates: [{ origin, certPath: cert, keyPath: key }],
+  });
+  await secure.goto(origin);
+  await sees("bob on m1", secure);
+  await sees("1 key,", secure);
+  await press("Start", secure);
+  await sees(/^live$/, secure);
+  await cluster.ctl("--user=root:r put /app/new 1");
+  await sees("/app/new", secure);
+  for (const version of ["--http1.1", "--http2"]) {
+    const { stdout } = await run("curl", [
+      version,
+      ...own,
+      "--noproxy",
+      "*",
+      "-H",
+      "x-holdfast-console: 1",
+      "-d",
+      "",
+      `${origin}/ui/api/session`,
+    ]);
+    assert.deepEqual(JSON.parse(stdout), { member: "m1", user: "bob", is_root: false });
+  }
+});

@@ -1,0 +1,100 @@
+// The page of a key: its value, its versions, and the difference between two of them.
+
+import { ask } from "./api.js";
+import { button, element, update } from "./dom.js";
+import * as format from "./format.js";
+import { code, decoded, difference } from "./text.js";
+import { badge, breadcrumbs, card, detail, empty, failure, list, loading, paged, table } from "./widgets.js";
+
+const PAGE_LINES = 400;
+
+/** @param {URLSearchParams} query @param {AbortSignal} signal */
+export function keyPage(query, signal) {
+  const key = query.get("key") ?? "";
+  const newest = Number(query.get("revision")) || 0;
+  /** The revisions at which the shown version and the one to compare it with are read. */
+  const chosen = { shown: newest, other: 0 };
+  const [content, facts, end] = [element("div", "", loading()), element("span", "tools"), element("div", "padded")];
+  let [reveal, asked] = [false, 0];
+  const secret = button("", () => {
+    reveal = !reveal;
+    show();
+  });
+  secret.hidden = true;
+
+  async function show() {
+    const own = ++asked;
+    const revisions = chosen.other && chosen.other !== chosen.shown ? [chosen.other, chosen.shown] : [chosen.shown];
+    const answers = await Promise.all(
+      revisions.map((revision) => ask("value", { key, revision, reveal }, signal)),
+    ).catch(failure);
+    if (own !== asked) return;
+    const values =
+      answers instanceof Node ? [] : answers.flatMap((it) => it ?? []).sort((a, b) => a.revision - b.revision);
+    const view = presented(values);
+    content.replaceChildren(answers instanceof Node ? answers : view.content);
+    update(facts, view.facts);
+    update(secret, reveal ? "Hide secret values" : "Show secret values");
+    secret.hidden = !reveal && !values.some((it) => it.is_hidden);
+  }
+
+  /** @param {"shown" | "other"} role @param {string} label @param {Version} version */
+  const choice = (role, label, { read_at }) =>
+    element("button", { name: role, value: String(read_at), "aria-pressed": String(chosen[role] === read_at) }, label);
+  /** @type {Column<Version>[]} */
+  const columns = [
+    ["Version", (it) => [format.count(it.version), detail(`revision ${format.count(it.revision)}`)], "nowrap"],
+    ["Size", (it) => format.bytes(it.bytes), "number"],
+    ["View", (it) => [choice("shown", "Show", it), " ", choice("other", "Compare", it)], "number"],
+  ];
+  const versions = paged(
+    async (from) => {
+      const page = await ask("versions", { key, from: from || newest }, signal);
+      chosen.shown ||= page.rows[0]?.read_at ?? 0;
+      update(end, page.is_compacted && detail("Older versions are compacted."));
+      return page;
+    },
+    table(columns, "There is no version."),
+  );
+  versions.root.addEventListener("click", ({ target }) => {
+    if (!(target instanceof HTMLButtonElement) || (target.name !== "shown" && target.name !== "other")) return;
+    const [role, revision] = /** @type {const} */ ([target.name, Number(target.value)]);
+    chosen[role] = role === "other" && chosen.other === revision ? 0 : revision;
+    for (const it of versions.root.querySelectorAll(`[name=${role}]`))
+      it.ariaPressed = String(it === target && chosen[role] > 0);
+    show();
+  });
+  versions.refresh().then(show);
+  const cards = [
+    card("Value", [facts, secret], content),
+    card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end),
+  ];
+  return [breadcrumbs(key), element("div", "split wide-first", cards)];
+}
+
+/** One value, or the difference from an older one to a newer one. @param {Value[]} values */
+function presented([value, newer]) {
+  if (!value) return { facts: [], content: empty("This key does not exist.") };
+  const { kind, lines } = decoded(newer ?? value);
+  const nothing = value.is_hidden
+    ? "There is nothing to show beside the hidden values."
+    : newer
+      ? "The lines are the same."
+      : "The value is empty.";
+  const pages = list(
+    (/** @type {import("./text.js").Line[]} */ rows) => (rows.length ? code(rows, kind) : empty(nothing)),
+    PAGE_LINES,
+  );
+  pages.set(
+    newer
+      ? difference(decoded(value).lines, lines)
+      : lines.map((text, at) => ({ text, number: kind === "hex" ? 0 : at + 1 })),
+  );
+  const single = [
+    format.bytes(value.bytes),
+    `created at revision ${format.count(value.created)}`,
+    value.lease && `lease ${value.lease}`,
+  ];
+  const note = newer ? `from version ${value.version} to ${newer.version}` : single.filter(Boolean).join(" · ");
+  return { facts: [note, badge(kind)], content: pages.root };
+}

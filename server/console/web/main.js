@@ -1,0 +1,101 @@
+// The frame of the console: navigation, the colour scheme, and the login.
+
+import { ask, hasToken, logIn, login, logOut } from "./api.js";
+import { clusterPage } from "./cluster.js";
+import { button, element, update } from "./dom.js";
+import { keyPage } from "./key.js";
+import { keysPage } from "./keys.js";
+import { leasePage, loadPage } from "./load.js";
+import { card, detail, empty, failure, loading } from "./widgets.js";
+
+/** @type {Map<string, [tab: string, (query: URLSearchParams, signal: AbortSignal) => Node[]]>} */
+const PAGES = new Map([
+  ["cluster", ["Cluster", clusterPage]],
+  ["keys", ["Keys", keysPage]],
+  ["key", ["Keys", keyPage]],
+  ["load", ["Load", loadPage]],
+  ["lease", ["Load", leasePage]],
+]);
+const SCHEMES = ["auto", "light", "dark"];
+
+const tabs = ["Cluster", "Keys", "Load"].map((tab) => element("a", { href: `#${tab.toLowerCase()}` }, tab));
+const viewer = element("span", "detail");
+const main = element("main", { class: "stack", tabindex: "-1" }, loading());
+const scheme = button("", () => setScheme(SCHEMES[SCHEMES.indexOf(document.documentElement.className) + 1]));
+const account = button("", () => {
+  const wasLoggedIn = hasToken();
+  logOut();
+  if (wasLoggedIn) navigate();
+  else showLogin();
+});
+let visit = new AbortController();
+
+/** Ends the requests of the current page, and returns the signal for those of the next. */
+function leave() {
+  visit.abort();
+  visit = new AbortController();
+  return visit.signal;
+}
+
+async function navigate() {
+  const signal = leave();
+  main.replaceChildren(loading());
+  try {
+    const session = await ask("session", {}, signal);
+    const [, name = "", query] = /^#(\w*)\??(.*)/.exec(location.hash) ?? [];
+    const [tab, page] = PAGES.get(name) ?? (session.is_root ? ["Cluster", clusterPage] : ["Keys", keysPage]);
+    document.title = `${tab} · ${session.member} · Holdfast`;
+    for (const link of tabs) link.ariaCurrent = link.textContent === tab ? "page" : null;
+    update(viewer, session.user && `${session.user} on `, session.member);
+    update(account, hasToken() ? "Log out" : "Log in");
+    account.hidden = !session.user;
+    if (tab === "Keys" || session.is_root) main.replaceChildren(...page(new URLSearchParams(query), signal));
+    else main.replaceChildren(card(tab, null, empty("This page needs the role root.")));
+    if (document.activeElement === document.body && name) main.focus({ preventScroll: true });
+  } catch (error) {
+    if (!signal.aborted) main.replaceChildren(failure(error), element("div", "", button("Try again", navigate)));
+  }
+}
+
+function showLogin() {
+  const signal = leave();
+  const state = element("div", "", detail(hasToken() ? "Your login has ended." : "Use a user of this cluster."));
+  const name = element("input", { autocomplete: "username", autocapitalize: "none", required: "required" });
+  const password = element("input", { type: "password", autocomplete: "current-password" });
+  const fields = [element("label", "", "User", name), element("label", "", "Password", password)];
+  const form = element(
+    "form",
+    "card login stack",
+    element("h1", "", "Log in"),
+    state,
+    fields,
+    element("button", "primary", "Log in"),
+  );
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    update(state, detail("Checking…"));
+    logIn(name.value, password.value, signal).then(navigate, (error) => update(state, failure(error)));
+  });
+  logOut();
+  update(viewer);
+  account.hidden = true;
+  main.replaceChildren(form);
+  name.focus();
+}
+
+function setScheme(name = "auto") {
+  document.documentElement.className = name;
+  localStorage.setItem("holdfast-scheme", name);
+  update(scheme, `Theme: ${name}`);
+}
+
+const brand = element("span", "brand", element("img", { src: "icon.svg", "aria-hidden": "true" }), "Holdfast");
+account.hidden = true;
+document.body.append(
+  element("header", "top", brand, element("nav", "", tabs), element("div", "tools", viewer, scheme, account)),
+  main,
+);
+setScheme(localStorage.getItem("holdfast-scheme") ?? undefined);
+login.addEventListener("required", showLogin);
+addEventListener("hashchange", navigate);
+navigate();

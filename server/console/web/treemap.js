@@ -1,0 +1,76 @@
+// Shows what fills a prefix. The area of a tile is the size of its keys and their newest values.
+
+import { ask } from "./api.js";
+import { address, element, update } from "./dom.js";
+import * as format from "./format.js";
+import { card, empty, failure, loading } from "./widgets.js";
+
+const HUES = [185, 285, 75, 240, 20, 145, 330];
+const LABEL_HEIGHT = 26;
+
+/** @typedef {import("d3-hierarchy").HierarchyRectangularNode<Entry>} Tile */
+
+/** @param {Entry} entry */
+export const size = (entry) => `${entry.is_estimated ? "≈ " : ""}${format.bytes(entry.bytes)}`;
+
+/** @param {string} prefix @param {AbortSignal} signal */
+export function treemap(prefix, signal) {
+  const [area, total] = [element("div", "treemap", loading()), element("span")];
+  /** @param {Entry} root */
+  function show(root) {
+    if (!root.keys) return update(area, empty("There is nothing to draw."));
+    update(total, `${format.counted(root.keys, "key")}, ${size(root)} without history`);
+    const sizes = new ResizeObserver(() => update(area, tiles(root, area)));
+    sizes.observe(area);
+    signal.addEventListener("abort", () => sizes.disconnect());
+  }
+  ask("treemap", { prefix }, signal).then(show, (error) => update(area, failure(error)));
+  return card("What fills it", total, area);
+}
+
+/** The children of an entry, and one without a name for all that the member has left out. @param {Entry} entry */
+function parts({ children, ...entry }) {
+  if (!children) return null;
+  /** @type {Entry} */
+  const rest = { ...entry, name: "" };
+  for (const child of children)
+    [rest.keys, rest.bytes] = [rest.keys - child.keys, Math.max(0, rest.bytes - child.bytes)];
+  return rest.keys > 0 ? [...children, rest] : children;
+}
+
+/** @param {Entry} root @param {HTMLElement} area */
+function tiles(root, area) {
+  const tree = d3.hierarchy(root, parts).sum((it) => (it.children ? 0 : it.bytes));
+  /** @type {import("d3-hierarchy").TreemapLayout<Entry>} */
+  const layout = d3.treemap();
+  layout.size([area.clientWidth, area.clientHeight]).round(true);
+  layout
+    .paddingInner((it) => (it.depth ? 2 : 4))
+    .paddingOuter((it) => (it.depth ? 4 : 0))
+    .paddingTop((it) => (it.depth ? LABEL_HEIGHT : 0));
+  return (layout(tree).children ?? []).flatMap((top, at) =>
+    top.descendants().map((it) => tile(it, HUES[at % HUES.length] ?? 0)),
+  );
+}
+
+/** @param {Tile} node @param {number} hue */
+function tile({ data, parent, depth, x0, x1, y0, y1 }, hue) {
+  const [width, height] = [x1 - x0, y1 - y0];
+  if (width < 4 || height < 4) return null;
+  const name = data.name ? format.relative(data.name, parent?.data.name ?? "") : format.counted(data.keys, "other key");
+  const target = data.name || depth === 1 ? data : (parent?.data ?? data);
+  const attributes = {
+    class: `tile level${depth}`,
+    href:
+      target.name &&
+      (target.is_folder ? address("keys", { prefix: target.name }) : address("key", { key: target.name })),
+    title: `${format.shortened(data.name || name)}\n${format.counted(data.keys, "key")}, ${size(data)}`,
+    tabindex: depth > 1 ? "-1" : "",
+    style: `left: ${x0}px; top: ${y0}px; width: ${width}px; height: ${height}px; --hue: ${hue};`,
+  };
+  return element(
+    "a",
+    attributes,
+    width > 48 && height > 22 && element("div", "", format.shortened(name), element("span", "", size(data))),
+  );
+}

@@ -1,0 +1,164 @@
+// The answers of a member, and the libraries in `vendor`.
+// Keys are escaped text. Times are milliseconds since 1970, durations are seconds, and rates are per second.
+
+declare const d3: typeof import("d3-hierarchy");
+declare const Diff: typeof import("diff");
+
+interface Answers {
+  login: { token: string };
+  session: Session;
+  cluster: Cluster;
+  history: Point[];
+  archive: { listing: ArchiveListing | { error: string } | null } | null;
+  folder: Page<Entry>;
+  treemap: Entry;
+  versions: Page<Version> & { is_compacted: boolean };
+  value: Value | null;
+  load: Load;
+  leases: Page<Lease>;
+  lease: Page<string>;
+}
+
+type Cursor = string | number;
+type Fields = Record<string, Cursor | boolean>;
+type Child = Node | string | false | null | undefined;
+type Page<Row> = { rows: Row[]; next: Cursor | null };
+/** A column's title, its cell for a row, and a class for its cells. */
+type Column<Row> = [string, (row: Row) => Child | Child[], string?];
+type Session = { member: string; user: string; is_root: boolean };
+/** Used bytes, and their limit or 0. */
+type Usage = [number, number];
+/** Reads, writes, failures; the median and 99th percentile of reads, and those of writes. */
+type Point = [time: number, values: (number | null)[]];
+
+interface Cluster {
+  id: string;
+  own: string;
+  leader: string | null;
+  term: number;
+  version: string | null;
+  revision: number;
+  compacted: number;
+  keys: number;
+  bytes: number;
+  members: Member[];
+  alarms: { member: string; kind: string }[];
+  takeover: { difference: string; obstacle: string } | null;
+  repairs: Repair[];
+}
+
+interface Member {
+  id: string;
+  name: string;
+  is_learner: boolean;
+  client_urls: string[];
+  etcd: string | null;
+  problem: string | null;
+  lag: number | null;
+  summary: Summary | null;
+}
+
+interface Summary {
+  version: string;
+  store: Usage;
+  disk: Usage | null;
+  memory: Usage | null;
+  damaged: number;
+  repaired: number;
+  elections: Election[];
+  equal_revision: number;
+  differs: boolean;
+}
+
+type Election = { time: number; term: number; leader: string; reason: string | null; was_former_gone: boolean };
+type Repair = { time: number; kind: string; text: string };
+type Stretch = { timeline: number; times: [number, number]; revisions: [number, number] };
+type ArchiveListing = { time: number; bytes: number; rows: Stretch[] };
+
+interface Entry {
+  name: string;
+  is_folder: boolean;
+  keys: number;
+  bytes: number;
+  is_estimated: boolean;
+  children?: Entry[];
+}
+
+type Version = { revision: number; version: number; bytes: number; read_at: number };
+/** A deletion has the version 0. */
+type Change = { key: string; revision: number; version: number; bytes: number };
+type WatchLine = { events: Change[]; is_overrun: boolean } | { error: { message: string } };
+
+interface Value {
+  format: "kubernetes" | "text" | "bytes";
+  /** Base64 for the format `bytes`. */
+  content: string;
+  is_hidden: boolean;
+  bytes: number;
+  revision: number;
+  created: number;
+  version: number;
+  lease: string | null;
+}
+
+interface Load {
+  seconds: number;
+  clients: Traffic[];
+  prefixes: Traffic[];
+  slow: SlowCall[];
+  watches: LaggingWatch[];
+  flows: Flow[];
+  delayed_writes: number;
+  refused_writes: number;
+  leases: Lease[];
+  has_more_leases: boolean;
+}
+
+/** The sums of a client with its busiest prefix, or those of a prefix with its busiest client. */
+interface Traffic {
+  client: string;
+  port: number;
+  user: string;
+  prefix: string | null;
+  /** What the requests concern, if they have no prefix. */
+  other: string | null;
+  requests: number;
+  writes: number;
+  received: number;
+  sent: number;
+  cost: number;
+  share: number;
+}
+
+interface SlowCall {
+  time: number;
+  client: string;
+  user: string;
+  method: string;
+  request: string;
+  seconds: number;
+  phases: [name: string, seconds: number][];
+  bytes: number | null;
+  error: string | null;
+}
+
+interface LaggingWatch {
+  client: string;
+  user: string;
+  key: string;
+  watchers: number;
+  revisions: number;
+  seconds: number;
+  cause: string;
+}
+
+type Flow = { client: string; prefix: string; writes: number };
+
+interface Lease {
+  id: string;
+  granted: number;
+  left?: number;
+  keys: number;
+  has_more_keys: boolean;
+  first_key: string | null;
+}

@@ -1,0 +1,148 @@
+// The parts that all pages share: cards, states, paged tables and links to keys.
+
+import { address, button, element, update } from "./dom.js";
+import * as format from "./format.js";
+
+const PAGE_ROWS = 10;
+
+/** @param {string} title @param {Child | Child[]} tools @param {...Child} content */
+export function card(title, tools, ...content) {
+  const head = element("header", "", element("h2", "", title), element("div", "tools", tools));
+  return element("section", { class: "card", "aria-label": title }, head, content);
+}
+
+/** @param {string} text @param {"" | "good" | "warn" | "bad"} tone */
+export const badge = (text, tone = "") => element("span", `badge ${tone}`, text);
+
+/** @param {Child} text */
+export const detail = (text) => element("div", "detail", text);
+
+/** @param {string} text */
+export const empty = (text) => element("p", "state", text);
+
+export const loading = () => element("p", { class: "state loading", role: "status" }, "Loading…");
+
+/** @param {unknown} error */
+export function failure(error) {
+  return element("p", { class: "notice bad", role: "alert" }, error instanceof Error ? error.message : String(error));
+}
+
+/** @param {number} share @param {string} tone */
+export function bar(share, tone = "") {
+  return element("div", `bar ${tone}`, element("i", { style: `width: ${Math.min(100, share * 100)}%;` }));
+}
+
+/** @param {string} key @param {string} label @param {Record<string, string>} query */
+export function keyLink(key, label = key, query = {}) {
+  return element("a", { class: "key", href: address("key", { key, ...query }) }, format.shortened(label));
+}
+
+/** @param {string} prefix @param {string} label */
+export function prefixLink(prefix, label = prefix) {
+  return element("a", { class: "key folder", href: address("keys", { prefix }) }, format.shortened(label));
+}
+
+/** A heading with a link for each folder of a key. @param {string} key */
+export function breadcrumbs(key) {
+  const folders = [...key.slice(0, -1).matchAll(/\/?[^/]*\//g)].slice(0, 12);
+  const links = folders.map((folder) => prefixLink(key.slice(0, folder.index + folder[0].length), folder[0]));
+  const rest = element("span", "key", format.shortened(key.slice(folders.join("").length)));
+  return element("h1", "crumbs", element("a", { href: "#keys" }, "All keys"), links, rest);
+}
+
+/**
+ * Content that the member delivers. It is hidden until the first answer, and dimmed after a failure.
+ * @param {...Child} children
+ */
+export function delivered(...children) {
+  const state = element("div", "", loading());
+  const content = element("div", { class: "stack", hidden: "hidden" }, children);
+  /** @param {() => Promise<unknown>} work */
+  async function attempt(work) {
+    try {
+      await work();
+      update(state);
+      content.hidden = false;
+    } catch (error) {
+      update(state, failure(error));
+    }
+    content.classList.toggle("stale", state.hasChildNodes());
+  }
+  return { root: element("div", "stack", state, content), attempt };
+}
+
+/**
+ * Shows one page of a list at a time.
+ * @template Row
+ * @param {(from: Cursor) => Page<Row> | Promise<Page<Row>>} load The first page has the cursor "".
+ * @param {(rows: Row[]) => Child} render
+ */
+export function paged(load, render) {
+  /** @type {Cursor[]} */
+  let trail = [""];
+  /** @type {Cursor | null} */
+  let next = null;
+  let asked = 0;
+  const body = element("div", "scroll", loading());
+  const number = element("span");
+  const back = button("Previous", () => trail.length > 1 && show(trail.slice(0, -1)));
+  const forth = button("Next", () => next !== null && show([...trail, next]));
+  const retry = button("Try again", () => show());
+  const footer = element("footer", { hidden: "hidden" }, retry, number, back, forth);
+
+  async function show(cursors = trail) {
+    const own = ++asked;
+    [trail, next] = [cursors, null];
+    const page = await Promise.resolve(load(trail.at(-1) ?? "")).catch(failure);
+    if (own !== asked) return;
+    const hasFailed = page instanceof Node;
+    if (!hasFailed && !page.rows.length && page.next === null && trail.length > 1) return show(trail.slice(0, -1));
+    next = hasFailed ? null : page.next;
+    update(body, hasFailed ? page : render(page.rows));
+    update(number, `Page ${trail.length}`);
+    // A disabled button would lose the focus.
+    [back.ariaDisabled, forth.ariaDisabled] = [String(trail.length === 1), String(next === null)];
+    [retry.hidden, footer.hidden] = [!hasFailed, !hasFailed && trail.length === 1 && next === null];
+  }
+  return { root: element("div", "", body, footer), refresh: () => show() };
+}
+
+/**
+ * Pages over rows that the browser has.
+ * @template Row
+ * @param {(rows: Row[]) => Child} render
+ */
+export function list(render, size = PAGE_ROWS) {
+  /** @type {Row[]} */
+  let all = [];
+  const { root, refresh } = paged((from) => {
+    const end = Number(from) + size;
+    return { rows: all.slice(Number(from), end), next: end < all.length ? end : null };
+  }, render);
+  /** @param {Row[]} rows */
+  function set(rows) {
+    all = rows;
+    refresh();
+  }
+  return { root, set };
+}
+
+/**
+ * @template Row
+ * @param {Column<Row>[]} columns @param {string} ifEmpty
+ * @returns {(rows: Row[]) => Child}
+ */
+export function table(columns, ifEmpty) {
+  return (rows) => {
+    if (!rows.length) return empty(ifEmpty);
+    const titles = columns.map(([title, , kind = ""]) => element("th", { class: kind, scope: "col" }, title));
+    const lines = rows.map((row) =>
+      element(
+        "tr",
+        "",
+        columns.map(([, cell, kind]) => element("td", kind, cell(row))),
+      ),
+    );
+    return element("table", "", element("thead", "", element("tr", "", titles)), element("tbody", "", lines));
+  };
+}

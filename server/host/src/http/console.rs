@@ -1,0 +1,304 @@
+//! Serves the console below `/ui/`: its files, and the JSON that its pages ask for.
+//!
+//! The pages are in `server/console/web`. Each question is a POST to `/ui/api/NAME`,
+//! so keys stay out of URLs and of the logs of proxies. These paths are private to the console.
+//!
+//! Laws:
+//!  1. No question changes data. A login is the usual call Authenticate.
+//!  2. The edge decides what the [`Viewer`] may see. Details of the cluster need the role root.
+//!  3. Pages of other origins can neither ask questions, nor read or frame answers ([`policy`]).
+//!  4. Each answer is bounded. Scans and conversions run on another thread, one at a time.
+//!  5. No key is shown before the member is ready, because its state may have old permissions.
+//!
+//! Worked example: bob may read `/app/`, and asks `folder` for `/`. The answer has the one row
+//! `/app/`. His question `cluster` is refused with the status 403.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::id::LeaseId;
+use holdfast_member::member::Member;
+use holdfast_member::reception::Readiness;
+use holdfast_member::services::Sessions;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use http::{Method, Request, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::Status;
+use tracing::info;
+
+use super::json_gateway::{Gateway, http_status};
+use super::{Body, HangUp, Reply, RequestBody, client_ports, path, typed};
+use crate::config::Config;
+use crate::monitor::{History, key_text, leases};
+use archive::ArchiveTimes;
+pub(crate) use overview::{Overview, SUMMARY_PATH};
+use policy::Policy;
+use viewer::Viewer;
+
+mod archive;
+mod background;
+mod files;
+mod folders;
+mod overview;
+mod policy;
+mod values;
+mod viewer;
+mod watch;
+
+pub(super) const ROOT: &str = "/ui/";
+pub(super) const OFF: &str =
+    "404 page not found\nThe console is off. Start the member with --enable-console.";
+
+/// The most bytes of a login, and of any other question. The text of a key can be long.
+const LOGIN_BYTES_MAX: usize = 16 << 10;
+const QUESTION_BYTES_MAX: usize = 16 << 20;
+const FIELDS_MAX: usize = 4;
+/// The longest wait for the body of a question, and for the turn of a scan.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The longest wait for the leader's answer about a lease.
+const LEASE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Whether a request is for the console. Only browsers are led there from `/`, which is 404 in etcd.
+pub(super) fn takes<B>(request: &Request<B>) -> bool {
+    match request.uri().path() {
+        "/" => request
+            .headers()
+            .get(header::ACCEPT)
+            .is_some_and(|it| it.as_bytes().starts_with(b"text/html")),
+        path => path == "/ui" || path.starts_with(ROOT),
+    }
+}
+
+/// The console of a member.
+pub struct Console {
+    policy: Policy,
+    name: String,
+    sessions: Rc<RefCell<Sessions>>,
+    ready: Readiness,
+    /// Makes the calls of watches, and has the memory for large questions and answers.
+    gateway: Gateway,
+    overview: Rc<Overview>,
+    history: Rc<RefCell<History>>,
+    archive: Option<ArchiveTimes>,
+    worker: Arc<Semaphore>,
+}
+
+/// The body of a question: a few lines `name=value`. A missing field is empty or 0.
+struct Question(String);
+
+impl Question {
+    fn text(&self, name: &str) -> &str {
+        let mut fields = self.0.split('\n').take(FIELDS_MAX);
+        fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+    }
+
+    fn key(&self, name: &str) -> Bytes {
+        key_text::bytes(self.text(name)).into()
+    }
+
+    fn number(&self, name: &str) -> i64 {
+        self.text(name).parse().unwrap_or(0).max(0)
+    }
+
+    fn lease(&self, name: &str) -> LeaseId {
+        LeaseId(i64::from_str_radix(self.text(name), 16).unwrap_or(i64::MIN))
+    }
+}
+
+impl Console {
+    /// `None` if the member serves no console.
+    pub(crate) fn new(
+        member: &Member<TokioRuntime>,
+        config: &Config,
+        overview: Rc<Overview>,
+        history: Rc<RefCell<History>>,
+    ) -> Option<Rc<Console>> {
+        let cluster = member.config.boot.cluster;
+        Some(Rc::new(Console {
+            policy: Policy::of(config)?,
+            name: config.name.clone(),
+            sessions: member.sessions.clone(),
+            ready: member.readiness(),
+            gateway: client_ports::gateway(member),
+            overview,
+            history,
+            archive: config.archive.as_ref().map(|flags| ArchiveTimes::new(&flags.url, cluster)),
+            worker: Arc::new(Semaphore::new(1)),
+        }))
+    }
+
+    pub(crate) fn log_addresses(&self) {
+        self.policy.addresses.iter().for_each(|url| info!(url, "serving the console"));
+    }
+
+    /// Answers a request that the console [`takes`].
+    pub(super) async fn answer(&self, request: Request<RequestBody>, line: HangUp) -> Reply {
+        let path = request.uri().path().to_owned();
+        let mut reply = match (self.policy.refusal(&request), path.strip_prefix(ROOT)) {
+            (Some(refusal), _) => refusal,
+            (None, None) => path::redirect(request.method(), ROOT),
+            (None, Some(file)) => match file.strip_prefix("api/") {
+                Some(name) => self.ask(name, request, line).await.unwrap_or_else(|status| {
+                    typed(
+                        http_status(status.code()),
+                        JSON,
+                        json!({ "message": status.message() }).to_string(),
+                    )
+                }),
+                None => files::answer(file, request.method()),
+            },
+        };
+        policy::protect(reply.headers_mut());
+        reply
+    }
+
+    async fn ask(
+        &self,
+        name: &str,
+        request: Request<RequestBody>,
+        line: HangUp,
+    ) -> Result<Reply, Status> {
+        if request.method() != Method::POST || !policy::is_from_own_page(request.headers()) {
+            return Err(Status::permission_denied("only the pages of the console may ask this"));
+        }
+        let viewer = Viewer::of(&request, self.sessions.clone());
+        if name == "login" {
+            let question = self.read(request, LOGIN_BYTES_MAX).await?;
+            return Ok(reply(
+                viewer.log_in(question.text("name"), question.text("password")).await?.to_string(),
+            ));
+        }
+        // This call waits until the member knows the token, and refuses a viewer without a name.
+        viewer.query(Query::Status).await?;
+        let question = self.read(request, QUESTION_BYTES_MAX).await?;
+        if !["session", "cluster", "history"].contains(&name) && !self.ready.is_ready() {
+            return Err(Status::unavailable(super::UNREADY));
+        }
+        let (prefix, key) = (question.key("prefix"), question.key("key"));
+        match name {
+            "session" => {
+                let (user, is_root) =
+                    (key_text::text(&viewer.name()), viewer.require_root().is_ok());
+                Ok(reply(
+                    json!({ "member": self.name, "user": user, "is_root": is_root }).to_string(),
+                ))
+            }
+            "folder" => {
+                let (keys, from) = (viewer.readable(&prefix)?, question.key("from"));
+                self.apart(move || folders::page(&keys, &prefix, &from)).await
+            }
+            "treemap" => {
+                let keys = viewer.readable(&prefix)?;
+                self.apart(move || folders::treemap(&keys, &prefix)).await
+            }
+            "versions" => Ok(reply(
+                values::versions(&viewer, key, question.number("from")).await?.to_string(),
+            )),
+            "value" => {
+                let found = values::read(&viewer, key, question.number("revision")).await?;
+                self.apart(move || values::shown(&found, question.text("reveal") == "true")).await
+            }
+            "watch" => watch::answer(&self.gateway, viewer, prefix, line).await,
+            _ => self.ask_as_root(name, &question, &viewer).await,
+        }
+    }
+
+    async fn ask_as_root(
+        &self,
+        name: &str,
+        question: &Question,
+        viewer: &Viewer,
+    ) -> Result<Reply, Status> {
+        viewer.require_root()?;
+        let answer = match (name, &self.archive) {
+            ("cluster", _) => self.overview.cluster().await,
+            ("history", _) => self.history.borrow().after(question.number("after").unsigned_abs()),
+            ("archive", Some(archive)) => archive.get().await,
+            ("archive", None) => Value::Null,
+            ("leases", _) => leases_with_times(viewer, question.lease("from")).await,
+            ("lease", _) => {
+                let (state, id, from) =
+                    (viewer.state(), question.lease("id"), question.key("from"));
+                return self.apart(move || leases::keys(&state, id, &from)).await;
+            }
+            ("load", _) => {
+                let report = self.sessions.borrow_mut().load_report().clone();
+                return Ok(reply(report.lock().expect("nothing panics with the lock").clone()));
+            }
+            _ => {
+                return Err(Status::not_found(
+                    "this member does not know the question: reload the page",
+                ));
+            }
+        };
+        Ok(reply(answer.to_string()))
+    }
+
+    async fn read(
+        &self,
+        request: Request<RequestBody>,
+        bytes_max: usize,
+    ) -> Result<Question, Status> {
+        let length = hyper::body::Body::size_hint(request.body()).exact();
+        let length = length.map_or(bytes_max, |length| length.min(bytes_max as u64) as usize);
+        let _room = self.gateway.room.take(length).await?;
+        let invalid = |why: &dyn ToString| {
+            Status::invalid_argument(format!("the question cannot be read: {}", why.to_string()))
+        };
+        let body = timeout(PATIENCE, Limited::new(request.into_body(), length).collect()).await;
+        let body =
+            body.map_err(|late| invalid(&late))?.map_err(|error| invalid(&error))?.to_bytes();
+        String::from_utf8(body.into()).map(Question).map_err(|error| invalid(&error))
+    }
+
+    /// Makes an answer on another thread, because this one drives the log (law 4).
+    async fn apart(&self, work: impl FnOnce() -> Value + Send + 'static) -> Result<Reply, Status> {
+        let turn = timeout(PATIENCE, self.worker.clone().acquire_owned()).await;
+        let turn =
+            turn.map_err(|_| Status::resource_exhausted("the console is busy: try again"))?;
+        let done = tokio::task::spawn_blocking(move || (work().to_string(), turn)).await;
+        let (json, _turn) = done.map_err(|_| Status::unavailable("the member stops"))?;
+        let _room = self.gateway.room.take(json.len()).await?;
+        Ok(reply(Bytes::from_owner(Budgeted { json, _room })))
+    }
+}
+
+/// An answer that keeps its share of the memory until it is sent.
+struct Budgeted {
+    json: String,
+    _room: Option<tokio::sync::OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Budgeted {
+    fn as_ref(&self) -> &[u8] {
+        self.json.as_bytes()
+    }
+}
+
+/// A page of leases. Only the leader knows their remaining times, so these may be missing.
+async fn leases_with_times(viewer: &Viewer, from: LeaseId) -> Value {
+    let (rows, next) = leases::page(&viewer.state(), from);
+    let rows = rows.into_iter().map(|(id, mut row)| async move {
+        let asked = viewer.query(Query::LeaseTimeToLive { id, keys: false });
+        if let Ok(Ok(AnswerBody::LeaseTimeToLive { ttl, .. })) =
+            timeout(LEASE_PATIENCE, asked).await
+        {
+            row["left"] = ttl.max(0).into();
+        }
+        row
+    });
+    json!({ "rows": futures_util::future::join_all(rows).await, "next": next.map(leases::id_text) })
+}
+
+const JSON: &str = "application/json";
+
+fn reply(json: impl Into<Bytes>) -> Reply {
+    typed(StatusCode::OK, JSON, String::new()).map(|_| Body::whole(json.into()))
+}

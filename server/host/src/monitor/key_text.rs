@@ -1,0 +1,85 @@
+//! Writes keys as text that is safe to show, and reads that text back.
+//!
+//! Laws: (1) different keys have different texts; (2) a text has no character that is invisible,
+//! changes the direction of writing, or controls a terminal; (3) a slash stays a slash.
+//!
+//! Worked example: the bytes `a`, 0xff, `\` and a line feed are `a\xff\\\x0a`.
+
+use std::fmt::Write;
+
+/// The text of any bytes.
+pub(crate) fn text(key: &[u8]) -> String {
+    let mut text = String::with_capacity(key.len());
+    for chunk in key.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter {
+                '\\' => text.push_str("\\\\"),
+                _ if is_visible(letter) => text.push(letter),
+                _ => escape(letter.encode_utf8(&mut [0; 4]).as_bytes(), &mut text),
+            }
+        }
+        escape(chunk.invalid(), &mut text);
+    }
+    text
+}
+
+/// The bytes of a text. A backslash that begins no escape stands for itself, as people type it.
+pub(crate) fn bytes(text: &str) -> Vec<u8> {
+    let (mut key, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
+    loop {
+        let (byte, length) = match rest {
+            [] => return key,
+            [b'\\', b'\\', ..] => (b'\\', 2),
+            [b'\\', b'x', high, low, ..] => {
+                digit(high).zip(digit(low)).map_or((b'\\', 1), |(high, low)| (high << 4 | low, 4))
+            }
+            [byte, ..] => (*byte, 1),
+        };
+        key.push(byte);
+        rest = &rest[length..];
+    }
+}
+
+/// The standard library escapes the characters that Unicode does not count as printable.
+fn is_visible(letter: char) -> bool {
+    matches!(letter, ' '..='~') || letter.escape_debug().len() == 1
+}
+
+fn escape(bytes: &[u8], text: &mut String) {
+    bytes.iter().for_each(|byte| write!(text, "\\x{byte:02x}").expect("a string takes everything"));
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::support::rng::Rng;
+
+    use super::*;
+
+    #[test]
+    fn every_key_returns_from_its_text_and_every_text_can_be_read() {
+        let parts: [&[u8]; 10] = [
+            b"\\",
+            b"x",
+            b"4",
+            b"f",
+            b"/",
+            b"\xff",
+            b"\xc3",
+            b"\x1b",
+            "é".as_bytes(),
+            "\u{202e}".as_bytes(),
+        ];
+        let mut rng = Rng::new(1);
+        for _ in 0..20_000 {
+            let key: Vec<u8> =
+                (0..rng.below(9)).flat_map(|_| parts[rng.below(10) as usize]).copied().collect();
+            assert_eq!(bytes(&text(&key)), key);
+            assert!(!text(&key).contains(['\x1b', '\u{202e}']));
+            let typed = String::from_utf8_lossy(&key);
+            assert!(bytes(&typed).len() <= typed.len());
+        }
+        assert_eq!(text(b"a\xff\\\n'\xc3\xa9"), r"a\xff\\\x0a'é");
+        assert_eq!(bytes(r"C:\xyz\"), br"C:\xyz\");
+    }
+}

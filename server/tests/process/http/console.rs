@@ -1,0 +1,178 @@
+//! Tests of the console's answers, without a browser. `server/console/test` has the tests with one.
+
+use serde_json::{Value, json};
+
+use super::web::{Response, send};
+use crate::rig::{Server, ctl, has_all, put};
+
+const OWN: &str = "host: localhost\r\nx-holdfast-console: 1\r\n";
+
+fn request(server: &Server, line: &str, fields: &str, body: &str) -> Response {
+    let request =
+        format!("{line} HTTP/1.1\r\n{fields}content-length: {}\r\n\r\n{body}", body.len());
+    send(server.layout.ports[0].0, request.as_bytes())
+}
+
+fn ask(server: &Server, token: &str, name: &str, body: &str) -> Response {
+    let token =
+        if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
+    request(server, &format!("POST /ui/api/{name}"), &format!("{OWN}{token}"), body)
+}
+
+fn column(page: &Value, name: &str) -> Value {
+    page["rows"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{page}"))
+        .iter()
+        .map(|row| row[name].clone())
+        .collect()
+}
+
+fn run_all(server: &Server, lines: &[&str]) {
+    lines.iter().for_each(|line| drop(ctl(server, &line.split(' ').collect::<Vec<_>>())));
+}
+
+#[tokio::test]
+async fn the_console_is_on_for_loopback_and_behind_its_flag_elsewhere() {
+    for (host, flag, status) in [
+        ("127.0.0.1", None, 200),
+        ("127.0.0.1", Some("false"), 404),
+        ("0.0.0.0", None, 404),
+        ("0.0.0.0", Some("true"), 200),
+    ] {
+        let mut server = Server::prepare("console-flag", &[]);
+        let port = server.layout.ports[0].0;
+        server.layout.flags.push(format!("--listen-client-urls=http://{host}:{port}"));
+        server.layout.flags.extend(flag.map(|value| format!("--enable-console={value}")));
+        server.restart().await;
+        let page = request(&server, "GET /ui/", OWN, "");
+        assert_eq!(
+            [page.status, ask(&server, "", "load", "").status],
+            [status; 2],
+            "{host} {flag:?}"
+        );
+        match status {
+            200 => drop(server.says(&format!("http://127.0.0.1:{port}/ui/")).await),
+            _ => has_all(&page.text(), &["--enable-console"]),
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_origins_and_odd_questions_get_nothing() {
+    let mut server = Server::start("console-origins", &[]).await;
+    for (line, fields, status) in [
+        ("GET /", "host: localhost\r\naccept: text/html\r\n", 307),
+        ("GET /ui/main.js", "host: [::1]:1\r\n", 200),
+        ("GET /ui/", "host: rebound.example\r\n", 421),
+        ("POST /ui/api/load", "host: rebound.example\r\nx-holdfast-console: 1\r\n", 421),
+        ("POST /ui/api/load", "host: localhost\r\n", 403),
+        ("POST /ui/api/load", &format!("{OWN}sec-fetch-site: same-site\r\n"), 403),
+        ("OPTIONS /ui/api/load", &format!("{OWN}origin: http://other.example\r\n"), 403),
+        ("POST /ui/api/put", OWN, 404),
+    ] {
+        let answer = request(&server, line, fields, "");
+        assert_eq!(
+            (answer.status, answer.field("access-control-allow-origin")),
+            (status, None),
+            "{line}"
+        );
+        has_all(&answer.head, &["default-src 'none'", "frame-ancestors 'none'", "no-store"]);
+    }
+    assert_eq!(request(&server, "GET /", OWN, "").status, 404);
+
+    run_all(&server, &["put a/b 1", "put a 2"]);
+    let values = ["", "a", "a/", r"\xff", r"\x00", r"\x", "-1", "9223372036854775807", "=\n\n"];
+    let mut rng = holdfast_core::support::rng::Rng::new(1);
+    for name in
+        "folder treemap versions value history leases lease login".split(' ').cycle().take(400)
+    {
+        let fields = ["key", "prefix", "from", "revision", "after", "id"];
+        let body: String = (0..4)
+            .map(|_| {
+                format!("{}={}\n", fields[rng.below(6) as usize], values[rng.below(9) as usize])
+            })
+            .collect();
+        let status = ask(&server, "", name, &body).status;
+        assert!([200, 400].contains(&status), "{name} {body:?}: {status}");
+    }
+    server.assert_running();
+}
+
+#[tokio::test]
+async fn a_user_sees_only_what_the_user_may_read() {
+    let server = Server::start("console-users", &["--bcrypt-cost=4"]).await;
+    run_all(
+        &server,
+        &[
+            "put /app/a/1 one",
+            "put /app/b/1 hidden",
+            "put /db value",
+            "put /db2 hidden",
+            "put /w hidden",
+            "user add root:r",
+            "user add bob:b",
+            "role add app",
+            "user grant-role bob app",
+            "role grant-permission app read /app/a/ --prefix",
+            "role grant-permission app readwrite /db",
+            "role grant-permission app write /w",
+            "auth enable",
+        ],
+    );
+    assert_eq!(ask(&server, "", "login", "name=bob\npassword=x").status, 400);
+    let login = ask(&server, "", "login", "name=bob\npassword=b").json();
+    let bob = login["token"].as_str().expect("the password is right");
+    for name in "cluster history archive load leases lease value versions watch".split(' ') {
+        let statuses = ["", "stolen.1", bob]
+            .map(|token| ask(&server, token, name, "key=/w\nprefix=/w").status);
+        assert_eq!(statuses, [401, 401, 403], "{name}");
+    }
+    assert_eq!(ask(&server, "", "folder", "").status, 401);
+    let page = ask(&server, bob, "folder", "").json();
+    assert_eq!(
+        [column(&page, "name"), column(&page, "bytes")],
+        [json!(["/app/", "/db"]), json!([11, 8])]
+    );
+    assert_eq!(ask(&server, bob, "treemap", "").json()["keys"], 2);
+    assert_eq!(ask(&server, bob, "folder", "prefix=/app/b/").json()["rows"], json!([]));
+
+    let mut watch = ask(&server, bob, "watch", "prefix=/app/");
+    assert_eq!(watch.line().expect("it is created")["events"], json!([]));
+    run_all(&server, &["--user=root:r put /app/b/2 hidden", "--user=root:r put /app/a/2 two"]);
+    assert_eq!(watch.line().expect("it goes on")["events"][0]["key"], "/app/a/2");
+    run_all(&server, &["--user=root:r user revoke-role bob app", "--user=root:r put /app/a/3 x"]);
+    assert_eq!(
+        watch.line().expect("it says why it ends")["error"]["message"],
+        "your permissions have changed"
+    );
+    assert_eq!(watch.line(), None);
+}
+
+#[tokio::test]
+async fn versions_end_at_a_compaction_and_a_watch_ends_in_a_flood() {
+    let server = Server::start("console-versions", &[]).await;
+    let mut kv = server.kv().await;
+    for version in 1..=14 {
+        kv.put(put("a", &version.to_string())).await.expect("it is put");
+        kv.put(put("b", "")).await.expect("it is put");
+    }
+    ctl(&server, &["compaction", "7"]);
+    let first = ask(&server, "", "versions", "key=a").json();
+    assert_eq!(column(&first, "version"), Value::from_iter((5..=14).rev()));
+    let last = ask(&server, "", "versions", &format!("key=a\nfrom={}", first["next"])).json();
+    assert_eq!((column(&last, "revision"), &last["is_compacted"]), (json!([8, 6]), &json!(true)));
+    let oldest = format!("key=a\nrevision={}", last["rows"][1]["read_at"]);
+    assert_eq!(ask(&server, "", "value", &oldest).json()["content"], "3");
+
+    for at in 0..300 {
+        kv.put(put(&format!("many/{at}"), "")).await.expect("it is put");
+    }
+    let mut watch = ask(&server, "", "watch", "");
+    ctl(&server, &["del", "many/", "--prefix"]);
+    let last = std::iter::from_fn(|| watch.line()).last().expect("it has lines");
+    assert_eq!(
+        (last["events"].as_array().map(Vec::len), &last["is_overrun"]),
+        (Some(200), &json!(true))
+    );
+}
