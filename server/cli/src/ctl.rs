@@ -160,6 +160,7 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
         Action::MemberPromote => member::promote(session).await,
         Action::MemberReplace => commands::replace::run(session).await,
         Action::Takeover(goal) => commands::takeover::run(session, goal).await,
+        Action::Top => commands::top::run(session).await,
         Action::MakeMirror => mirror::run(session).await,
         Action::Downgrade(action) => maintenance::downgrade(session, action).await,
         Action::Version | Action::Options | Action::Completion | Action::Help => Ok(()),

@@ -4,3 +4,4 @@ pub mod metrics;
 mod profile;
 mod slow_calls;
 mod spans;
+mod top;

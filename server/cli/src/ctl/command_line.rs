@@ -102,6 +102,9 @@ pub enum Action {
     /// `takeover status`, or a step towards a cluster of one program.
     #[doc(hidden)]
     Takeover(Option<Program>),
+    /// Shows the load.
+    #[doc(hidden)]
+    Top,
 }
 
 /// A command or a group of commands.

@@ -12,5 +12,6 @@ pub mod member;
 pub mod mirror;
 pub(super) mod replace;
 pub(super) mod takeover;
+pub(super) mod top;
 pub mod txn;
 pub mod watch;

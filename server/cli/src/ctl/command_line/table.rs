@@ -31,6 +31,7 @@ pub const SECTIONS: [(&str, &[&str]); 5] = [
             "move-leader",
             "snapshot",
             "takeover",
+            "top",
         ],
     ),
     ("Concurrency commands", &["elect", "lock"]),
@@ -124,6 +125,13 @@ pub const ROOT: Command = Command {
         group("snapshot", "Saves a member's data", NONE, SNAPSHOT),
         group("takeover", "Moves a running cluster of etcd to Holdfast", NONE, TAKEOVER),
         leaf(
+            "top",
+            "[options]",
+            "Shows which clients and prefixes cause the load",
+            TOP_FLAGS,
+            Action::Top,
+        ),
+        leaf(
             "txn",
             "[options]",
             "Runs conditions and operations of the standard input as one transaction",
@@ -143,6 +151,12 @@ pub const ROOT: Command = Command {
     ],
     action: None,
 };
+
+const TOP_FLAGS: &[Flag] = &[
+    Flag::switch("cluster", "ask all members of the cluster"),
+    Flag::switch("once", "print once, also on a terminal"),
+    Flag::number("limit", "the most rows of each table"),
+];
 
 const COMPLETION: &str = "\
 In bash, this makes the tab key complete commands until the shell ends:

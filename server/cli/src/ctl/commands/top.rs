@@ -1,0 +1,296 @@
+//! The command `top`: the busiest clients and prefixes, slow requests, lagging watches, delayed flows
+//! and leases. Each member reports its own clients (`server/host/src/monitor/report.rs`).
+//!
+//! Laws: (1) no text of a member can control the terminal; (2) a member that fails does not hide the
+//! others; (3) without a terminal, the command prints once.
+//!
+//! Worked example: `top --cluster` asks three members every two seconds, and shows their rows
+//! together, beginning with the busiest.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use holdfast_client::exit::Exit;
+use holdfast_client::method;
+use holdfast_host::go_notation;
+use holdfast_member::telemetry::load::{LoadAnswer, LoadQuestion};
+use holdfast_net::proto::stub::Rpc;
+use serde_json::{Value, json};
+
+use super::cluster;
+use crate::ctl::client::Client;
+use crate::ctl::print::Format;
+use crate::ctl::settings::Settings;
+use crate::ctl::{Session, say};
+
+const STATUS: Rpc<LoadQuestion, LoadAnswer> = Rpc::new(method::STATUS.path);
+/// A member makes a new report this often.
+const PERIOD: Duration = Duration::from_secs(2);
+/// The most characters of a cell, except for the last one of a row.
+const CELL_MAX: usize = 48;
+
+/// The report of an endpoint.
+type Report<'a> = (&'a str, Result<Value, Exit>);
+
+/// One table of the screen.
+struct Section {
+    title: &'static str,
+    /// The list in a report, and its field that orders the rows.
+    list: (&'static str, &'static str),
+    columns: &'static str,
+    cells: fn(&Value) -> Vec<String>,
+}
+
+const SECTIONS: [Section; 6] = [
+    Section {
+        title: "Busiest clients",
+        list: ("clients", "cost"),
+        columns: "CLIENT,USER,REQ/S,WRITES/S,IN/S,OUT/S,MOSTLY",
+        cells: |row| {
+            [&[client(row), text(&row["user"])], &rates(row)[..], &[subject(row)]].concat()
+        },
+    },
+    Section {
+        title: "Busiest prefixes",
+        list: ("prefixes", "cost"),
+        columns: "PREFIX,REQ/S,WRITES/S,IN/S,OUT/S,MOSTLY FROM",
+        cells: |row| [&[subject(row)], &rates(row)[..], &[client(row)]].concat(),
+    },
+    Section {
+        title: "Slow requests",
+        list: ("slow", "time"),
+        columns: "TIME (UTC),TOOK,CLIENT,PHASES,REQUEST",
+        cells: slow_call,
+    },
+    Section {
+        title: "Lagging watchers",
+        list: ("watches", "seconds"),
+        columns: "BEHIND,REVISIONS,CLIENT,USER,CAUSE,KEY",
+        cells: |row| {
+            [vec![duration(&row["seconds"])], fields(row, "revisions client user cause key")]
+                .concat()
+        },
+    },
+    Section {
+        title: "Delayed flows",
+        list: ("flows", "writes"),
+        columns: "CLIENT,WAITING WRITES,PREFIX",
+        cells: |row| fields(row, "client writes prefix"),
+    },
+    Section {
+        title: "Leases",
+        list: ("leases", "keys"),
+        columns: "ID,TTL,KEYS,FIRST KEY",
+        cells: |row| {
+            let keys = text(&row["keys"]) + if row["has_more_keys"] == true { "+" } else { "" };
+            vec![text(&row["id"]), text(&row["granted"]) + "s", keys, text(&row["first_key"])]
+        },
+    },
+];
+
+/// Runs `top`.
+pub async fn run(mut session: Session) -> Result<(), Exit> {
+    let rows = usize::try_from(session.invocation.flags.number("limit"));
+    let (Ok(rows), []) = (rows, session.operands()) else {
+        return Err(Exit::new(Exit::BAD_ARGS, "top takes no arguments, and no negative --limit"));
+    };
+    let settings = Settings::of(&mut session).await?;
+    let is_json = match settings.printer.format {
+        Format::Json => true,
+        Format::Simple | Format::Table => false,
+        _ => {
+            return Err(Exit::new(Exit::BAD_ARGS, "top prints the formats simple, table and json"));
+        }
+    };
+    let endpoints = cluster::endpoints(&session, &settings).await?;
+    let clients = endpoints
+        .iter()
+        .map(|url| Client::new(Settings { endpoints: vec![url.clone()], ..settings.from_now() }));
+    let clients = clients.collect::<Result<Vec<_>, _>>()?;
+    let mut reports = ask_all(&clients).await;
+    let has_answer = reports.iter().any(|(_, report)| report.is_ok());
+    if has_answer
+        && !is_json
+        && std::io::stdout().is_terminal()
+        && !session.invocation.flags.switch("once")
+    {
+        loop {
+            say(screen(&reports, rows).as_bytes())?;
+            tokio::time::sleep(PERIOD).await;
+            reports = ask_all(&clients).await;
+        }
+    }
+    if is_json {
+        let all = reports.iter().filter_map(|(endpoint, load)| {
+            Some(json!({ "endpoint": endpoint, "load": load.as_ref().ok()? }))
+        });
+        say(format!("{}\n", Value::from_iter(all)).as_bytes())?;
+    } else if has_answer {
+        say((lines(&reports, if rows == 0 { 10 } else { rows }).join("\n") + "\n").as_bytes())?;
+    }
+    reports.into_iter().try_for_each(|(_, report)| report.map(drop))
+}
+
+async fn ask_all(clients: &[Client]) -> Vec<Report<'_>> {
+    let tasks: Vec<_> =
+        clients.iter().map(|client| tokio::spawn(ask(client.restarted()))).collect();
+    let mut reports = Vec::new();
+    for (client, task) in clients.iter().zip(tasks) {
+        reports.push((&*client.settings.endpoints[0], task.await.expect("it does not panic")));
+    }
+    reports
+}
+
+async fn ask(client: Client) -> Result<Value, Exit> {
+    let answer =
+        client.ask(&STATUS, &LoadQuestion { wants_load: true }).await.map_err(|failure| {
+            let is_denied = failure.status.code() == tonic::Code::PermissionDenied;
+            failure.exit(Exit::ERROR, |why| {
+                format!("{why}{}", if is_denied { ": top needs the role root" } else { "" })
+            })
+        })?;
+    serde_json::from_slice(&answer.json).map_err(|_| {
+        let endpoint = &client.settings.endpoints[0];
+        Exit::new(
+            Exit::ERROR,
+            format!("{endpoint} reports no load: it is etcd, or an older release of Holdfast"),
+        )
+    })
+}
+
+/// The text that replaces the terminal's content. Without a limit, the tables fill the terminal.
+fn screen(reports: &[Report<'_>], limit: usize) -> String {
+    let size = rustix::termios::tcgetwinsize(std::io::stdout())
+        .ok()
+        .filter(|size| size.ws_row > 1 && size.ws_col > 1);
+    let (height, width) = size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
+    let rows = (1..=if limit == 0 { 20 } else { limit.min(height) })
+        .rev()
+        .find(|rows| lines(reports, *rows).len() < height);
+    let shown = lines(reports, rows.unwrap_or(1)).into_iter().take(height - 1);
+    let shown: String = shown.map(|line| format!("{}\x1b[K\n", cut(&line, width - 1))).collect();
+    format!("\x1b[H{shown}\x1b[J")
+}
+
+fn lines(reports: &[Report<'_>], limit: usize) -> Vec<String> {
+    let heads = reports.iter().map(|(endpoint, report)| match report {
+        Ok(load) => format!(
+            "{endpoint}: rates of the last {:.0} s; since its start {} writes delayed, {} refused",
+            number(&load["seconds"]),
+            load["delayed_writes"],
+            load["refused_writes"]
+        ),
+        Err(exit) => format!("{endpoint}: {}", exit.sentence()),
+    });
+    let tables = SECTIONS.iter().flat_map(|section| table(section, reports, limit));
+    heads.chain(tables).map(|line| line.replace(char::is_control, "?")).collect()
+}
+
+fn table(section: &Section, reports: &[Report<'_>], limit: usize) -> Vec<String> {
+    let (list, order) = section.list;
+    // All members have the same leases.
+    let members = if list == "leases" { 1 } else { reports.len() };
+    let loads = reports
+        .iter()
+        .filter_map(|(endpoint, load)| Some((*endpoint, load.as_ref().ok()?)))
+        .take(members);
+    let has_more =
+        list == "leases" && loads.clone().any(|(_, load)| load["has_more_leases"] == true);
+    let rows = loads.flat_map(|(endpoint, load)| {
+        load[list].as_array().into_iter().flatten().map(move |row| (endpoint, row))
+    });
+    let mut rows: Vec<_> = rows.collect();
+    if rows.is_empty() {
+        return vec![String::new(), format!("{}: none", section.title)];
+    }
+    rows.sort_by(|(_, a), (_, b)| number(&b[order]).total_cmp(&number(&a[order])));
+    let head = ("MEMBER", section.columns.split(',').map(str::to_owned).collect());
+    let cells = rows.iter().take(limit).map(|(endpoint, row)| {
+        (endpoint.rsplit("://").next().unwrap_or(endpoint), (section.cells)(row))
+    });
+    let with_member = |(member, cells): (&str, Vec<String>)| {
+        (members > 1).then(|| member.to_owned()).into_iter().chain(cells).collect()
+    };
+    let title = format!(
+        "{}{}",
+        section.title,
+        if has_more || rows.len() > limit { " (there are more)" } else { "" }
+    );
+    [String::new(), title]
+        .into_iter()
+        .chain(aligned([head].into_iter().chain(cells).map(with_member).collect()))
+        .collect()
+}
+
+fn aligned(rows: Vec<Vec<String>>) -> Vec<String> {
+    let last = rows[0].len() - 1;
+    let width =
+        |at: usize| rows.iter().map(|row| row[at].chars().count().min(CELL_MAX)).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..last).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{:width$}  ", cut(cell, CELL_MAX)));
+        cells.collect::<String>() + &row[last]
+    };
+    rows.iter().map(line).collect()
+}
+
+fn cut(text: &str, most: usize) -> String {
+    match text.chars().count() > most {
+        true => text.chars().take(most - 1).chain(['…']).collect(),
+        false => text.to_owned(),
+    }
+}
+
+fn slow_call(row: &Value) -> Vec<String> {
+    let second = number(&row["time"]) as u64 / 1000;
+    let time = format!("{:02}:{:02}:{:02}", second / 3600 % 24, second / 60 % 60, second % 60);
+    let phases = row["phases"].as_array().into_iter().flatten();
+    let long = phases.filter(|phase| number(&phase[1]) * 10.0 >= number(&row["seconds"]));
+    let long: Vec<String> =
+        long.map(|phase| format!("{} {}", text(&phase[0]), duration(&phase[1]))).collect();
+    let error = row["error"].as_str().map(|error| format!(" ({error})")).unwrap_or_default();
+    vec![
+        time,
+        duration(&row["seconds"]),
+        text(&row["client"]),
+        long.join(", "),
+        fields(row, "method request").join(" ") + &error,
+    ]
+}
+
+fn rates(row: &Value) -> [String; 4] {
+    let count =
+        |name| format!("{:.*}", usize::from(number(&row[name]) < 100.0), number(&row[name]));
+    let bytes = |name| go_notation::size(number(&row[name]) as u64);
+    [count("requests"), count("writes"), bytes("received"), bytes("sent")]
+}
+
+fn client(row: &Value) -> String {
+    text(&row["client"])
+}
+
+fn subject(row: &Value) -> String {
+    row["prefix"].as_str().map_or_else(|| format!("({})", text(&row["other"])), str::to_owned)
+}
+
+fn duration(seconds: &Value) -> String {
+    go_notation::duration(Duration::from_millis((number(seconds) * 1000.0) as u64))
+}
+
+fn fields(row: &Value, names: &str) -> Vec<String> {
+    names.split(' ').map(|name| text(&row[name])).collect()
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Number(number) => number.to_string(),
+        _ => value.as_str().filter(|text| !text.is_empty()).unwrap_or("-").to_owned(),
+    }
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or(0.0)
+}
