@@ -59,19 +59,19 @@ test("an empty store says so, and hostile keys and values stay text", async () =
 });
 
 test("lists have pages, and the keyboard reaches a key", async () => {
-  await Promise.all(Array.from({ length: 60 }, (_, at) => put(`/many/${100 + at}`, "x")));
+  await Promise.all(Array.from({ length: 35 }, (_, at) => put(`/many/${100 + at}`, "x")));
   await open("keys");
-  await sees("61 keys");
+  await sees("36 keys");
   await page.keyboard.press("/");
   await page.keyboard.type("/many/\n");
-  await sees("60 keys, 600 B");
-  await sees("36 other keys");
+  await sees("35 keys, 350 B");
+  await sees("11 other keys");
   await card("Folders and keys").getByRole("button", { name: "Next" }).press("Enter");
   await sees("Page 2");
   assert.equal((await texts("tbody tr")).length, 10);
   for (const key of ["Shift+Tab", "Shift+Tab", "Enter"]) await page.keyboard.press(key);
   await sees("x", page.locator(".code"));
-  assert.deepEqual(await texts("h1"), ["All keys/many/159"]);
+  assert.deepEqual(await texts("h1"), ["All keys/many/134"]);
 });
 
 test("values have their formats, and two versions have a difference", async () => {
@@ -103,6 +103,9 @@ test("the values of a Secret reach the browser only on request", async () => {
   assert.ok(sent.includes("kind: Secret") && !sent.includes(secret) && !sent.includes(atob(secret)), sent);
   await press("Show secret values");
   await sees(secret);
+  assert.equal(await page.getByText("fieldsType").count(), 0);
+  await press("Show managed fields");
+  await sees("fieldsType");
 });
 
 test("the root path leads to members, charts, elections and the archive", async () => {

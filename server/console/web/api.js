@@ -37,7 +37,7 @@ export async function* watch(prefix, signal) {
 }
 
 /**
- * Repeats `work` with pauses until the page is left. A hidden tab asks nothing.
+ * Repeats `work` with pauses until the page is left. A hidden tab begins no new round.
  * @param {AbortSignal} signal @param {() => Promise<unknown>} work
  */
 export async function repeat(signal, work) {
@@ -63,5 +63,5 @@ async function send(name, fields, signal) {
   if (response.status === 401 && name !== "login") login.dispatchEvent(new Event("required"));
   const { message } = await response.json().catch(() => ({ message: `The answer has the status ${response.status}` }));
   const sentence = String(message).replace("etcdserver: ", "");
-  throw new Error(`${sentence.charAt(0).toUpperCase()}${sentence.slice(1)}.`);
+  throw new Error(`${sentence.charAt(0).toUpperCase()}${sentence.slice(1)}.`, { cause: response.status });
 }

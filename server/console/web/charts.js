@@ -9,17 +9,24 @@ const HEIGHT = 190;
 /** A longer time between two points is drawn as a gap: the member did not run. */
 const GAP_MS = 7000;
 const [TEAL, VIOLET, RED] = ["#14a393", "#8577e6", "#e5604d"];
+/** @type {import("uplot").Scale} */
+const LINEAR = { range: (_, __, most) => [0, Math.max(most * 1.1, 1)] };
+/** One slow request would flatten an hour of latencies on a linear scale. @type {import("uplot").Scale} */
+const LOGARITHMIC = {
+  distr: 3,
+  range: (_, least, most) => uPlot.rangeLog(Math.min(least || 1, 0.001), Math.max(most, 0.01), 10, true),
+};
 
 /** @param {AbortSignal} signal */
 export function charts(signal) {
   /** @type {Point[]} */
   let points = [];
-  const requests = chart(signal, format.rate, [
+  const requests = chart(signal, LINEAR, format.rate, [
     { label: "reads", stroke: TEAL, fill: `${TEAL}18` },
     { label: "writes", stroke: VIOLET, fill: `${VIOLET}18` },
     { label: "failed", stroke: RED },
   ]);
-  const latency = chart(signal, format.duration, [
+  const latency = chart(signal, LOGARITHMIC, format.duration, [
     { label: "read p50", stroke: `${TEAL}80` },
     { label: "p99", stroke: TEAL },
     { label: "write p50", stroke: `${VIOLET}80` },
@@ -47,10 +54,13 @@ export function charts(signal) {
   return { root, newest, add };
 }
 
-/** @param {AbortSignal} signal @param {(value: number) => string} text @param {import("uplot").Series[]} lines */
-function chart(signal, text, lines) {
+/**
+ * @param {AbortSignal} signal @param {import("uplot").Scale} y
+ * @param {(value: number) => string} text @param {import("uplot").Series[]} lines
+ */
+function chart(signal, y, text, lines) {
   const root = element("div", "chart");
-  const axis = { stroke: () => getComputedStyle(root).color, font: "11px system-ui", ticks: { show: false } };
+  const axis = { stroke: () => getComputedStyle(root).color, font: "11px Inter, system-ui", ticks: { show: false } };
   /**
    * The legend has the values at the pointer, or else the newest.
    * @param {(value: number) => string} show @returns {import("uplot").Series.Value}
@@ -69,7 +79,7 @@ function chart(signal, text, lines) {
       x: {
         range: (_, first, last) => (last ? [Math.min(first, last - 60000), last] : [Date.now() - 60000, Date.now()]),
       },
-      y: { range: (_, __, most) => [0, most * 1.1 || 1] },
+      y,
     },
     axes: [
       {
@@ -79,7 +89,14 @@ function chart(signal, text, lines) {
         grid: { show: false },
         values: (_, ticks) => ticks.map((tick) => format.time(tick).slice(-8)),
       },
-      { ...axis, size: 58, grid: { stroke: "#8883", width: 1 }, values: (_, ticks) => ticks.map(text) },
+      {
+        ...axis,
+        size: 58,
+        grid: { stroke: "#8883", width: 1 },
+        filter: (_, ticks) => ticks,
+        ...(y.distr && { splits: decades }),
+        values: (_, ticks) => ticks.map(text),
+      },
     ],
     series: [
       { label: " ", value: legend(format.time) },
@@ -113,4 +130,9 @@ function chart(signal, text, lines) {
 function lonePoints(plot, line) {
   const has = [...(plot.data[line] ?? [])].map((value) => value !== null);
   return has.flatMap((own, at) => (own && !has[at - 1] && !has[at + 1] ? at : []));
+}
+
+/** @param {import("uplot")} _ @param {number} __ @param {number} least @param {number} most */
+function decades(_, __, least, most) {
+  return [1e-5, 1e-4, 0.001, 0.01, 0.1, 1, 10, 100].filter((tick) => tick >= least && tick <= most);
 }

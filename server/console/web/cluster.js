@@ -35,13 +35,19 @@ const MEMBERS = [
   [
     "Version",
     (it) =>
-      it.etcd ? `etcd ${it.etcd}` : it.summary ? `Holdfast ${it.summary.version}` : it.problem ? "–" : "older Holdfast",
+      it.etcd !== null
+        ? `etcd ${it.etcd}`
+        : it.summary
+          ? `Holdfast ${it.summary.version}`
+          : it.problem
+            ? "–"
+            : "older Holdfast",
     "nowrap",
   ],
   ["Lag", (it) => (it.lag === null ? "–" : format.counted(it.lag, "entry", "entries")), "number"],
-  ["Store and quota", (it) => usage(it.summary?.store), "usage"],
-  ["Disk", (it) => usage(it.summary?.disk), "usage"],
-  ["Memory and budget", (it) => usage(it.summary?.memory, false), "usage"],
+  ["Store and quota", (it) => usage(it.summary, "store"), "usage"],
+  ["Disk", (it) => usage(it.summary, "disk"), "usage"],
+  ["Memory and budget", (it) => usage(it.summary, "memory"), "usage"],
 ];
 
 /** @type {Column<Election>[]} */
@@ -166,14 +172,16 @@ function figures(cluster) {
   );
 }
 
-/** @param {Usage | null | undefined} bytes @param {boolean} mustNotFill The cache fills the memory on purpose. */
-function usage(bytes, mustNotFill = true) {
-  if (!bytes) return "–";
-  const [used, limit] = bytes;
-  if (!limit) return [format.bytes(used), detail("no limit")];
-  const share = used / limit;
-  const tone = mustNotFill && share > 0.95 ? "bad" : share > (mustNotFill ? 0.8 : 1) ? "warn" : "";
-  return [format.bytes(used), element("span", "detail", ` of ${format.bytes(limit)}`), bar(share, tone)];
+/** @param {Summary | null} summary @param {"store" | "disk" | "memory"} kind */
+function usage(summary, kind) {
+  if (!summary?.[kind]) return "–";
+  const [used, limit] = summary[kind];
+  if (!limit) return kind === "disk" ? "–" : [format.bytes(used), detail("no limit")];
+  // The cache fills the memory on purpose.
+  const [high, full] = kind === "memory" ? [1.05, 1.5] : [0.85, 0.95];
+  const tone = used > limit * full ? "bad" : used > limit * high ? "warn" : "";
+  const amount = kind === "disk" ? `${format.bytes(limit - used)} free` : format.bytes(used);
+  return [amount, element("span", "detail", ` of ${format.bytes(limit)}`), bar(used / limit, tone)];
 }
 
 /** One row for each term, from the member that knows most about it. @param {Cluster} cluster */
@@ -189,7 +197,7 @@ function mergedElections(cluster) {
 function takeover({ takeover, members }) {
   if (!takeover) return null;
   const voters = members.filter((it) => !it.is_learner);
-  const moved = voters.filter((it) => !it.etcd && !it.problem).length;
+  const moved = voters.filter((it) => it.etcd === null && !it.problem).length;
   const compared = members.flatMap(({ name, summary }) => {
     if (!summary || summary.differs) return [];
     const revision = summary.equal_revision;

@@ -15,12 +15,17 @@ export function keyPage(query, signal) {
   /** The revisions at which the shown version and the one to compare it with are read. */
   const chosen = { shown: newest, other: 0 };
   const [content, facts, end] = [element("div", "", loading()), element("span", "tools"), element("div", "padded")];
-  let [reveal, asked] = [false, 0];
+  let [reveal, isFolded, asked] = [false, true, 0];
   const secret = button("", () => {
     reveal = !reveal;
+    content.replaceChildren(loading());
     show();
   });
-  secret.hidden = true;
+  const fold = button("", () => {
+    isFolded = !isFolded;
+    show();
+  });
+  [secret.hidden, fold.hidden] = [true, true];
 
   async function show() {
     const own = ++asked;
@@ -31,9 +36,11 @@ export function keyPage(query, signal) {
     if (own !== asked) return;
     const values =
       answers instanceof Node ? [] : answers.flatMap((it) => it ?? []).sort((a, b) => a.revision - b.revision);
-    const view = presented(values);
+    const view = presented(isFolded ? values.map(folded) : values);
     content.replaceChildren(answers instanceof Node ? answers : view.content);
     update(facts, view.facts);
+    update(fold, isFolded ? "Show managed fields" : "Hide managed fields");
+    fold.hidden = values.every((it) => folded(it).content === it.content);
     update(secret, reveal ? "Hide secret values" : "Show secret values");
     secret.hidden = !reveal && !values.some((it) => it.is_hidden);
   }
@@ -66,7 +73,7 @@ export function keyPage(query, signal) {
   });
   versions.refresh().then(show);
   const cards = [
-    card("Value", [facts, secret], content),
+    card("Value", [facts, fold, secret], content),
     card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end),
   ];
   return [breadcrumbs(key), element("div", "split wide-first", cards)];
@@ -97,4 +104,13 @@ function presented([value, newer]) {
   ];
   const note = newer ? `from version ${value.version} to ${newer.version}` : single.filter(Boolean).join(" · ");
   return { facts: [note, badge(kind)], content: pages.root };
+}
+
+/** The managed fields are often longer than the rest of an object, so kubectl hides them, too. @param {Value} value */
+function folded(value) {
+  if (value.format !== "kubernetes") return value;
+  return {
+    ...value,
+    content: value.content.replace(/^ {2}managedFields:\n.*?^(?! {2}[ -])/ms, "  managedFields: …\n"),
+  };
 }

@@ -8,11 +8,8 @@ import { badge, bar, card, delivered, detail, keyLink, list, paged, prefixLink, 
 /** @type {Record<string, number>} */
 const PHASE_HUES = { admission: 75, queue: 330, disk: 20, replication: 285, apply: 145, answer: 185 };
 
-/** @param {{ client: string, user: string, port?: number }} row */
-const client = ({ client, user, port }) => [
-  element("span", { title: port ? `Last sampled port: ${port}` : "" }, client),
-  user && detail(user),
-];
+/** @param {{ client: string, user: string }} row */
+const client = ({ client, user }) => [client, user && detail(user)];
 
 /** @param {Traffic} row */
 const subject = (row) => (row.prefix ? prefixLink(row.prefix) : detail(row.other));
@@ -46,7 +43,7 @@ const SLOW = [
 /** @type {Column<LaggingWatch>[]} */
 const WATCHES = [
   ["Client", client],
-  ["Watches", (it) => [prefixLink(it.key), it.watchers > 1 && ` and ${it.watchers - 1} more`, detail(it.cause)]],
+  ["Watches", (it) => [it.prefix && prefixLink(it.prefix), detail(it.cause)]],
   ["Behind", (it) => [format.duration(it.seconds), detail(format.counted(it.revisions, "revision"))], "number"],
 ];
 
@@ -77,7 +74,20 @@ const LEASES = [
 export function loadPage(_, signal) {
   const idle = "No client has called this member in the last seconds.";
   const clients = list(table([["Client", client, "quarter"], ["Mostly", subject], ...RATES], idle), 5);
-  const prefixes = list(table([["Prefix", subject, "quarter"], ["Mostly from", client], ...RATES], idle), 5);
+  const prefixes = list(
+    table(
+      [
+        ["Prefix", subject, "quarter"],
+        [
+          "Mostly from",
+          (it) => [it.client, detail([it.user, it.port && `port ${it.port}`].filter(Boolean).join(", "))],
+        ],
+        ...RATES,
+      ],
+      idle,
+    ),
+    5,
+  );
   const slow = list(table(SLOW, "No request was slow since this member started."), 5);
   const watches = list(table(WATCHES, "All watchers keep up."), 5);
   const flows = list(table(FLOWS, "No write waits for its turn."), 5);
@@ -130,6 +140,6 @@ function phases(call) {
   );
   return [
     element("div", "bar phases", parts),
-    detail(shown.map(([name, seconds]) => `${name} ${format.duration(seconds)}`).join(", ")),
+    detail(shown.map(([name, seconds]) => `${name} ${format.duration(seconds)}`.replaceAll(" ", "\u00a0")).join(", ")),
   ];
 }

@@ -86,7 +86,7 @@ interface Entry {
 
 type Version = { revision: number; version: number; bytes: number; read_at: number };
 /** A deletion has the version 0. */
-type Change = { key: string; revision: number; version: number; bytes: number };
+type Change = { key: string; is_cut: boolean; revision: number; version: number; bytes: number };
 type WatchLine = { events: Change[]; is_overrun: boolean } | { error: { message: string } };
 
 interface Value {
@@ -145,8 +145,7 @@ interface SlowCall {
 interface LaggingWatch {
   client: string;
   user: string;
-  key: string;
-  watchers: number;
+  prefix: string;
   revisions: number;
   seconds: number;
   cause: string;

@@ -3,7 +3,7 @@
 import { repeat, watch } from "./api.js";
 import { button, element, update } from "./dom.js";
 import * as format from "./format.js";
-import { badge, card, detail, failure, keyLink, list, table } from "./widgets.js";
+import { badge, card, detail, failure, keyLink, list, prefixLink, table } from "./widgets.js";
 
 const CHANGES_MAX = 500;
 
@@ -16,7 +16,9 @@ export function liveWatch(prefix, signal) {
     [
       "Key",
       (it) =>
-        keyLink(it.key, format.relative(it.key, prefix), { revision: String(it.revision - (it.version ? 0 : 1)) }),
+        it.is_cut
+          ? prefixLink(it.key)
+          : keyLink(it.key, format.relative(it.key, prefix), { revision: String(it.revision - (it.version ? 0 : 1)) }),
     ],
     ["Size", (it) => it.version > 0 && format.bytes(it.bytes), "number"],
   ];
@@ -52,6 +54,10 @@ export function liveWatch(prefix, signal) {
     repeat(stopped, () =>
       listen(stopped).catch((error) => {
         if (stopped.aborted) return;
+        if ([400, 403].includes(error.cause) || /learner/.test(error.message)) {
+          toggle.click();
+          return update(gap, failure(error));
+        }
         update(state, badge("reconnecting", "warn"));
         update(
           gap,

@@ -92,7 +92,7 @@ export function paged(load, render) {
 
   async function show(cursors = trail) {
     const own = ++asked;
-    [trail, next] = [cursors, null];
+    if (cursors !== trail) [trail, next] = [cursors, null];
     const page = await Promise.resolve(load(trail.at(-1) ?? "")).catch(failure);
     if (own !== asked) return;
     const hasFailed = page instanceof Node;
@@ -140,9 +140,14 @@ export function table(columns, ifEmpty) {
       element(
         "tr",
         "",
-        columns.map(([, cell, kind]) => element("td", kind, cell(row))),
+        columns.map(([title, cell, kind = ""]) => element("td", { class: kind, "data-title": title }, cell(row))),
       ),
     );
-    return element("table", "", element("thead", "", element("tr", "", titles)), element("tbody", "", lines));
+    return element(
+      "table",
+      columns.length > 3 ? "wide" : "",
+      element("thead", "", element("tr", "", titles)),
+      element("tbody", "", lines),
+    );
   };
 }

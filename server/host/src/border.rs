@@ -140,6 +140,7 @@ impl Border {
     ) -> Result<Option<bytes::Bytes>, String> {
         let (client, mut failure) = (client::Client::new(peer), "it has no peer URL".to_owned());
         client.listed.replace(urls.to_vec());
+        client.omits_cluster.set(true);
         for _ in urls {
             match client.call(self, http::Method::GET, path, client::whole("")).await {
                 Ok(answer) => return Ok(client::success(answer).ok()),
@@ -150,9 +151,9 @@ impl Border {
         Err(failure)
     }
 
-    /// The release of a peer that is an etcd.
-    pub fn etcd_release(&self, peer: MemberId) -> Option<Release> {
-        self.etcd(peer)?.release.get()
+    /// The release of a peer that is an etcd. It is empty while the peer does not answer.
+    pub fn etcd_release(&self, peer: MemberId) -> Option<String> {
+        Some(self.etcd(peer)?.release.get().map(|release| release.to_string()).unwrap_or_default())
     }
 
     fn set_mixed(self: &Rc<Border>, is_mixed: bool) {

@@ -247,7 +247,6 @@ impl Sessions {
             }
             Method::Snapshot => self.backups.begin(caller, &message, context),
             _ if multi_step::is_multi_step(method) => {
-                context.count_request((stream, &caller.by), method, None, message.len());
                 self.multi_step.begin(caller, method, &message, context);
             }
             _ => self.unary.begin(caller, method, message, context),

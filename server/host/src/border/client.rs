@@ -117,6 +117,9 @@ pub(super) struct Client {
     /// The URLs in the state, and those that the peer has named.
     pub listed: RefCell<Vec<String>>,
     pub told: RefCell<Vec<String>>,
+    /// Whether requests lack the cluster's id. A member without a state takes a request with that id
+    /// for one of an etcd, and warns.
+    pub omits_cluster: Cell<bool>,
     failures: Cell<usize>,
     idle: RefCell<Vec<(Instant, Connection)>>,
 }
@@ -182,7 +185,10 @@ impl Client {
             .header(PEER_URLS, border.config.peer_urls.join(","))
             .header(HOLDFAST, "1")
             .body(body);
-        let request = request.map_err(|error| error.to_string())?;
+        let mut request = request.map_err(|error| error.to_string())?;
+        if self.omits_cluster.get() {
+            request.headers_mut().remove(CLUSTER_ID);
+        }
         connection.sender.ready().await.map_err(|error| error.to_string())?;
         let answer = connection.sender.send_request(request).await;
         Ok((answer.map_err(|error| error.to_string())?, connection))

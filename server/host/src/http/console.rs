@@ -9,6 +9,7 @@
 //!  3. Pages of other origins can neither ask questions, nor read or frame answers ([`policy`]).
 //!  4. Each answer is bounded. Scans and conversions run on another thread, one at a time.
 //!  5. No key is shown before the member is ready, because its state may have old permissions.
+//!     An empty state has no users, so only local viewers get the overview without a login then.
 //!
 //! Worked example: bob may read `/app/`, and asks `folder` for `/`. The answer has the one row
 //! `/app/`. His question `cluster` is refused with the status 403.
@@ -28,7 +29,7 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::Status;
 use tracing::info;
@@ -58,8 +59,10 @@ pub(super) const OFF: &str =
 
 /// The most bytes of a login, and of any other question. The text of a key can be long.
 const LOGIN_BYTES_MAX: usize = 16 << 10;
-const QUESTION_BYTES_MAX: usize = 16 << 20;
+const QUESTION_BYTES_MAX: usize = 8 << 20;
 const FIELDS_MAX: usize = 4;
+/// The most questions at a time that hold a snapshot or a value.
+const QUESTIONS_MAX: usize = 16;
 /// The longest wait for the body of a question, and for the turn of a scan.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest wait for the leader's answer about a lease.
@@ -87,6 +90,7 @@ pub struct Console {
     overview: Rc<Overview>,
     history: Rc<RefCell<History>>,
     archive: Option<ArchiveTimes>,
+    slots: Arc<Semaphore>,
     worker: Arc<Semaphore>,
 }
 
@@ -130,6 +134,7 @@ impl Console {
             overview,
             history,
             archive: config.archive.as_ref().map(|flags| ArchiveTimes::new(&flags.url, cluster)),
+            slots: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             worker: Arc::new(Semaphore::new(1)),
         }))
     }
@@ -170,17 +175,19 @@ impl Console {
         }
         let viewer = Viewer::of(&request, self.sessions.clone());
         if name == "login" {
-            let question = self.read(request, LOGIN_BYTES_MAX).await?;
+            let (question, _room) = self.read(request, LOGIN_BYTES_MAX).await?;
             return Ok(reply(
                 viewer.log_in(question.text("name"), question.text("password")).await?.to_string(),
             ));
         }
         // This call waits until the member knows the token, and refuses a viewer without a name.
         viewer.query(Query::Status).await?;
-        let question = self.read(request, QUESTION_BYTES_MAX).await?;
-        if !["session", "cluster", "history"].contains(&name) && !self.ready.is_ready() {
+        let (question, _room) = self.read(request, QUESTION_BYTES_MAX).await?;
+        let is_overview = ["session", "cluster", "history"].contains(&name);
+        if !self.ready.is_ready() && !(is_overview && viewer.is_local_or_named()) {
             return Err(Status::unavailable(super::UNREADY));
         }
+        let _slot = if is_overview { None } else { Some(turn(&self.slots).await?) };
         let (prefix, key) = (question.key("prefix"), question.key("key"));
         match name {
             "session" => {
@@ -245,24 +252,25 @@ impl Console {
         &self,
         request: Request<RequestBody>,
         bytes_max: usize,
-    ) -> Result<Question, Status> {
+    ) -> Result<(Question, Option<OwnedSemaphorePermit>), Status> {
         let length = hyper::body::Body::size_hint(request.body()).exact();
         let length = length.map_or(bytes_max, |length| length.min(bytes_max as u64) as usize);
-        let _room = self.gateway.room.take(length).await?;
+        // A key is copied a few times on its way.
+        let room = self.gateway.room.take(4 * length).await?;
         let invalid = |why: &dyn ToString| {
             Status::invalid_argument(format!("the question cannot be read: {}", why.to_string()))
         };
         let body = timeout(PATIENCE, Limited::new(request.into_body(), length).collect()).await;
         let body =
             body.map_err(|late| invalid(&late))?.map_err(|error| invalid(&error))?.to_bytes();
-        String::from_utf8(body.into()).map(Question).map_err(|error| invalid(&error))
+        String::from_utf8(body.into())
+            .map(|text| (Question(text), room))
+            .map_err(|error| invalid(&error))
     }
 
     /// Makes an answer on another thread, because this one drives the log (law 4).
     async fn apart(&self, work: impl FnOnce() -> Value + Send + 'static) -> Result<Reply, Status> {
-        let turn = timeout(PATIENCE, self.worker.clone().acquire_owned()).await;
-        let turn =
-            turn.map_err(|_| Status::resource_exhausted("the console is busy: try again"))?;
+        let turn = turn(&self.worker).await?;
         let done = tokio::task::spawn_blocking(move || (work().to_string(), turn)).await;
         let (json, _turn) = done.map_err(|_| Status::unavailable("the member stops"))?;
         let _room = self.gateway.room.take(json.len()).await?;
@@ -270,10 +278,18 @@ impl Console {
     }
 }
 
+async fn turn(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
+    let permit = timeout(PATIENCE, permits.clone().acquire_owned()).await;
+    permit
+        .ok()
+        .and_then(Result::ok)
+        .ok_or_else(|| Status::resource_exhausted("the console is busy: try again"))
+}
+
 /// An answer that keeps its share of the memory until it is sent.
 struct Budgeted {
     json: String,
-    _room: Option<tokio::sync::OwnedSemaphorePermit>,
+    _room: Option<OwnedSemaphorePermit>,
 }
 
 impl AsRef<[u8]> for Budgeted {

@@ -57,7 +57,7 @@ pub struct Leadership {
     /// How often this member offered its leadership because its disk was slow.
     offers: Counter,
     pub elections: Recent,
-    /// The term of the last of them.
+    /// The term of the newest election.
     elected_in: Cell<Term>,
 }
 

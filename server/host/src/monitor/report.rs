@@ -61,7 +61,7 @@ impl Reporter {
             delays = delays.with(load.delays);
             let lags = load.watches.into_iter().map(|watch| {
                 let at = if watch.is_blocked { now } else { watch.sent_at };
-                (metrics.ages.of(at, watch.revision.next()), watch)
+                (metrics.ages.of(at, watch.needed), watch)
             });
             self.lagging.extend(lags.filter(|(lag, _)| *lag >= LAG_MIN));
         }
@@ -154,8 +154,8 @@ fn flow(flow: &WaitingFlow) -> Value {
 fn lagging_watch(watch: &WatchPosition, lag: Duration, view: &dyn View) -> Value {
     json!({
         "client": address(watch.remote), "user": text(&watch.user),
-        "key": text(&watch.key), "watchers": watch.watchers,
-        "revisions": view.mark().revision.0 - watch.revision.0, "seconds": lag.as_secs_f64(),
+        "prefix": text(&watch.prefix),
+        "revisions": view.mark().revision.0 - watch.needed.0 + 1, "seconds": lag.as_secs_f64(),
         "cause": if watch.is_blocked { "the client reads slowly" } else { "it reads history" },
     })
 }

@@ -72,7 +72,7 @@ impl Archived {
         Archived::list(runtime, keys, cluster, folder)
     }
 
-    /// Lists the unencrypted archive that the members of `cluster` write to a URL.
+    /// Lists the archive that `cluster` writes to a URL. Encrypted objects cannot be read from it.
     pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
         Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
     }

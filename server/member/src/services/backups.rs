@@ -18,6 +18,7 @@ use super::calls::{CallState, OpenCalls};
 use super::context::CallContext;
 use crate::auth::Caller;
 use crate::backup::Backup;
+use crate::telemetry::load::Subject;
 
 /// The calls for a backup that are under way.
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl Backups {
         if let Err(status) = wire::decode_message::<SnapshotRequest>(message) {
             return context.end(stream, status);
         }
-        context.open(stream, Method::Snapshot, CallState::Other);
+        context.open(stream, Method::Snapshot, CallState::Backup(by.clone()));
         // A defragmentation needs the same permission and does nothing. Its check also waits for a
         // token that this member has not applied yet.
         let check = context.ask_internal(by, Query::Defragment);
@@ -102,6 +103,10 @@ fn send_pieces(stream: StreamId, backup: &mut Backup, context: &mut CallContext)
     while !context.calls.is_full(stream) && !context.edge.stream_budget().is_spent() {
         match backup.next(context.edge.stream_budget()) {
             Ok(Some((message, last))) => {
+                if let Some(CallState::Backup(by)) = context.calls.state_mut(stream) {
+                    let (by, subject) = (by.clone(), Subject::Method(Method::Snapshot.path()));
+                    context.count_sent((stream, &by), &subject, message.len());
+                }
                 if context.send(stream, message, last) == Taken::Gone || last {
                     context.calls.close(stream);
                     return false;

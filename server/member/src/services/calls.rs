@@ -21,6 +21,7 @@ use super::require_leader::RequireLeader;
 use super::table::CallTable;
 use super::unary::LoggedRequest;
 use super::watches::WatchStream;
+use crate::auth::Credential;
 use crate::telemetry::slow_log::{EndedCall, SlowCalls, SlowOptions};
 
 /// A call that has not ended.
@@ -40,7 +41,9 @@ pub(super) enum CallState {
     Renewals(RenewalStream),
     /// A health watch that has reported the server as serving.
     ServingHealth,
-    /// A multi-step call, a backup, or another health watch.
+    /// A backup, with its caller.
+    Backup(Credential),
+    /// A multi-step call, or another health watch.
     Other,
 }
 
@@ -78,6 +81,14 @@ impl OpenCalls {
 
     pub fn iter(&self) -> impl Iterator<Item = (StreamId, &OpenCall)> {
         self.table.iter()
+    }
+
+    /// The watch streams, and whether each is full.
+    pub fn watches_mut(&mut self) -> impl Iterator<Item = (StreamId, &mut WatchStream, bool)> {
+        self.table.iter_mut().filter_map(|(stream, call)| match &mut call.state {
+            CallState::Watch(watch) => Some((stream, watch, self.full.contains(&stream))),
+            _ => None,
+        })
     }
 
     /// The transport's side of the streams, which also counts for metrics.

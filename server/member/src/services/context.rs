@@ -154,7 +154,13 @@ impl CallContext {
             Some(CallState::Unary(_)) => self.edge.cancel(stream),
             Some(CallState::Watch(_)) => self.edge.close_watch(WatchStreamId(stream.0)),
             // Late answers to renewals find no call and are dropped.
-            Some(CallState::Renewals(_) | CallState::ServingHealth | CallState::Other) | None => {}
+            Some(
+                CallState::Renewals(_)
+                | CallState::ServingHealth
+                | CallState::Backup(_)
+                | CallState::Other,
+            )
+            | None => {}
         }
     }
 }

@@ -10,8 +10,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::Revision;
+use holdfast_core::store::View;
+use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::wire::describe_request;
 
@@ -32,8 +36,8 @@ const QUIET: Duration = Duration::from_secs(1);
 
 /// The load of the current period.
 pub(super) struct LoadRecorder {
-    pub requests: Sampler,
-    pub answers: Sampler,
+    requests: Sampler,
+    answers: Sampler,
     pub report: SharedReport,
     period: EdgeLoad,
     slow_from: Duration,
@@ -71,27 +75,42 @@ impl CallContext {
             received_bytes: requests * bytes as u64,
             ..Traffic::default()
         };
-        self.count(
-            stream,
-            self.edge.name_of(by),
-            subject(method, touched.map(|(key, _)| key)),
-            traffic,
-        );
+        self.count(stream, self.edge.name_of(by), subject_of(method, query), traffic);
     }
 
-    /// Counts a response of a watch stream, if it is a sample.
+    /// Counts a message to a client, if it is a sample.
+    pub fn count_sent(
+        &mut self,
+        (stream, by): (StreamId, &Credential),
+        subject: &Subject,
+        bytes: usize,
+    ) {
+        if let Some(weight) = self.load.answers.weight(bytes) {
+            self.count(stream, self.edge.name_of(by), subject.clone(), sent(weight, bytes));
+        }
+    }
+
+    /// Records a response that brings a watch stream to a revision.
     #[inline]
-    pub fn count_events(&mut self, stream: StreamId, bytes: usize) {
-        if let Some(weight) = self.load.answers.weight(bytes)
-            && let Some(OpenCall { state: CallState::Watch(watch), .. }) = self.calls.get(stream)
-        {
-            let traffic = Traffic { sent_bytes: weight * bytes as u64, ..Traffic::default() };
-            self.count(
-                stream,
-                self.edge.name_of(&watch.by),
-                subject(Method::Watch, Some(&watch.key)),
-                traffic,
-            );
+    pub fn record_events(
+        &mut self,
+        stream: StreamId,
+        response: &WatchResponse,
+        bytes: usize,
+        revision: Revision,
+    ) {
+        let (now, weight) = (self.calls.streams().now(), self.load.answers.weight(bytes));
+        let Some(CallState::Watch(watch)) = self.calls.state_mut(stream) else { return };
+        (watch.revision, watch.sent_at) = (revision, now);
+        if weight.is_none() && watch.prefix.is_some() {
+            return;
+        }
+        let key =
+            response.events.last().and_then(|event| KeyValue::decode(&event.kv)).map(|kv| kv.key);
+        watch.prefix = key.map(|key| prefix_of(key).into()).or(watch.prefix.take());
+        if let Some(weight) = weight {
+            let user = self.edge.name_of(&watch.by);
+            self.count(stream, user, subject(Method::Watch, key), sent(weight, bytes));
         }
     }
 
@@ -104,14 +123,16 @@ impl CallContext {
         outcome: Option<Result<usize, Rejection>>,
     ) {
         let CallState::Unary(request) = &call.state else { return };
+        // The small answer to a large write is negligible, and its request is not kept.
         if let Some(Ok(bytes)) = outcome
+            && (request.len <= request.prefix.len().max(bytes) || request.prefix.is_empty())
             && let Some(weight) = self.load.answers.weight(bytes)
         {
-            let query = self.codec.decode_query(call.method, &request.prefix).ok();
-            let subject =
-                subject(call.method, query.as_ref().and_then(touched).map(|(key, _)| key));
-            let traffic = Traffic { sent_bytes: weight * bytes as u64, ..Traffic::default() };
-            self.count(stream, self.edge.name_of(&request.by), subject, traffic);
+            let subject = subject_of(
+                call.method,
+                self.codec.decode_query(call.method, &request.prefix).ok().as_ref(),
+            );
+            self.count(stream, self.edge.name_of(&request.by), subject, sent(weight, bytes));
         }
         let ended = self.calls.streams().now();
         let (took, slow) = (ended.since(call.arrived_at), &mut self.load.period.slow);
@@ -153,27 +174,44 @@ impl CallContext {
         self.load.period.traffic.add(client, subject, &Traffic { port, ..traffic });
     }
 
-    fn watch_positions(&self) -> Vec<WatchPosition> {
-        let now = self.now();
-        let active = self.calls.iter().filter_map(|(stream, call)| match &call.state {
-            CallState::Watch(watch) if watch.revision.0 > 0 => (now.since(watch.sent_at) < QUIET
-                || self.calls.is_full(stream))
-            .then_some((stream, watch)),
-            _ => None,
-        });
-        let mut active: Vec<_> = active.collect();
-        active.sort_unstable_by_key(|(_, watch)| watch.revision);
-        let oldest = active.into_iter().take(WATCHES_MAX).map(|(stream, watch)| WatchPosition {
-            remote: self.calls.streams().remote(stream),
-            user: self.edge.name_of(&watch.by),
-            key: Bytes::copy_from_slice(&watch.key),
-            watchers: watch.watchers,
-            revision: watch.revision,
-            sent_at: watch.sent_at,
-            is_blocked: self.calls.is_full(stream),
-        });
-        oldest.collect()
+    /// The hub knows only the oldest revision that any stream needs. Each stream is at least as far
+    /// as that, and as far as its last response.
+    fn watch_positions(&mut self) -> Vec<WatchPosition> {
+        let (now, newest) = (self.now(), self.edge.snapshot().mark().revision);
+        let mut active = Vec::new();
+        for (stream, watch, is_blocked) in self.calls.watches_mut() {
+            match is_blocked || now.since(watch.sent_at) < QUIET {
+                true => active.push((!is_blocked, watch.revision, stream)),
+                false => watch.revision = newest,
+            }
+        }
+        if active.is_empty() {
+            return Vec::new();
+        }
+        let Some(oldest) = self.edge.counts().watched.oldest else { return Vec::new() };
+        active.sort_unstable();
+        let positions =
+            active.into_iter().take(WATCHES_MAX).filter_map(|(is_open, revision, stream)| {
+                let CallState::Watch(watch) = &self.calls.get(stream)?.state else { return None };
+                Some(WatchPosition {
+                    remote: self.calls.streams().remote(stream),
+                    user: self.edge.name_of(&watch.by),
+                    prefix: watch.prefix.clone().unwrap_or_default(),
+                    needed: revision.next().max(oldest),
+                    sent_at: watch.sent_at,
+                    is_blocked: !is_open,
+                })
+            });
+        positions.collect()
     }
+}
+
+fn sent(weight: u64, bytes: usize) -> Traffic {
+    Traffic { sent_bytes: weight * bytes as u64, ..Traffic::default() }
+}
+
+pub(super) fn subject_of(method: Method, query: Option<&Query>) -> Subject {
+    subject(method, query.and_then(touched).map(|(key, _)| key))
 }
 
 fn subject(method: Method, key: Option<&[u8]>) -> Subject {

@@ -21,8 +21,10 @@ use holdfast_net::wire;
 
 use super::calls::CallState;
 use super::context::CallContext;
+use super::load::subject_of;
 use super::multi_step::{MultiStepCall, Step};
 use crate::auth::{Caller, Credential};
+use crate::telemetry::load::Subject;
 
 /// The multi-step calls under way.
 #[derive(Default)]
@@ -42,6 +44,7 @@ struct Running {
     call: MultiStepCall,
     /// The credential for all its requests.
     by: Credential,
+    subject: Subject,
     query: Option<StreamId>,
     watch: Option<StreamId>,
 }
@@ -59,7 +62,11 @@ impl MultiStepCalls {
             Err(status) => context.end(stream, status),
             Ok((call, step)) => {
                 context.open(stream, method, CallState::Other);
-                self.running.insert(stream, Running { call, by, query: None, watch: None });
+                let first = if let Step::Ask(query) = &step { Some(query) } else { None };
+                context.count_request((stream, &by), method, first, message.len());
+                let subject = subject_of(method, first);
+                self.running
+                    .insert(stream, Running { call, by, subject, query: None, watch: None });
                 self.carry_out(stream, step, context);
             }
         }
@@ -129,6 +136,11 @@ impl MultiStepCalls {
     fn carry_out(&mut self, stream: StreamId, step: Step, context: &mut CallContext) {
         if !matches!(step, Step::Wait | Step::Tell(..)) {
             self.unwatch(stream, context);
+        }
+        if let Step::Send(message) | Step::Done(message) = &step
+            && let Some(Running { by, subject, .. }) = self.running.get(&stream)
+        {
+            context.count_sent((stream, by), subject, message.len());
         }
         match step {
             Step::Ask(query) => self.ask(stream, query, context),

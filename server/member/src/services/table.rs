@@ -50,6 +50,10 @@ impl<T> CallTable<T> {
     pub(super) fn iter(&self) -> impl Iterator<Item = (StreamId, &T)> {
         self.places.iter().flatten().map(|(stream, call)| (*stream, call))
     }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (StreamId, &mut T)> {
+        self.places.iter_mut().flatten().map(|(stream, call)| (*stream, call))
+    }
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{Revision, Term};
+use holdfast_core::store::View;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
+use holdfast_core::watch::{WatchResponse, WatchStreamId};
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
 use holdfast_net::wire;
@@ -28,34 +29,20 @@ pub(super) struct WatchStreams {
     last_sent: Option<EncodedResponse>,
 }
 
-/// The most bytes of a key that a stream keeps for reports of the load.
-const KEY_BYTES_MAX: usize = 128;
-
-/// One watch stream. [`crate::telemetry::load::WatchPosition`] explains the fields for reports.
-#[derive(Default)]
+/// One watch stream.
 pub(super) struct WatchStream {
     /// The credential for all its requests.
     pub by: Credential,
-    pub key: Box<[u8]>,
-    pub watchers: u32,
+    /// The prefix of a recent event.
+    pub prefix: Option<Box<[u8]>>,
+    /// The stream is known to have its events up to this revision.
     pub revision: Revision,
     pub sent_at: Instant,
 }
 
-impl WatchStream {
-    fn note(&mut self, request: &WatchRequest) {
-        if let WatchRequest::Create(create) = request {
-            if self.watchers == 0 {
-                self.key = create.keys.start.iter().take(KEY_BYTES_MAX).copied().collect();
-            }
-            self.watchers = self.watchers.saturating_add(1);
-        }
-    }
-}
-
 struct EncodedResponse {
-    /// The revision of its last event.
-    revision: Option<Revision>,
+    /// The revision of its last event, or else of its header.
+    revision: Revision,
     term: Term,
     response: WatchResponse,
     message: Payload,
@@ -64,7 +51,8 @@ struct EncodedResponse {
 pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     let now = context.arrival_time();
     context.edge.open_watch(now, WatchStreamId(caller.call.0));
-    let stream = WatchStream { by: caller.by, ..WatchStream::default() };
+    let revision = context.edge.snapshot().mark().revision;
+    let stream = WatchStream { by: caller.by, prefix: None, revision, sent_at: now };
     context.open(caller.call, Method::Watch, CallState::Watch(stream));
 }
 
@@ -75,10 +63,9 @@ impl WatchStreams {
         let Some(CallState::Watch(watch)) = context.calls.state_mut(stream) else {
             return;
         };
-        let (decoded, by) = (wire::decode_watch(message), &watch.by.clone());
-        decoded.iter().flatten().for_each(|request| watch.note(request));
+        let by = &watch.by.clone();
         context.count_request((stream, by), Method::Watch, None, message.len());
-        match decoded {
+        match wire::decode_watch(message) {
             Ok(Some(request)) => match context.edge.watch(now, id, request, by) {
                 Ok(()) if context.edge.is_watch_congested(id) => {
                     self.poll(stream, usize::MAX, context)
@@ -101,6 +88,7 @@ impl WatchStreams {
         {
             context.end(stream, wire::status_of(Rejection::Corrupt));
         }
+        let mut oldest = Revision(i64::MAX);
         for response in self.responses.drain(..) {
             let events = response.events.len();
             self.last_sent
@@ -109,19 +97,14 @@ impl WatchStreams {
                 let message = context.codec.encode_watch(term, &response);
                 let last = response.events.last().and_then(|event| KeyValue::decode(&event.kv));
                 EncodedResponse {
-                    revision: last.map(|kv| kv.mod_revision),
+                    revision: last.map_or(response.revision, |kv| kv.mod_revision),
                     term,
                     response,
                     message,
                 }
             });
-            let now = context.calls.streams().now();
-            if let Some(revision) = encoded.revision
-                && let Some(CallState::Watch(watch)) = context.calls.state_mut(stream)
-            {
-                (watch.revision, watch.sent_at) = (revision, now);
-            }
-            context.count_events(stream, encoded.message.len());
+            oldest = oldest.min(encoded.revision);
+            context.record_events(stream, &encoded.response, encoded.message.len(), oldest);
             context.calls.streams().tallies().events.add(events as u64);
             context.send(stream, encoded.message.clone(), false);
         }

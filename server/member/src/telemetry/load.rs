@@ -24,7 +24,7 @@ use super::delays::Delays;
 
 /// A rare list of this size can cost more than all sampled calls, so it is always counted.
 const LARGE_BYTES: usize = 32 << 10;
-/// The mean distance between two samples grows by one after each such number of messages.
+/// The mean distance between two samples is the number of the period's messages, divided by this.
 const MESSAGES_PER_STEP: u64 = 128;
 const DISTANCE_MAX: u64 = 256;
 /// From these numbers of rows on, a table adds no new subjects, and then no new clients.
@@ -53,7 +53,7 @@ pub struct LoadAnswer {
 pub struct EdgeLoad {
     pub traffic: TrafficTable,
     pub slow: Vec<SlowCall>,
-    /// The watch streams that may lag, beginning with the oldest revision.
+    /// The watch streams that may lag.
     pub watches: Vec<WatchPosition>,
     pub delays: Delays,
 }
@@ -144,12 +144,11 @@ pub struct ConsensusTimes {
 pub struct WatchPosition {
     pub remote: Option<SocketAddr>,
     pub user: Bytes,
-    /// The beginning of the first watcher's key.
-    pub key: Bytes,
-    /// The watchers that the client has asked for on this stream.
-    pub watchers: u32,
-    /// The revision of the last event that was sent, and when it was sent.
-    pub revision: Revision,
+    /// The prefix of a recent event.
+    pub prefix: Box<[u8]>,
+    /// The stream needs no revision before this one.
+    pub needed: Revision,
+    /// When it got its last response.
     pub sent_at: Instant,
     /// Whether the client takes no more messages now.
     pub is_blocked: bool,

@@ -37,7 +37,7 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     let mut write =
         async || drop(kv.put(put("/a/b/c", &"x".repeat(1 << 20))).await.expect("it is put"));
     let watch = row(url, ("watches", "reads slowly"), &mut write).await;
-    has_all(&watch.to_string(), &["/a/b/c", "127.0.0.1:"]);
+    has_all(&watch.to_string(), &["/a/b/", "127.0.0.1:"]);
     let busiest = row(url, ("prefixes", ""), &mut write).await;
     assert_eq!([&busiest["prefix"], &busiest["client"]], ["/a/b/", "127.0.0.1"]);
     assert_eq!(busiest["writes"], busiest["requests"]);
@@ -45,6 +45,9 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
         &ctl(&server, &["top"]),
         &["Busiest clients\nCLIENT", "00000000000000ff  600s  1", r"held\x1b[2J"],
     );
+
+    let stream = async || drop(ctl(&server, &["get", "/b/c/", "--prefix", "--stream"]));
+    assert!(row(url, ("prefixes", "/b/c/"), stream).await["sent"].as_f64() > Some(0.0));
 
     for words in [&["user", "add", "root:r"][..], &["user", "add", "bob:b"], &["auth", "enable"]] {
         ctl(&server, words);

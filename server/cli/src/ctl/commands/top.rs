@@ -47,14 +47,14 @@ const SECTIONS: [Section; 6] = [
         list: ("clients", "cost"),
         columns: "CLIENT,USER,REQ/S,WRITES/S,IN/S,OUT/S,MOSTLY",
         cells: |row| {
-            [&[client(row), text(&row["user"])], &rates(row)[..], &[subject(row)]].concat()
+            [&[text(&row["client"]), text(&row["user"])], &rates(row)[..], &[subject(row)]].concat()
         },
     },
     Section {
         title: "Busiest prefixes",
         list: ("prefixes", "cost"),
-        columns: "PREFIX,REQ/S,WRITES/S,IN/S,OUT/S,MOSTLY FROM",
-        cells: |row| [&[subject(row)], &rates(row)[..], &[client(row)]].concat(),
+        columns: "PREFIX,REQ/S,WRITES/S,IN/S,OUT/S,MOSTLY FROM,PORT",
+        cells: |row| [&[subject(row)], &rates(row)[..], &fields(row, "client port")].concat(),
     },
     Section {
         title: "Slow requests",
@@ -65,9 +65,9 @@ const SECTIONS: [Section; 6] = [
     Section {
         title: "Lagging watchers",
         list: ("watches", "seconds"),
-        columns: "BEHIND,REVISIONS,CLIENT,USER,CAUSE,KEY",
+        columns: "BEHIND,REVISIONS,CLIENT,USER,CAUSE,PREFIX",
         cells: |row| {
-            [vec![duration(&row["seconds"])], fields(row, "revisions client user cause key")]
+            [vec![duration(&row["seconds"])], fields(row, "revisions client user cause prefix")]
                 .concat()
         },
     },
@@ -78,8 +78,8 @@ const SECTIONS: [Section; 6] = [
         cells: |row| fields(row, "client writes prefix"),
     },
     Section {
-        title: "Leases",
-        list: ("leases", "keys"),
+        title: "Leases by id",
+        list: ("leases", ""),
         columns: "ID,TTL,KEYS,FIRST KEY",
         cells: |row| {
             let keys = text(&row["keys"]) + if row["has_more_keys"] == true { "+" } else { "" };
@@ -266,10 +266,6 @@ fn rates(row: &Value) -> [String; 4] {
         |name| format!("{:.*}", usize::from(number(&row[name]) < 100.0), number(&row[name]));
     let bytes = |name| go_notation::size(number(&row[name]) as u64);
     [count("requests"), count("writes"), bytes("received"), bytes("sent")]
-}
-
-fn client(row: &Value) -> String {
-    text(&row["client"])
 }
 
 fn subject(row: &Value) -> String {

@@ -1,7 +1,7 @@
 //! A value that a thread fetches on demand, because the disk or the archive may hang.
 //!
 //! Laws: (1) at most one thread fetches; (2) a caller waits only briefly, and then gets the last
-//! value; (3) fetching takes at most a hundredth of the time, unless it takes very long.
+//! value; (3) a value is kept a hundred times as long as its fetch took, up to [`AGE_MAX`].
 //!
 //! Worked example: listing an archive takes 3 s. The first caller gets null. Later callers get the
 //! listing, and none of them starts another one for five minutes.

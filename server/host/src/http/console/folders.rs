@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::metrics::{after, between};
 use crate::monitor::key_text::text;
 
-const PAGE_ENTRIES: usize = 50;
+const PAGE_ENTRIES: usize = 25;
 /// A page also ends after this many bytes of names.
 const PAGE_BYTES: usize = 256 << 10;
 /// The rows that a scan visits exactly.

@@ -81,7 +81,7 @@ impl Overview {
         }
     }
 
-    /// The summary of this member. `net/PEER.md` describes it.
+    /// The summary of this member. `docs/HTTP.md` describes it.
     pub async fn summary(&self) -> Value {
         let disk = self.disk.get().await;
         let mut sessions = self.sessions.borrow_mut();
@@ -139,7 +139,7 @@ impl Overview {
         let newest = rows.iter().filter_map(|row| index(row, "commit")).max();
         for (row, member) in rows.iter_mut().zip(&members) {
             let (commit, applied) = match member.id == self.config.boot.member {
-                true => (newest, Some(status().applied.index.0)),
+                true => (newest, status().leader.map(|_| status().applied.index.0)),
                 false => (index(row, "commit"), index(row, "applied")),
             };
             row["lag"] = applied
@@ -164,7 +164,7 @@ impl Overview {
         json!({
             "id": hex(member.id), "name": text(member.name.as_bytes()),
             "is_learner": member.is_learner, "client_urls": member.client_urls,
-            "etcd": etcd.map(|release| release.to_string()),
+            "etcd": etcd,
             "problem": summary.as_ref().err(), "summary": summary.as_ref().ok(),
         })
     }
@@ -176,9 +176,12 @@ impl Overview {
             return Ok(Value::Null);
         }
         let page = self.border.page_of(peer.id, &peer.peer_urls, SUMMARY_PATH);
-        let page = tokio::time::timeout(PATIENCE, page).await.map_err(|_| "not answering")?;
-        let summary =
-            page.ok().flatten().and_then(|page| serde_json::from_slice::<Value>(&page).ok());
+        let page = tokio::time::timeout(PATIENCE, page)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or("not answering")?;
+        let summary = page.and_then(|page| serde_json::from_slice::<Value>(&page).ok());
         let summary = summary.filter(|summary| summary["id"] == hex(peer.id));
         if summary.is_none() {
             self.older.borrow_mut().insert(peer.id, Instant::now());

@@ -4,7 +4,7 @@
 //!  1. Without `--enable-console`, only a member whose client URLs are all on loopback has one.
 //!  2. Without TLS, the host of a request is an IP address, `localhost`, an advertised name, or on
 //!     `--host-whitelist`. Any other name may belong to a foreign page (DNS rebinding).
-//!  3. A question has the field `x-holdfast-console`. A browser sends that to another origin only
+//!  3. A question has the header `x-holdfast-console`. A browser sends that to another origin only
 //!     if the server allows it, and the console never does.
 //!  4. A page runs only the member's scripts, and no script can turn text into markup.
 //!
@@ -96,7 +96,7 @@ pub(super) fn is_from_own_page(fields: &HeaderMap) -> bool {
         && fields.get("sec-fetch-site").is_none_or(|site| site == "same-origin")
 }
 
-/// Adds the fields that each answer has (law 4).
+/// Adds the headers that each answer has (law 4).
 pub(super) fn protect(fields: &mut HeaderMap) {
     for (name, value) in FIELDS {
         fields.insert(name, HeaderValue::from_static(value));

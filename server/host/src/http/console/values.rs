@@ -13,6 +13,7 @@ use holdfast_core::api::query::{AnswerBody, Query, RangeAnswer};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Range;
 use holdfast_core::id::LeaseId;
+use holdfast_core::store::View;
 use holdfast_kubernetes::Secrets;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -55,8 +56,7 @@ pub(super) async fn versions(viewer: &Viewer, key: Bytes, from: i64) -> Result<V
         let Some(kv) = pair(&answer) else { break };
         next = (kv.version > 1).then(|| kv.mod_revision.0 - 1);
         // The revision of the oldest version may be compacted, although a later one still has its value.
-        let read_at =
-            kv.mod_revision.max(holdfast_core::store::View::mark(&viewer.state()).compacted);
+        let read_at = kv.mod_revision.max(viewer.state().mark().compacted);
         rows.push(json!({
             "revision": kv.mod_revision.0, "version": kv.version, "bytes": kv.value.len(),
             "read_at": if revision == 0 { read_at.0 } else { revision },

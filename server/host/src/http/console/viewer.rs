@@ -53,6 +53,11 @@ impl Viewer {
     }
 
     pub async fn log_in(&self, name: &str, password: &str) -> Result<Value, Status> {
+        if self.sessions.borrow().view().status().leader.is_none() {
+            return Err(Status::unavailable(
+                "this member has no leader, and a login needs one. /metrics needs no login",
+            ));
+        }
         let login = AuthQuery::Authenticate { name: name.into(), password: password.into() };
         match self.query(Query::Auth(login)).await? {
             AnswerBody::Auth(AuthReply::Authenticated { token, .. }) => {
@@ -65,6 +70,11 @@ impl Viewer {
     /// Empty while authentication is off.
     pub fn name(&self) -> Bytes {
         self.sessions.borrow_mut().edge().user(&self.by)
+    }
+
+    pub fn is_local_or_named(&self) -> bool {
+        self.visitor.remote.is_some_and(|remote| remote.ip().to_canonical().is_loopback())
+            || !self.name().is_empty()
     }
 
     pub fn require_root(&self) -> Result<(), Status> {
@@ -110,7 +120,7 @@ fn span(grant: &Permission) -> Span {
     Span { start: grant.key.to_vec(), end }
 }
 
-/// All refusals that a login can end have one code, so that the page asks for a password.
+/// A missing or outdated login gets the code Unauthenticated, so that the page asks for a password.
 fn refusal(rejection: Rejection) -> Status {
     let code = match rejection {
         Rejection::UserEmpty | Rejection::AuthOldRevision => Code::Unauthenticated,

@@ -32,6 +32,8 @@ use crate::monitor::key_text::text;
 /// The most events and bytes in one second (law 2).
 const EVENTS_MAX: usize = 200;
 const BYTES_MAX: usize = 1 << 20;
+/// Longer keys are cut, because the driver's thread makes their text.
+const KEY_BYTES_MAX: usize = 1 << 10;
 /// A quiet watch uses its token this often, so that the token does not expire.
 const RENEWAL: Duration = Duration::from_secs(20);
 
@@ -143,7 +145,9 @@ impl Watch {
 fn event(event: &Event) -> Option<Value> {
     let kv = event.kv.as_ref()?;
     Some(json!({
-        "key": text(&kv.key), "revision": kv.mod_revision, "version": kv.version,
+        "key": text(&kv.key[..kv.key.len().min(KEY_BYTES_MAX)]),
+        "is_cut": kv.key.len() > KEY_BYTES_MAX,
+        "revision": kv.mod_revision, "version": kv.version,
         "bytes": kv.value.len(),
     }))
 }

@@ -109,7 +109,7 @@ pub(in crate::edge) struct Requests {
     /// Number of reads whose read index is requested.
     indexing: usize,
     indexes: IndexCounts,
-    /// The times of the last replies, at the places of their calls. Two calls rarely share a place.
+    /// A direct-mapped cache of the times of the last replies. Two open calls rarely share a slot.
     /// Then the earlier call has no phases if it turns out slow.
     times: Vec<Option<(StreamId, ConsensusTimes)>>,
     lease_ids: Rng,
