@@ -139,7 +139,12 @@ pub async fn run_on(
         Err(Failure::Refused(fault) | Failure::Halted(fault))
             if may_return(config, &fault, control) =>
         {
-            attempt(Some(fault)).await
+            match attempt(Some(fault)).await {
+                Err(Failure::Refused(fault)) if node::is_removal(&fault) => {
+                    Err(Failure::Halted(fault))
+                }
+                ended => ended,
+            }
         }
         ended => ended,
     }
@@ -147,8 +152,10 @@ pub async fn run_on(
 
 /// Whether a member whose start has ended with this fault asks the cluster for a new id.
 fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
-    let is_lost =
-        has_lost_identity(fault) || node::is_rebirth(fault) || fault.what == ONLY_DATA_LEFT;
+    let is_lost = has_lost_identity(fault)
+        || node::is_rebirth(fault)
+        || node::is_removal(fault)
+        || fault.what == ONLY_DATA_LEFT;
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }
 
@@ -243,8 +250,11 @@ impl<M: Machine> Opened<M> {
         if !directory.can_give_up_files() {
             return Err(fault.into());
         }
-        warn!(error = fault.cause, place = fault.place, "this member has lost its identity");
-        let identity = newcomer::find_identity(config, &network, Past::Lost).await?.ok_or(fault)?;
+        let past = if node::is_removal(&fault) { Past::Removed } else { Past::Lost };
+        if past == Past::Lost {
+            warn!(error = fault.cause, place = fault.place, "this member has lost its identity");
+        }
+        let identity = newcomer::find_identity(config, &network, past).await?.ok_or(fault)?;
         directory.give_up_files()?;
         Ok(Opened { directory: machine.open_directory(config)?, is_new, tls, identity })
     }

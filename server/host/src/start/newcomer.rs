@@ -54,6 +54,8 @@ pub(super) enum Past {
     Unclear,
     /// It has lost its identity.
     Lost,
+    /// It was removed. It returns only as a learner that has already been added for it.
+    Removed,
 }
 
 /// The calls of peers: when each member was last wanted, and the URLs of the callers.
@@ -71,7 +73,7 @@ struct Search<'a, R> {
 }
 
 /// Waits until this member has an identity. `None` if it has files, and no peer that could take it
-/// back.
+/// back. A member that was removed asks only once.
 ///
 /// # Errors
 /// The member cannot listen at a peer URL.
@@ -104,7 +106,7 @@ impl<R: Runtime> Search<'_, R> {
         let mut newcomer = Newcomer {
             may_found: self.past == Past::Empty
                 && config.initial_cluster_state == ClusterState::New,
-            has_run: self.past == Past::Lost,
+            has_run: matches!(self.past, Past::Lost | Past::Removed),
         };
         let began = self.now();
         let (mut question, mut listed, mut next_line) =
@@ -128,6 +130,7 @@ impl<R: Runtime> Search<'_, R> {
                         members,
                     });
                 }
+                _ if self.past == Past::Removed => return None,
                 Next::Claim(cluster, member) => {
                     question = Question { cluster, member };
                     if question != before {

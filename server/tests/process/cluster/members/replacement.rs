@@ -100,6 +100,26 @@ async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files(
 }
 
 #[tokio::test]
+async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() {
+    let mut cluster = Cluster::quick("auto-removed", &[AUTO, "--strict-reconfig-check=false"]);
+    cluster.fill().await;
+    let (old, lost) = (cluster.id(2).await, cluster.layout.member_dir(2).join("lost"));
+    cluster.change(0, &["member", "remove", &format!("{old:x}")], "member not found");
+    cluster.ends(2, 0);
+    cluster.start(2);
+    cluster.ends(2, 0);
+    assert!(!lost.exists());
+
+    let add = ["member", "add", "m3", "--learner", "--peer-urls", &cluster.peer_url(2)];
+    cluster.change(0, &add, "Peer URLs already exists");
+    fs::remove_file(cluster.layout.log(2)).expect("it has logged");
+    cluster.start(2);
+    cluster.says(2, READY).await;
+    assert!(cluster.id(2).await != old && cluster.has(2, "before").await);
+    assert!(lost.join("data/superblock").exists());
+}
+
+#[tokio::test]
 async fn two_wiped_members_of_three_create_no_cluster() {
     let mut cluster = Cluster::quick("auto-majority", &[AUTO]);
     cluster.fill().await;
