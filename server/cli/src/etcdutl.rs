@@ -1,7 +1,7 @@
 //! The command `holdfast util`: etcdutl's commands, which work on files and need no running server.
 //!
 //! The commands read snapshots, and make data directories from them. They never write files of
-//! etcd. `check` and `salvage` are Holdfast's own.
+//! etcd. `check`, `salvage` and `pod` are Holdfast's own. Only `pod` talks to running members.
 //!
 //! Laws: (1) a failed command has an exit code above 0; (2) names, flags, output formats and exit
 //! codes are those of etcdutl.
@@ -25,6 +25,7 @@ mod archive;
 mod command;
 mod damage;
 mod hash;
+mod pod;
 mod print;
 mod restore;
 mod status;
@@ -105,6 +106,7 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
                 form,
             );
         }
+        Some(Command::Pod(task)) => pod::run(task)?,
         Some(Command::Version) => version(),
         Some(Command::Defrag { data_dir }) => storage::defrag(&data_dir)?,
         Some(Command::Migrate(migrate)) => storage::migrate(&migrate)?,

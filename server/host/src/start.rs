@@ -14,6 +14,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
@@ -28,6 +29,7 @@ use holdfast_member::driver::recovery::{BootConfig, has_lost_identity};
 use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::disk::{Disk, DiskOp, DiskSpace};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
@@ -433,6 +435,28 @@ async fn member_identity(
         (None, ClusterState::Existing) => join::join_on(config, network).await,
     };
     found.map_err(refused)
+}
+
+/// Whether neither this member nor any member of `--initial-cluster` has data. Blocks until all of
+/// them have answered that they are empty, or until their cluster has an unused id for this member.
+///
+/// # Errors
+/// The flags, the data directory or the certificates cannot be used.
+#[doc(hidden)]
+pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
+    if let Some(flaw) = &config.initial_flaw {
+        return Err(Fault::new("reading --initial-cluster", "the command line", flaw));
+    }
+    let directory = machine::RealDirectory::open(config, Duration::MAX).map_err(
+        |(Failure::InUse(fault) | Failure::Refused(fault) | Failure::Halted(fault))| fault,
+    )?;
+    if Engine::exists(directory.disk())? || past(config, directory.disk())? != Past::Empty {
+        return Ok(false);
+    }
+    let config = Config { initial_cluster_state: ClusterState::New, ..config.clone() };
+    let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::open(&config)? };
+    let found = newcomer::find_identity(&config, &network, Past::Empty);
+    Ok(supervisor::on_own_event_loop(found)?? == Some(join::founder(&config)))
 }
 
 /// What the files of a member without a superblock show.

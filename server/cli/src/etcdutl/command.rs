@@ -55,6 +55,9 @@ pub enum Command {
     },
     /// Checks that a data directory can be used by a version
     Migrate(Migrate),
+    /// The tasks of the Helm chart's pods. Unlike the other commands, they talk to running members
+    #[command(subcommand)]
+    Pod(super::pod::Task),
     /// Writes a snapshot of all that can be read from a damaged Holdfast, and lists what is lost
     #[command(after_help = SALVAGE_CODES)]
     Salvage(Salvage),

@@ -36,7 +36,12 @@ fn source(flags: &Restore) -> Result<Source<'_>, Failure> {
     match (&flags.from, &flags.filename[..]) {
         (Some(url), _) => {
             let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
-            Ok(Source::Archive { url, keys, target: target(flags)?, timeline })
+            Ok(Source::Archive {
+                url,
+                keys,
+                target: target(flags.to_revision, flags.to_time.as_deref())?,
+                timeline,
+            })
         }
         (None, [path]) => Ok(Source::Path(Path::new(path))),
         (None, _) => Err(Failure::of_line("snapshot restore requires exactly one argument")),
@@ -44,8 +49,8 @@ fn source(flags: &Restore) -> Result<Source<'_>, Failure> {
 }
 
 /// The moment in an archive that the flags name.
-fn target(flags: &Restore) -> Result<Target, Failure> {
-    match (flags.to_revision, &flags.to_time) {
+pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target, Failure> {
+    match (revision, time) {
         (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
         (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
             let sentence =
@@ -78,7 +83,7 @@ fn config(flags: &Restore) -> Result<Config, Failure> {
     Ok(Config { data_dir, wal_dir: flags.wal_dir.clone(), ..config })
 }
 
-fn report(order: &Order<'_>, restored: &Restored) -> String {
+pub(super) fn report(order: &Order<'_>, restored: &Restored) -> String {
     let source = match order.from {
         Source::Path(path) => path.display().to_string(),
         Source::Archive { url, .. } => url.to_owned(),

@@ -16,6 +16,7 @@ use crate::rig::{Cluster, get, has_all, http_get, put, run};
 use crate::telemetry::metrics;
 
 mod histories;
+mod pods;
 mod replacement;
 
 const PATIENCE: Duration = Duration::from_secs(40);

@@ -1,0 +1,33 @@
+//! The commands `pod scale` and `pod restore`, which the Helm chart runs. Its image has no shell.
+//!
+//! Law: each command may be killed at any moment, and a second run continues its work.
+//!
+//! Worked example: the chart restores three members. `pod restore` fills the volume of the first
+//! one, and `pod scale` adds the other two.
+
+use clap::Subcommand;
+
+use super::Failure;
+
+mod plan;
+mod restore;
+mod root;
+mod scale;
+
+/// `pod`
+#[derive(Debug, Subcommand)]
+pub enum Task {
+    /// Restores an archive for the first member of --initial-cluster, if no member has data
+    Restore(restore::Flags),
+    /// Adds and removes members, one at a time, until the cluster has the wanted ones
+    #[command(after_help = "The variables ETCDCTL_* give the endpoints, certificates and user.")]
+    Scale(scale::Flags),
+}
+
+/// Runs a task, and returns its final message.
+pub fn run(task: Task) -> Result<String, Failure> {
+    match task {
+        Task::Restore(flags) => restore::run(&flags),
+        Task::Scale(flags) => scale::run(&flags),
+    }
+}

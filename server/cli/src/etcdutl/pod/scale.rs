@@ -1,0 +1,187 @@
+//! The command `pod scale`: reads the list of members, takes one step (`plan.rs`), and repeats that.
+//!
+//! Laws:
+//!  1. Runs with the same goal may overlap. The cluster refuses the second of two equal changes.
+//!  2. A run never adds a member that it has seen in the list. Somebody with another goal has
+//!     removed that member, and its pod may be about to go.
+//!
+//! Worked example: a run waits for the start of its learner d. `helm rollback` removes d. The run
+//! ends with an error.
+
+use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
+
+use holdfast_client::client::{Failure as CallFailure, error_text};
+use holdfast_client::exit::Exit;
+use holdfast_client::method;
+use holdfast_core::api::rejection::Rejection;
+use holdfast_host::go_notation;
+use holdfast_net::proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::plan::{Goal, Only, Step, url_of};
+use super::root;
+use crate::ctl::client::Client;
+use crate::ctl::command_line::{self, Parsed};
+use crate::ctl::{Session, complain};
+use crate::etcdutl::Failure;
+
+/// The pause between two steps.
+const PAUSE: Duration = Duration::from_millis(500);
+
+const LIST: pb::MemberListRequest = pb::MemberListRequest { linearizable: true };
+
+/// `pod scale`
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    #[command(flatten)]
+    goal: Goal,
+    /// First enables authentication if it is off, and gives root the password in ETCDCTL_PASSWORD
+    #[arg(long)]
+    enable_auth: bool,
+    /// The time limit of the whole command
+    #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = go_notation::parse_duration)]
+    give_up_after: Duration,
+}
+
+/// One run of the command.
+struct Run<'a> {
+    goal: &'a Goal,
+    client: Client,
+    /// The password of root, until authentication is known to be on.
+    password: Option<String>,
+    /// The peer URLs that the cluster has had during this run (law 2).
+    seen: BTreeSet<String>,
+    /// The last printed line.
+    state: String,
+}
+
+/// The result of a step.
+enum Progress {
+    /// More steps follow. The text is for the user.
+    Continues(String),
+    Refused(String),
+    Done(usize),
+}
+
+/// Runs the command, and returns the final message.
+pub fn run(flags: &Flags) -> Result<String, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|cause| format!("starting the event loop: {cause}"))?;
+    let result = runtime.block_on(scale(flags));
+    // The system's resolver may still look up a name.
+    runtime.shutdown_background();
+    Ok(result?)
+}
+
+async fn scale(flags: &Flags) -> Result<String, String> {
+    let client = client().await.map_err(|exit| exit.sentence().to_owned())?;
+    let password = flags.enable_auth.then(|| root::password(&client)).transpose()?;
+    let state = "no member has answered".to_owned();
+    let mut run = Run { goal: &flags.goal, client, password, seen: BTreeSet::new(), state };
+    timeout(flags.give_up_after, run.finish()).await.unwrap_or_else(|_| {
+        Err(format!(
+            "gave up after {}: {}. Check that the members run, and repeat the command",
+            go_notation::duration(flags.give_up_after),
+            run.state
+        ))
+    })
+}
+
+/// The client that `ctl` has in this environment.
+async fn client() -> Result<Client, Exit> {
+    let Parsed::Run(invocation) = command_line::parse(&[b"get".to_vec()])? else {
+        unreachable!("get is a command")
+    };
+    let env = std::env::vars_os().map(|(name, value)| (name.into_vec(), value.into_vec()));
+    Client::of(&mut Session { invocation, env: env.collect() }).await
+}
+
+impl Run<'_> {
+    async fn finish(&mut self) -> Result<String, String> {
+        loop {
+            let state = match self.step().await {
+                Ok(Progress::Done(count)) => return Ok(format!("members: {count}\n")),
+                Ok(Progress::Refused(why)) => return Err(why),
+                Ok(Progress::Continues(state)) => state,
+                Err(failure) if root::is(&failure, Rejection::AuthFailed) => {
+                    return Err(format!("{}: check ETCDCTL_PASSWORD", Rejection::AuthFailed));
+                }
+                Err(failure) => {
+                    self.reconnect()?;
+                    format!("a request has failed: {}", error_text(&failure.status))
+                }
+            };
+            if state != self.state {
+                complain(&format!("{state}\n"));
+                self.state = state;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Goes to the next endpoint, and logs in again. Authentication may have been enabled since the
+    /// last login. A client with a certificate does not notice that, because members then take the
+    /// certificate's name for its user.
+    fn reconnect(&mut self) -> Result<(), String> {
+        let mut settings = self.client.settings.from_now();
+        settings.endpoints.rotate_left(1);
+        self.client = Client::new(settings).map_err(|exit| exit.sentence().to_owned())?;
+        Ok(())
+    }
+
+    async fn step(&mut self) -> Result<Progress, CallFailure> {
+        if let Some(password) = &self.password {
+            root::enable_auth(&self.client.restarted(), password).await?;
+            self.password = None;
+        }
+        let members = self.client.restarted().ask(&method::MEMBER_LIST, &LIST).await?.members;
+        self.seen.extend(members.iter().map(|member| url_of(member).to_owned()));
+        let healthy = self.healthy(&members).await;
+        let client = self.client.restarted();
+        Ok(Progress::Continues(match self.goal.next(&members, &healthy) {
+            Step::Done => return Ok(Progress::Done(members.len())),
+            Step::Refuse(why) => return Ok(Progress::Refused(why.to_owned())),
+            Step::Wait(why) => why,
+            Step::Add(url) if self.seen.contains(url) => {
+                return Ok(Progress::Refused(format!(
+                    "the member at {url} was removed meanwhile: repeat the command if you want it"
+                )));
+            }
+            Step::Add(url) => {
+                let request =
+                    pb::MemberAddRequest { peer_ur_ls: vec![url.into()], is_learner: true };
+                client.ask(&method::MEMBER_ADD, &request).await?;
+                self.seen.insert(url.to_owned());
+                format!("added a learner at {url}")
+            }
+            Step::Promote(member @ &pb::Member { id, .. }) => {
+                client.ask(&method::MEMBER_PROMOTE, &pb::MemberPromoteRequest { id }).await?;
+                format!("promoted member {id:x} at {}", url_of(member))
+            }
+            Step::Remove(member @ &pb::Member { id, .. }) => {
+                client.ask(&method::MEMBER_REMOVE, &pb::MemberRemoveRequest { id }).await?;
+                format!("removed member {id:x} at {}", url_of(member))
+            }
+        }))
+    }
+
+    /// The ids of the voters that serve a linearizable read at their client URLs. Nobody is asked
+    /// if no step depends on the answer, because a member that is down costs a whole timeout.
+    async fn healthy(&self, members: &[pb::Member]) -> BTreeSet<u64> {
+        let Goal { peer_urls, only, before_restart } = self.goal;
+        let voters = || members.iter().filter(|member| !member.is_learner);
+        let is_surplus = |member| peer_urls.iter().all(|url| url != url_of(member));
+        let removes = *only != Some(Only::Add) && voters().any(is_surplus);
+        let mut asked = JoinSet::new();
+        for url in voters().filter(|_| removes || *before_restart).flat_map(|it| &it.client_ur_ls) {
+            let client = Client::new(self.client.settings.for_endpoint(url)).ok();
+            asked.spawn(async move {
+                Some(client?.ask(&method::MEMBER_LIST, &LIST).await.ok()?.header?.member_id)
+            });
+        }
+        asked.join_all().await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,142 @@
+//! Tests of `util pod scale` and `util pod restore` with real processes.
+//!
+//! `server/packaging/helm/tests` runs both under Helm and Kubernetes, also with TLS.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use crate::rig::{Cluster, binary, has_all, run};
+
+const AUTO: &str = "--experimental-auto-replace";
+
+impl Cluster {
+    /// The command that scales the cluster to these members.
+    fn scale(&self, wanted: &[usize], more: &[&str]) -> Command {
+        let urls: Vec<String> = wanted.iter().map(|at| self.peer_url(*at)).collect();
+        let mut command = Command::new(binary());
+        command.args([
+            "util",
+            "pod",
+            "scale",
+            "--give-up-after=1m",
+            "--peer-urls",
+            &urls.join(","),
+        ]);
+        command.args(more).env("ETCDCTL_ENDPOINTS", self.client_url(0));
+        command.env("ETCDCTL_COMMAND_TIMEOUT", "2s");
+        command
+    }
+
+    /// Starts a member that waits until it is added.
+    fn start_pod(&mut self, at: usize) {
+        self.start_in(at, &(0..self.size()).collect::<Vec<_>>(), "existing", &[AUTO]);
+    }
+}
+
+/// The output of a command that must end with this code.
+fn ends(command: &mut Command, code: i32) -> String {
+    let output = command.output().expect("the binary runs");
+    let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{said}");
+    said
+}
+
+/// Runs a command until it prints `text`, and kills it.
+fn interrupt(command: &mut Command, text: &str) {
+    let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary runs");
+    let lines = BufReader::new(child.stderr.take().expect("it was asked for")).lines();
+    let is_said = lines.map_while(Result::ok).any(|line| line.contains(text));
+    child.kill().and_then(|()| child.wait()).expect("it ends");
+    assert!(is_said, "{text}");
+}
+
+#[tokio::test]
+async fn scaling_continues_after_a_kill_and_spares_the_majority() {
+    let mut cluster = Cluster::begin("pod-scale", 3, 1);
+    cluster.put(0, "before").await;
+    has_all(&ends(&mut cluster.scale(&[1, 2], &[]), 1), &["no voter has one of --peer-urls"]);
+    has_all(&ends(&mut cluster.scale(&[0, 1, 2], &["--only=remove"]), 0), &["members: 1"]);
+    interrupt(&mut cluster.scale(&[0, 1, 2], &[]), "has not started");
+    assert_eq!(cluster.members(0).await.len(), 2);
+    (1..3).for_each(|at| cluster.start_pod(at));
+    has_all(&ends(&mut cluster.scale(&[0, 1, 2], &[]), 0), &["members: 3"]);
+    assert!(cluster.members(2).await.iter().all(|member| !member.is_learner));
+    assert!(cluster.has(2, "before").await);
+    has_all(&ends(&mut cluster.scale(&[0], &["--only=add"]), 0), &["members: 3"]);
+
+    cluster.kill(1);
+    let unhealthy = format!("{} is not healthy", cluster.peer_url(1));
+    interrupt(&mut cluster.scale(&[0, 1], &[]), &unhealthy);
+    interrupt(&mut cluster.scale(&[0, 1, 2], &["--before-restart"]), &unhealthy);
+    has_all(&ends(&mut cluster.scale(&[0, 2, 1], &["--before-restart"]), 0), &["members: 3"]);
+    // The majority would be lost if the running member went first.
+    has_all(&ends(&mut cluster.scale(&[0], &[]), 0), &["members: 1"]);
+}
+
+#[test]
+fn a_run_does_not_add_again_what_another_has_removed() {
+    let cluster = Cluster::begin("pod-rollback", 2, 1);
+    let mut grow = cluster.scale(&[0, 1], &[]).stderr(Stdio::piped()).spawn().expect("it runs");
+    let lines = BufReader::new(grow.stderr.take().expect("it was asked for")).lines();
+    let mut lines = lines.map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("has not started")));
+    has_all(&ends(&mut cluster.scale(&[0], &[]), 0), &["members: 1"]);
+    assert!(lines.any(|line| line.contains("was removed meanwhile")));
+    assert_eq!(grow.wait().expect("it ends").code(), Some(1));
+}
+
+#[test]
+fn root_gets_its_password_only_while_authentication_is_off() {
+    let mut cluster = Cluster::prepare("pod-auth", 1);
+    cluster.start_in(0, &[0], "new", &["--bcrypt-cost=4"]);
+    cluster.change(0, &["user", "add", "root:earlier"], "already exists");
+    let mut enable = cluster.scale(&[0], &["--enable-auth"]);
+    has_all(&ends(&mut enable, 1), &["needs ETCDCTL_USER=root"]);
+    enable.env("ETCDCTL_USER", "root").env("ETCDCTL_PASSWORD", "a:b c");
+    ends(&mut enable, 0);
+    assert!(!ends(&mut enable, 0).contains("enabled"));
+    let said = ends(enable.env("ETCDCTL_PASSWORD", "earlier"), 1);
+    assert!(said.contains("check ETCDCTL_PASSWORD") && !said.contains("earlier"), "{said}");
+    assert!(!cluster.ctl(0, &["get", "a"]).1);
+    assert!(cluster.ctl(0, &["get", "a", "--user=root", "--password=a:b c"]).1);
+}
+
+#[tokio::test]
+async fn only_the_first_member_of_an_empty_cluster_restores() {
+    let mut source = Cluster::begin("pod-source", 1, 1);
+    source.put(0, "archived").await;
+    let archive = source.layout.data_dir(0).with_file_name("archive").display().to_string();
+    source.start_in(0, &[0], "new", &["--experimental-archive-url", &archive]);
+    let has_snapshot = || run("util", &["snapshot", "list", "--from", &archive]).0.then_some(());
+    source.blocking_wait_until(0, has_snapshot).expect("the archive begins");
+
+    let mut cluster = Cluster::prepare("pod-restore", 3);
+    let flags = [0, 1].map(|at| cluster.arguments(at));
+    let restore = |at: usize, installing: &str| {
+        let mut command = Command::new(binary());
+        command.args(["util", "pod", "restore", "--from", &archive, "--installing", installing]);
+        command.arg("--").args(&flags[at]);
+        command
+    };
+    has_all(&ends(&mut restore(0, "false"), 0), &["already installed"]);
+    has_all(&ends(&mut restore(1, "true"), 0), &["from the first one"]);
+    interrupt(&mut restore(0, "true"), "answers that it is empty");
+    (1..3).for_each(|at| cluster.start_pod(at));
+    let unfinished = cluster.layout.data_dir(0).join("restoring/member/wal");
+    fs::create_dir_all(&unfinished)
+        .and_then(|()| fs::write(unfinished.join("end"), ""))
+        .expect("ok");
+    has_all(&ends(&mut restore(0, "true"), 0), &["the state is that of revision"]);
+    has_all(&ends(&mut restore(0, "true"), 0), &["already has data"]);
+    cluster.start_pod(0);
+    ends(&mut cluster.scale(&[0, 1, 2], &[]), 0);
+    cluster.put(2, "later").await;
+
+    cluster.kill(0);
+    fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    has_all(&ends(&mut restore(0, "true"), 0), &["already has data"]);
+    cluster.start_pod(0);
+    cluster.put(0, "returned").await;
+    assert!(cluster.has(0, "archived").await && cluster.has(0, "later").await);
+}
