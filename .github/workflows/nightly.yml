@@ -64,3 +64,34 @@ jobs:
           path: |
             target/fuzz/failures
             target/fuzz/logs
+
+  chart:
+    strategy:
+      fail-fast: false
+      matrix:
+        helm: [3, 4]
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash -el {0}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: chart
+          create-args: kubernetes-helm=${{ matrix.helm }} kubernetes-server=1.34 kubernetes-client=1.34 python=3.11 pip
+      - run: pip install -r server/packaging/helm/tests/requirements.txt
+      - run: cargo build --release --locked
+      - run: |
+          for part in quick api pods; do
+            sudo env "PATH=$PATH" HOLDFAST_SKIPPED=target/skipped server/packaging/helm/tests/run.py "$part"
+          done
+          test ! -e target/skipped
+      - if: failure()
+        run: sudo sh -c 'tar -czf target/chart-logs.tgz /var/tmp/holdfast-chart.*/logs'
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: chart-helm-${{ matrix.helm }}
+          path: target/chart-logs.tgz

@@ -1,0 +1,108 @@
+{{/* What all pods have. */}}
+{{- define "holdfast.pod" -}}
+automountServiceAccountToken: false
+{{- /* A Service called etcd would set variables ETCD_*, which are settings for a member. */}}
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers have. */}}
+{{- define "holdfast.container" -}}
+{{- with .Values.image -}}
+image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+command: [/usr/local/bin/holdfast]
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* The flags of a member. None depends on the number of replicas, so scaling restarts no pod. */}}
+{{- define "holdfast.flags" -}}
+{{- $scheme := include "holdfast.scheme" . -}}
+{{- $domain := include "holdfast.domain" . -}}
+- --name=$(POD_NAME)
+- --data-dir=/var/lib/etcd/data
+- --listen-client-urls={{ $scheme }}://{{ .Values.listenAddress }}:2379
+- --listen-peer-urls={{ $scheme }}://{{ .Values.listenAddress }}:2380
+- --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
+- --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
+- --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
+- --experimental-auto-replace
+{{- if eq $scheme "https" }}
+- --cert-file=/etc/holdfast/tls/tls.crt
+- --key-file=/etc/holdfast/tls/tls.key
+- --trusted-ca-file=/etc/holdfast/tls/ca.crt
+- --client-cert-auth
+- --peer-cert-file=/etc/holdfast/peer-tls/tls.crt
+- --peer-key-file=/etc/holdfast/peer-tls/tls.key
+- --peer-trusted-ca-file=/etc/holdfast/peer-tls/ca.crt
+- --peer-client-cert-auth
+{{- /* DNS has the address of a new pod late. The name in the certificate tells members from clients instead. */}}
+- --peer-skip-client-san-verification
+- --peer-cert-allowed-hostname={{ include "holdfast.name" . }}-0.{{ $domain }}
+{{- end }}
+{{- with .Values.archive }}
+{{- if .url }}
+- {{ print "--experimental-archive-url=" .url | quote }}
+- --experimental-archive-retention={{ .retention }}
+{{- end }}
+{{- if .publicKeys }}
+- --experimental-archive-keys=/etc/holdfast/archive/archive.pub
+{{- end }}
+{{- end }}
+{{- if .Values.console.enabled }}
+- --enable-console
+{{- end }}
+{{- range .Values.extraArgs }}
+- {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- define "holdfast.env" -}}
+- name: POD_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+- name: POD_IP
+  valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- range .Values.extraEnv }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The second ConfigMap overrides the first one while it exists. */}}
+{{- define "holdfast.envFrom" -}}
+- configMapRef: {name: {{ include "holdfast.name" . }}-members}
+- configMapRef: {name: {{ include "holdfast.name" . }}-founding, optional: true}
+{{- end }}
+
+{{- define "holdfast.mounts" -}}
+- {name: data, mountPath: /var/lib/etcd}
+{{- if include "holdfast.tlsSecret" . }}
+- {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
+- {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}
+{{- end }}
+{{- if .Values.archive.claim }}
+- {name: archive, mountPath: /archive}
+{{- end }}
+{{- if .Values.archive.publicKeys }}
+- {name: archive-keys, mountPath: /etc/holdfast/archive, readOnly: true}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}

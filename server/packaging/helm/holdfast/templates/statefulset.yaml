@@ -1,0 +1,170 @@
+{{- $name := include "holdfast.name" . -}}
+{{- $labels := include "holdfast.selector" . | fromYaml -}}
+{{- $selector := dict "matchLabels" $labels -}}
+{{- $tls := include "holdfast.tlsSecret" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "holdfast.metadata" (dict "root" .) | nindent 2 }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ $name }}-members
+  {{- /* No member is ready before a majority runs. */}}
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ int .Values.minReadySeconds }}
+  selector: {{ toJson $selector }}
+  template:
+    metadata:
+      labels: {{ merge dict $labels (.Values.podLabels | default dict) | toJson }}
+      annotations:
+        kubectl.kubernetes.io/default-container: holdfast
+        {{- /* A member reads the keys only at its start. */}}
+        {{- with .Values.archive.publicKeys }}
+        checksum/archive-keys: {{ toJson . | sha256sum | quote }}
+        {{- end }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "holdfast.pod" . | nindent 6 }}
+      {{- /* An orderly stop takes less than 20 seconds. */}}
+      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
+      affinity:
+        podAntiAffinity:
+          {{- $node := dict "labelSelector" $selector "topologyKey" "kubernetes.io/hostname" | toJson }}
+          {{- if eq .Values.spread "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {{ $node }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{ $node }}
+          {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {{ toJson $selector }}
+      {{- with .Values.restore }}
+      {{- if .from }}
+      initContainers:
+        - name: restore
+          {{- include "holdfast.container" $ | nindent 10 }}
+          args:
+            - util
+            - pod
+            - restore
+            - --installing=$(INSTALLING)
+            - {{ print "--from=" .from | quote }}
+            {{- with .toRevision }}
+            - --to-revision={{ int64 . }}
+            {{- end }}
+            {{- with .toTime }}
+            - --to-time={{ . }}
+            {{- end }}
+            {{- with .timeline }}
+            - --timeline={{ int . }}
+            {{- end }}
+            {{- if .keySecret }}
+            - --archive-keys=/etc/holdfast/restore/archive.key
+            {{- end }}
+            - --
+            {{- include "holdfast.flags" $ | nindent 12 }}
+          env:
+            {{- include "holdfast.env" $ | nindent 12 }}
+          envFrom:
+            {{- include "holdfast.envFrom" $ | nindent 12 }}
+            {{- /* The Secrets of a restore are optional, so that they can be deleted afterwards. */}}
+            {{- with .credentialsSecret | default $.Values.archive.credentialsSecret }}
+            - secretRef: {name: {{ quote . }}, optional: true}
+            {{- end }}
+          resources: {{ toJson $.Values.resources }}
+          volumeMounts:
+            {{- include "holdfast.mounts" $ | nindent 12 }}
+            {{- if .keySecret }}
+            - {name: restore-key, mountPath: /etc/holdfast/restore, readOnly: true}
+            {{- end }}
+      {{- end }}
+      {{- end }}
+      containers:
+        - name: holdfast
+          {{- include "holdfast.container" . | nindent 10 }}
+          args:
+            {{- include "holdfast.flags" . | nindent 12 }}
+          env:
+            {{- include "holdfast.env" . | nindent 12 }}
+            {{- /* For `kubectl exec POD -- etcdctl`. */}}
+            - name: ETCDCTL_ENDPOINTS
+              value: {{ include "holdfast.scheme" . }}://$(POD_NAME).{{ include "holdfast.domain" . }}:2379
+            {{- if $tls }}
+            - {name: ETCDCTL_CACERT, value: /etc/holdfast/tls/ca.crt}
+            - {name: ETCDCTL_CERT, value: /etc/holdfast/tls/tls.crt}
+            - {name: ETCDCTL_KEY, value: /etc/holdfast/tls/tls.key}
+            {{- end }}
+          envFrom:
+            {{- include "holdfast.envFrom" . | nindent 12 }}
+            {{- with .Values.archive.credentialsSecret }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          {{- /* The port is closed while a member recovers, or waits for its cluster. A restart helps in neither case. */}}
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 43200
+          {{- /* /livez needs no majority. */}}
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 3
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ int .Values.drainSeconds }}}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            {{- include "holdfast.mounts" . | nindent 12 }}
+      volumes:
+        {{- if $tls }}
+        - name: tls
+          secret: {secretName: {{ quote $tls }}}
+        - name: peer-tls
+          secret: {secretName: {{ .Values.tls.peerSecret | default $tls | quote }}}
+        {{- end }}
+        {{- with .Values.archive.claim }}
+        - name: archive
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- if .Values.archive.publicKeys }}
+        - name: archive-keys
+          configMap: {name: {{ $name }}-archive-keys}
+        {{- end }}
+        {{- with .Values.restore.keySecret }}
+        - name: restore-key
+          secret: {secretName: {{ quote . }}, optional: true}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

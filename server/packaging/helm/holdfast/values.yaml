@@ -1,0 +1,140 @@
+# The number of members. Three survive the loss of one, and five the loss of two.
+replicas: 3
+
+image:
+  repository: localhost/holdfast
+  # Empty means the chart's appVersion.
+  tag: ""
+  # sha256:…; it takes the place of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The volume of each member. These values cannot change after the installation.
+storage:
+  size: 8Gi
+  # Empty means the default class.
+  className: ""
+
+# Mutual TLS for clients and between members. It cannot be turned on or off after the installation.
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt.
+  secret: ""
+  # Another such Secret for the connections between members. Empty means the same one.
+  peerSecret: ""
+  certManager:
+    # Lets cert-manager make the Secret, such as {name: my-ca, kind: ClusterIssuer}.
+    issuerRef: {}
+
+auth:
+  # A Secret with the password of the user root. It turns authentication on.
+  rootPasswordSecret: ""
+  rootPasswordKey: password
+
+archive:
+  # s3://bucket/folder, or a folder below /archive. Empty means no archive.
+  url: ""
+  # A Secret with the variables AWS_*.
+  credentialsSecret: ""
+  # A PersistentVolumeClaim with ReadWriteMany. All pods mount it at /archive.
+  claim: ""
+  retention: 720h
+  # Public keys of age, for which the archive is encrypted.
+  publicKeys: []
+
+# Only `helm install` restores.
+restore:
+  # The URL of an archive. Empty means an empty store.
+  from: ""
+  # At most one of these two. Without them, the newest state is restored.
+  toRevision: 0
+  toTime: ""
+  # 0 means the newest timeline that has the moment.
+  timeline: 0
+  # Empty means archive.credentialsSecret.
+  credentialsSecret: ""
+  # A Secret whose entry archive.key has the secret key of an encrypted archive.
+  keySecret: ""
+
+# The first two need the Prometheus operator. Its selectors may need labels.
+monitoring:
+  podMonitor:
+    enabled: false
+    labels: {}
+  rules:
+    enabled: false
+    labels: {}
+  # A ConfigMap for the sidecar of Grafana.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+
+console:
+  # Serves the console below /ui/ on the client port.
+  enabled: false
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Further flags of the members, such as --auto-compaction-retention=1h.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# A member derives its memory budget from the memory limit.
+resources:
+  requests:
+    cpu: 100m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# With `required`, a pod waits for a node without a member. With `preferred`, members may share a node.
+spread: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# An existing account, for example with a role for the bucket. No pod calls Kubernetes.
+serviceAccountName: ""
+podLabels: {}
+podAnnotations: {}
+# Set the three ids to null if the platform assigns them.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  runAsNonRoot: true
+  seccompProfile:
+    type: RuntimeDefault
+
+# A pod that is deleted serves for this long, while the nodes take it out of the Service.
+drainSeconds: 5
+# The pause between two restarts of an upgrade. DNS caches keep the former address of a pod for 30 seconds.
+minReadySeconds: 30
+
+# The Jobs that add and remove members.
+jobs:
+  # Keep it below the --timeout of helm. It must cover a restore, and the copying of data to new members.
+  timeoutSeconds: 240
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 10m
+      memory: 64Mi
+    limits:
+      memory: 128Mi
+
+# "[::]" for IPv6, or "$(POD_IP)" for the pod's IPv4 address alone.
+listenAddress: 0.0.0.0
+# These two cannot change after the installation.
+clusterDomain: cluster.local
+fullnameOverride: ""
+
+# For tools that only run `helm template`: first `installing`, then `installed`. See README.md.
+templateOnly: ""

@@ -1,0 +1,48 @@
+"""Lets a real API server judge what the chart renders. A warning, as of Pod Security, counts as a refusal."""
+
+import json
+
+from control_plane import ControlPlane
+from tools import ALL_OPTIONS, render, run
+
+VARIANTS = [
+    ALL_OPTIONS,
+    "--set=replicas=3",
+    "--set=replicas=1,tls.secret=tls,templateOnly=installing",
+    "--set=replicas=9,auth.rootPasswordSecret=root,templateOnly=installed",
+]
+
+
+def check(plane: ControlPlane) -> None:
+    plane.namespace("test")
+    define("cert-manager.io", "Certificate")
+    define("monitoring.coreos.com", "PodMonitor")
+    define("monitoring.coreos.com", "PrometheusRule")
+    create = ["kubectl", "create", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename=-"]
+    for flag in VARIANTS:
+        objects = render("--namespace=test", flag)
+        count = len(run(*create, stdin=objects).splitlines())
+        assert count == objects.count("\nkind: ") > 0
+        print(f"ok: {count} objects are accepted with {flag}")
+    as_root = render("--namespace=test", "--set=podSecurityContext.runAsUser=0")
+    run(*create, stdin=as_root, refusal="violate PodSecurity")
+    print("ok: the same check refuses pods that run as root")
+
+
+def define(group: str, kind: str) -> None:
+    """Defines a kind of another project, without its schema."""
+    plural, schema = f"{kind.lower()}s", {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
+    definition = {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"{plural}.{group}"},
+        "spec": {
+            "group": group,
+            "scope": "Namespaced",
+            "names": {"kind": kind, "plural": plural},
+            "versions": [version],
+        },
+    }
+    run("kubectl", "create", "--filename=-", stdin=json.dumps(definition))
+    run("kubectl", "wait", "--for=condition=Established", f"crd/{plural}.{group}")

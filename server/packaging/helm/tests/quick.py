@@ -1,0 +1,73 @@
+"""Checks what Helm alone can show."""
+
+import json
+import re
+import textwrap
+
+from tools import ALL_OPTIONS, CHART, HERE, ROOT, render, run
+
+# Values, and a part of their refusal.
+REFUSED = {
+    "replicas=0": "replicas",
+    "replicas=10": "replicas",
+    "replicas=null": "replicas",
+    "replicas=three": "replicas",
+    "replicaCount=3": "replicaCount",
+    "auth.rootPassword=x": "rootPassword",
+    "storage.size=8GB": "size",
+    "archive.url=s3://key:secret@bucket": "url",
+    "archive.url=/archive": "needs archive.claim",
+    "archive.publicKeys={age1a}": "needs archive.url",
+    "archive.url=s3://b,archive.publicKeys={AGE-SECRET-KEY-1}": "publicKeys",
+    "restore.from=s3://b,restore.toTime=yesterday": "toTime",
+    "restore.from=s3://b,restore.toTime=2026-12-24T08:00:00Z,restore.toRevision=2": "only one of restore",
+    "restore.toRevision=2": "need restore.from",
+    "tls.secret=a,tls.certManager.issuerRef.name=b": "only one of tls",
+    "tls.certManager.issuerRef.kind=Issuer": "issuerRef",
+    "tls.peerSecret=a": "needs tls.secret",
+    "extraArgs={--force-new-cluster}": "must not set --force-new-cluster",
+    "extraEnv[0].name=ETCD_INITIAL_CLUSTER_STATE": "must not set --initial-cluster-state",
+    f"fullnameOverride={'a' * 49}": "at most 48",
+}
+
+
+def check() -> None:
+    for flags in [], [ALL_OPTIONS]:
+        run("helm", "lint", "--strict", "--kube-version=1.30.0", CHART, *flags)
+    version = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[0]
+    assert f"version: {version}\nappVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), version
+    print("ok: helm lint, and the version")
+    for values, refusal in REFUSED.items():
+        render(f"--set={values}", refusal=refusal)
+    print(f"ok: {len(REFUSED)} wrong values are refused")
+    options()
+    print("ok: the options are rendered")
+    founding()
+    print("ok: only an installation may found a cluster, and scaling changes no pod")
+
+
+def options() -> None:
+    plain, full = render(), render(ALL_OPTIONS)
+    words = re.findall(r"my-[-\w]+", (HERE / "all-options.yaml").read_text())
+    words += ["--enable-console", "--to-revision=12345678901", "--timeline=2", "retention=48h", "https://[::]:2379"]
+    words += ["--enable-auth", "after=3600s", "requiredDuring", "minAvailable: 4", "1000680000", r"age1a\nage1b"]
+    for word in words:
+        assert word in full and word not in plain, word
+    monitoring = ROOT / "docs/monitoring"
+    rules = textwrap.indent((monitoring / "alerts.yml").read_text(), "  ", lambda _: True)
+    assert rules.strip() in full
+    assert json.loads(re.findall(r"holdfast\.json: (.*)", full)[0]) == (monitoring / "dashboard.json").read_text()
+    assert full.count("readOnlyRootFilesystem: true") == full.count(" image: ") > 0
+    assert full.count("enableServiceLinks: false") == full.count(" containers:") > 0
+    digest, time = f"sha256:{'0' * 64}", "2026-12-24T08:00:00Z"
+    other = render(f"--set=image.digest={digest},restore.from=s3://b,restore.toTime={time}")
+    assert f'holdfast@{digest}"' in other and f"--to-time={time}" in other
+
+
+def founding() -> None:
+    assert "STATE: new" in render() and "STATE: new" in render("--set=templateOnly=installing", "--no-hooks")
+    for flag in "--no-hooks", "--set=templateOnly=installed", "--set=restore.from=s3://b":
+        assert "STATE: new" not in render(flag), flag
+    only = "--show-only=templates/statefulset.yaml"
+    seven = render(only, ALL_OPTIONS, "--set=replicas=7", "--is-upgrade")
+    assert seven.replace("replicas: 7", "replicas: 5") == render(only, ALL_OPTIONS)
