@@ -156,7 +156,7 @@ pub async fn run_on(
 fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
     let is_lost = has_lost_identity(fault)
         || node::is_rebirth(fault)
-        || node::is_removal(fault)
+        || (node::is_removal(fault) && config.initial_cluster_state == ClusterState::Existing)
         || fault.what == ONLY_DATA_LEFT;
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }

@@ -184,7 +184,7 @@ impl Console {
         viewer.query(Query::Status).await?;
         let (question, _room) = self.read(request, QUESTION_BYTES_MAX).await?;
         let is_overview = ["session", "cluster", "history"].contains(&name);
-        if !self.ready.is_ready() && !(is_overview && viewer.is_local_or_named()) {
+        if !(self.ready.is_ready() || is_overview && viewer.is_local_or_named()) {
             return Err(Status::unavailable(super::UNREADY));
         }
         let _slot = if is_overview { None } else { Some(turn(&self.slots).await?) };

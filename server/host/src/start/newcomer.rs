@@ -54,7 +54,7 @@ pub(super) enum Past {
     Unclear,
     /// It has lost its identity.
     Lost,
-    /// It was removed. It returns only as a learner that has already been added for it.
+    /// It was removed. It returns only as a learner that is added for it, and that the peers dial here.
     Removed,
 }
 
@@ -73,7 +73,7 @@ struct Search<'a, R> {
 }
 
 /// Waits until this member has an identity. `None` if it has files, and no peer that could take it
-/// back. A member that was removed asks only once.
+/// back.
 ///
 /// # Errors
 /// The member cannot listen at a peer URL.
@@ -120,7 +120,10 @@ impl<R: Runtime> Search<'_, R> {
             let reason = match newcomer.next(&survey, |member| is_own(member, config)) {
                 Next::Found if has_listened => return Some(founder(config)),
                 Next::Found => "members that --initial-cluster does not name may still call",
-                Next::Join(member, listing) => {
+                Next::Join(member, listing)
+                    if self.past != Past::Removed
+                        || survey.dialled.contains(&(listing.cluster, member)) =>
+                {
                     info!(member_id = %Hex(member.0), "the cluster has an unused id for this member");
                     let (genesis, members) = (listing.genesis.clone(), listing.members.clone());
                     return Some(MemberIdentity {
@@ -130,7 +133,8 @@ impl<R: Runtime> Search<'_, R> {
                         members,
                     });
                 }
-                _ if self.past == Past::Removed => return None,
+                Next::Join(..) => REMOVED,
+                _ if self.past == Past::Removed => REMOVED,
                 Next::Claim(cluster, member) => {
                     question = Question { cluster, member };
                     if question != before {
@@ -227,6 +231,9 @@ impl<R: Runtime> Search<'_, R> {
         stream.shutdown().await.ok()
     }
 }
+
+const REMOVED: &str = "this member was removed, so its files are of no use: stop it, or add a \
+                       learner with its peer URLs";
 
 /// Whether a listed member has the name and the peer URLs of this process. A member has no name
 /// until it has started.

@@ -108,12 +108,13 @@ async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() 
     cluster.ends(2, 0);
     cluster.start(2);
     cluster.ends(2, 0);
+    fs::remove_file(cluster.layout.log(2)).expect("it has logged");
+    cluster.start_in(2, &[0, 1, 2], "existing", &[]);
+    cluster.says(2, "add a learner with its peer URLs").await;
     assert!(!lost.exists());
 
     let add = ["member", "add", "m3", "--learner", "--peer-urls", &cluster.peer_url(2)];
     cluster.change(0, &add, "Peer URLs already exists");
-    fs::remove_file(cluster.layout.log(2)).expect("it has logged");
-    cluster.start(2);
     cluster.says(2, READY).await;
     assert!(cluster.id(2).await != old && cluster.has(2, "before").await);
     assert!(lost.join("data/superblock").exists());
