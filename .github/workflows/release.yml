@@ -6,6 +6,8 @@ permissions:
   contents: read
 env:
   CARGO_INCREMENTAL: 0
+  # HOST/OWNER. Without it, the image and the chart are only attached to the release.
+  REGISTRY: ${{ vars.REGISTRY }}
 defaults:
   run:
     shell: bash
@@ -19,7 +21,7 @@ jobs:
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
             { echo "::error::the tag $GITHUB_REF_NAME is not the version in Cargo.toml" && exit 1; }
       - run: server/packaging/helm/tests/run.py quick
-      - run: IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}" server/packaging/build chart
+      - run: IMAGE="${REGISTRY:+$REGISTRY/holdfast}" server/packaging/build chart
       - uses: actions/upload-artifact@v4
         with:
           name: chart
@@ -68,7 +70,6 @@ jobs:
     timeout-minutes: 20
     permissions:
       contents: write
-      packages: write
     env:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
@@ -77,22 +78,25 @@ jobs:
         with:
           merge-multiple: true
       - run: sha256sum holdfast* >SHA256SUMS
-      - name: Push the image
-        run: |
-          podman login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          podman manifest create both
-          for file in holdfast-*-image-*.tar; do podman manifest add both "docker-archive:$PWD/$file"; done
-          podman manifest push --all --digestfile digest both "docker://ghcr.io/${GH_REPO,,}:${GITHUB_REF_NAME#v}"
-      - name: Push the chart
-        run: |
-          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          helm push holdfast-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
-      - name: Create the release
+      - name: Push the image and the chart
+        if: vars.REGISTRY != ''
+        env:
+          LOGIN: ${{ secrets.REGISTRY_USER }}
+          PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
           version=${GITHUB_REF_NAME#v}
+          podman login "${REGISTRY%%/*}" --username "$LOGIN" --password-stdin <<<"$PASSWORD"
+          podman manifest create both
+          for file in holdfast-*-image-*.tar; do podman manifest add both "docker-archive:$PWD/$file"; done
+          podman manifest push --all --digestfile digest both "docker://$REGISTRY/holdfast:$version"
+          helm registry login "${REGISTRY%%/*}" --username "$LOGIN" --password-stdin <<<"$PASSWORD"
+          helm push holdfast-*.tgz "oci://$REGISTRY/charts"
           cat >notes <<END
-          - Image: \`ghcr.io/${GH_REPO,,}:$version@$(cat digest)\`
-          - Chart: \`helm install holdfast oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts/holdfast --version $version\`
+          - Image: \`$REGISTRY/holdfast:$version@$(cat digest)\`
+          - Chart: \`helm install holdfast oci://$REGISTRY/charts/holdfast --version $version\`
           END
+      - name: Create the release
+        run: |
+          echo '- SHA256SUMS has the checksums of all files.' >>notes
           gh release create "$GITHUB_REF_NAME" holdfast* SHA256SUMS --verify-tag --notes-file notes \
             --prerelease=${{ contains(github.ref_name, '-') }}

@@ -5,7 +5,11 @@
 //! Worked example: the chart restores three members. `pod restore` fills the volume of the first
 //! one, and `pod scale` adds the other two.
 
+use std::sync::Arc;
+
 use clap::Subcommand;
+use signal_hook::consts::SIGTERM;
+use signal_hook::flag::register_conditional_shutdown;
 
 use super::Failure;
 
@@ -26,6 +30,9 @@ pub enum Task {
 
 /// Runs a task, and returns its final message.
 pub fn run(task: Task) -> Result<String, Failure> {
+    // The first process of a container ignores a signal that it has no handler for.
+    register_conditional_shutdown(SIGTERM, 128 + SIGTERM, Arc::new(true.into()))
+        .map_err(|cause| format!("listening for signals: {cause}"))?;
     match task {
         Task::Restore(flags) => restore::run(&flags),
         Task::Scale(flags) => scale::run(&flags),

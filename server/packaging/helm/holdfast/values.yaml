@@ -115,13 +115,15 @@ podSecurityContext:
 
 # A pod that is deleted serves for this long, while the nodes take it out of the Service.
 drainSeconds: 5
-# The pause between two restarts of an upgrade. DNS caches keep the former address of a pod for 30 seconds.
-minReadySeconds: 30
+# A started pod is not ready for this long, so no other pod is stopped. DNS caches keep the former address of a pod for
+# 30 seconds, and its peers may not reach it until then. With one replica, set 0.
+readyDelaySeconds: 30
 
 # The Jobs that add and remove members.
 jobs:
   # Keep it below the --timeout of helm. It must cover a restore, and the copying of data to new members.
   timeoutSeconds: 240
+  podLabels: {}
   podAnnotations: {}
   resources:
     requests:

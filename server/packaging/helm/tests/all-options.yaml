@@ -28,8 +28,8 @@ podLabels: {team: my-team}
 podAnnotations: {note: my-pod}
 podSecurityContext: {runAsUser: 1000680000, runAsGroup: null}
 drainSeconds: 9
-minReadySeconds: 7
-jobs: {timeoutSeconds: 3600, podAnnotations: {note: my-job}}
+readyDelaySeconds: 7
+jobs: {timeoutSeconds: 3600, podAnnotations: {note: my-job}, podLabels: {team: my-batch}}
 listenAddress: "[::]"
 clusterDomain: my-domain
 fullnameOverride: my-name-that-is-as-long-as-the-chart-allows-it-1

@@ -79,6 +79,10 @@ class Runtime:
             os.chown(folder, 0, pod["spec"]["securityContext"]["fsGroup"])
             folder.chmod(0o2775)
             return folder
+        if "emptyDir" in volume:
+            folder = self.folder()
+            folder.chmod(0o777)
+            return folder
         folder, kind = self.folder(), "secret" if "secret" in volume else "configMap"
         for file, text in self.data(pod, f"{kind.lower()}s", volume[kind]).items():
             (folder / file).write_text(text)

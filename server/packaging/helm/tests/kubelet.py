@@ -120,6 +120,7 @@ class Pod:
     def probe(self, container: Json, process: subprocess.Popen[bytes]) -> None:
         """Failures of the liveness probe kill nothing here. They are counted for the scenarios."""
         readiness, has_started, failures = container["readinessProbe"], False, 0
+        self.deleted.wait(readiness.get("initialDelaySeconds", 0))
         while not self.deleted.wait(readiness["periodSeconds"]) and process.poll() is None:
             has_started = has_started or self.answers(container["startupProbe"])
             if has_started:

@@ -21,6 +21,7 @@ REFUSED = {
     "archive.url=s3://b,archive.publicKeys={AGE-SECRET-KEY-1}": "publicKeys",
     "restore.from=s3://b,restore.toTime=yesterday": "toTime",
     "restore.from=s3://b,restore.toTime=2026-12-24T08:00:00Z,restore.toRevision=2": "only one of restore",
+    "restore.from=s3://b,archive.url=s3://b/": "must differ",
     "restore.toRevision=2": "need restore.from",
     "tls.secret=a,tls.certManager.issuerRef.name=b": "only one of tls",
     "tls.certManager.issuerRef.kind=Issuer": "issuerRef",

@@ -12,7 +12,7 @@ from load import Load, serve
 from tools import CHART, certificate, run, until
 
 # All pods share one network here, and their names resolve within four seconds. Cheap logins spare a busy machine.
-VALUES = "listenAddress=$(POD_IP),drainSeconds=1,minReadySeconds=2,extraArgs={--bcrypt-cost=4}"
+VALUES = "listenAddress=$(POD_IP),drainSeconds=1,readyDelaySeconds=2,extraArgs={--bcrypt-cost=4}"
 
 
 class Release:

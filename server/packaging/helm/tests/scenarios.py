@@ -4,6 +4,7 @@ import json
 import re
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
 
 from control_plane import ControlPlane
 from kubelet import Kubelet
@@ -57,7 +58,9 @@ def life(release: Release) -> None:
 
 
 def sizes(release: Release) -> None:
-    release.install("replicas=1")
+    release.install("replicas=1,console.enabled=true")
+    with urlopen(f"http://holdfast-0.{release.domain}:2379/ui/") as page:
+        assert b"<title>Holdfast" in page.read()
     with release.step("grow from 1 to 3", 3):
         release.upgrade("replicas=3")
     with release.step("grow to 7, and upgrade at the same time", 7):

@@ -4,6 +4,7 @@
 //!  1. A member is added as a learner, and only when all wanted members in the list have a vote.
 //!  2. A voter is removed only while all voters that stay are healthy, and at least one stays.
 //!  3. Unhealthy voters are removed before healthy ones, which the majority may still need.
+//!  4. No restart begins while a member before the last voter is being replaced.
 //!
 //! Worked example: the list has a, b and the learner c, and a to d are wanted. The steps are to
 //! promote c, to add d, and to promote d.
@@ -53,7 +54,7 @@ impl Goal {
         let at = |url: &'a String| members.iter().filter(move |member| url_of(member) == url);
         let wanted: Vec<&Member> = self.peer_urls.iter().flat_map(at).collect();
         let voters: Vec<&Member> = wanted.iter().copied().filter(|one| !one.is_learner).collect();
-        let Some((_, all_but_last)) = voters.split_last() else { return Step::Refuse(NO_VOTER) };
+        let Some((last, all_but_last)) = voters.split_last() else { return Step::Refuse(NO_VOTER) };
         let surplus = members.iter().filter(|member| !wanted.contains(member));
         let surplus = surplus.max_by_key(|it| (it.is_learner, !healthy.contains(&it.id), &it.name));
         let surplus = surplus.filter(|_| self.only != Some(Only::Add));
@@ -69,6 +70,15 @@ impl Goal {
             } else if let Some(url) = self.peer_urls.iter().find(|url| at(url).next().is_none()) {
                 return Step::Add(url);
             }
+        }
+        let mut before_last = wanted.iter().take_while(|member| *member != last);
+        if self.before_restart
+            && let Some(learner) = before_last.find(|member| member.is_learner)
+        {
+            return match learner.client_ur_ls.is_empty() {
+                true => Step::Wait(format!("the member at {} has not started", url_of(learner))),
+                false => Step::Promote(learner),
+            };
         }
         let needed = match surplus {
             Some(_) => &voters[..],

@@ -92,6 +92,7 @@ securityContext:
 
 {{- define "holdfast.mounts" -}}
 - {name: data, mountPath: /var/lib/etcd}
+- {name: tmp, mountPath: /tmp}
 {{- if include "holdfast.tlsSecret" . }}
 - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
 - {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}

@@ -18,7 +18,10 @@
   {{- end }}
 {{- end }}
 {{- with .Values.restore }}
-  {{- if and .toRevision .toTime }}
+  {{- if and .from (eq (trimSuffix "/" .from) (trimSuffix "/" $.Values.archive.url)) }}
+{{- fail "archive.url must differ from restore.from, because the restored cluster has a new id" }}
+{{- end }}
+{{- if and .toRevision .toTime }}
     {{- fail "set only one of restore.toRevision and restore.toTime" }}
   {{- end }}
   {{- if and (or .toRevision .toTime .timeline .keySecret .credentialsSecret) (not .from) }}

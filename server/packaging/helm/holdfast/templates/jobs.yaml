@@ -23,6 +23,9 @@ another goal. And a rollback runs the ordinary Job of its revision again, even i
 {{- end }}
 {{- $tls := include "holdfast.tlsSecret" . }}
 {{- range $jobs }}
+{{- /* The Job of an installation outlasts Helm, so that late pods still get their password and their peers. */}}
+{{- $isFirst := and (not .hook) $.Release.IsInstall (ne $.Values.templateOnly "installed") }}
+{{- $seconds := max $.Values.jobs.timeoutSeconds (ternary 86400 0 $isFirst) }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -35,7 +38,7 @@ metadata:
   {{- end }}
 spec:
   {{- /* A pod that cannot start now must not change the members days later. */}}
-  activeDeadlineSeconds: {{ add $.Values.jobs.timeoutSeconds 45 }}
+  activeDeadlineSeconds: {{ add $seconds 45 }}
   {{- /* A killed pod is replaced. A command that has given up is not repeated. */}}
   podFailurePolicy:
     rules:
@@ -46,6 +49,9 @@ spec:
       labels:
         {{- include "holdfast.instance" $ | nindent 8 }}
         app.kubernetes.io/component: job
+        {{- with $.Values.jobs.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations: {{ toJson $.Values.jobs.podAnnotations }}
     spec:
       {{- include "holdfast.pod" $ | nindent 6 }}
@@ -59,7 +65,7 @@ spec:
             - pod
             - scale
             - --peer-urls={{ include "holdfast.urls" (dict "root" $ "port" 2380) }}
-            - --give-up-after={{ int $.Values.jobs.timeoutSeconds }}s
+            - --give-up-after={{ $seconds }}s
             {{- range .args }}
             - {{ . }}
             {{- end }}

@@ -11,7 +11,6 @@ spec:
   serviceName: {{ $name }}-members
   {{- /* No member is ready before a majority runs. */}}
   podManagementPolicy: Parallel
-  minReadySeconds: {{ int .Values.minReadySeconds }}
   selector: {{ toJson $selector }}
   template:
     metadata:
@@ -124,6 +123,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
+            {{- /* A drain of a node would ignore minReadySeconds. */}}
+            initialDelaySeconds: {{ int .Values.readyDelaySeconds }}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 3
@@ -134,6 +135,8 @@ spec:
           volumeMounts:
             {{- include "holdfast.mounts" . | nindent 12 }}
       volumes:
+        {{- /* For `etcdutl snapshot verify` and for saved snapshots. */}}
+        - {name: tmp, emptyDir: {}}
         {{- if $tls }}
         - name: tls
           secret: {secretName: {{ quote $tls }}}

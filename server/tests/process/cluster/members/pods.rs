@@ -59,6 +59,10 @@ async fn scaling_continues_after_a_kill_and_spares_the_majority() {
     has_all(&ends(&mut cluster.scale(&[0, 1, 2], &["--only=remove"]), 0), &["members: 1"]);
     interrupt(&mut cluster.scale(&[0, 1, 2], &[]), "has not started");
     assert_eq!(cluster.members(0).await.len(), 2);
+    interrupt(
+        &mut cluster.scale(&[1, 0], &["--only=remove", "--before-restart"]),
+        "has not started",
+    );
     (1..3).for_each(|at| cluster.start_pod(at));
     has_all(&ends(&mut cluster.scale(&[0, 1, 2], &[]), 0), &["members: 3"]);
     assert!(cluster.members(2).await.iter().all(|member| !member.is_learner));
