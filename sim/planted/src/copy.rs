@@ -222,8 +222,9 @@ fn files(root: &Path) -> io::Result<Vec<PathBuf>> {
         for entry in entries {
             let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;
             let is_package = folder != root || path.join("Cargo.toml").is_file();
-            let is_made =
-                ["target", "corpus", "artifacts", "found"].iter().any(|name| path.ends_with(name));
+            let is_made = ["target", "corpus", "artifacts", "found", "node_modules"]
+                .iter()
+                .any(|name| path.ends_with(name));
             if kind.is_dir() && is_package && !is_made {
                 folders.push(path);
             } else if kind.is_file() {
