@@ -97,7 +97,12 @@ class Release:
     def down(self, *members: int) -> Iterator[None]:
         """Deletes these pods. No node takes their successors meanwhile."""
         self.kubelet.held.update(map(self.path, members))
-        self.kubectl("delete pod --ignore-not-found " + " ".join(f"holdfast-{at}" for at in members))
+        names = "pod --ignore-not-found " + " ".join(f"holdfast-{at}" for at in members)
+        uids = f"get {names} --no-headers --output=custom-columns=UID:.metadata.uid"
+        old = set(self.kubectl(uids).split())
+        # kubectl's own wait can take a quick successor for the deleted pod, and then never ends.
+        self.kubectl(f"delete --wait=false {names}")
+        until("the pods are deleted", lambda: old.isdisjoint(self.kubectl(uids).split()))
         yield
         self.kubelet.held.difference_update(map(self.path, members))
 

@@ -9,7 +9,7 @@
 //! Worked example: the first member loses its volume a week after the installation. The command does
 //! nothing, and the member gets the present data from its peers.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use holdfast_archive::name::Timeline;
 use holdfast_host::config::{Command, Config};
 use holdfast_host::restore::{Order, Source, restore};
 use holdfast_host::{logging, start};
+use holdfast_storage::disk::rename_file;
 
 use crate::etcdutl::Failure;
 use crate::etcdutl::restore::{report, target};
@@ -96,11 +97,10 @@ fn member(args: &[String]) -> Result<Config, Failure> {
 fn move_member(from: &Path, to: &Path) -> io::Result<()> {
     let member = to.join("member");
     for name in ["lost", "lost.older"].into_iter().filter(|name| member.join(name).exists()) {
-        fs::rename(member.join(name), to.join(name))?;
+        rename_file(&member.join(name), &to.join(name))?;
     }
     remove(&member)?;
-    fs::rename(from.join("member"), member)?;
-    File::open(to)?.sync_all()?;
+    rename_file(&from.join("member"), &member)?;
     remove(from)
 }
 
