@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { after, afterEach, test } from "node:test";
 import { folder, run, startBrowser, startCluster } from "./rig.js";
@@ -118,6 +118,14 @@ test("the root path leads to members, charts, elections and the archive", async 
   assert.equal(await card("Members").locator(".bar").count(), 9);
 });
 
+test("a key of a megabyte opens", async () => {
+  const key = `long/${"k".repeat(1000000)}`;
+  await put(key, "short");
+  await open("keys", { prefix: "long/" });
+  await page.locator("td a").click();
+  await sees("short", card("Value"));
+});
+
 test("a narrow, dark window needs no sideways scrolling", async () => {
   await page.setViewportSize({ width: 360, height: 700 });
   await page.emulateMedia({ colorScheme: "dark" });
@@ -183,9 +191,16 @@ test("a restricted user sees only the permitted keys", async () => {
   await sees("Healthy");
 });
 
+test("an archive that cannot be written needs attention", async () => {
+  renameSync(`${folder}/archive`, `${folder}/moved`);
+  writeFileSync(`${folder}/archive`, "");
+  await ctl("--user=root:r put after 1");
+  await sees("The archive lacks the changes");
+});
+
 test("lost members, a lost majority and a lost connection are shown", async () => {
   for (const [at, text] of [
-    [2, "Degraded"],
+    [2, "2 of 3 voters"],
     [1, "This member has no leader"],
     [0, "The member does not answer"],
   ]) {

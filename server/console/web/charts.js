@@ -10,7 +10,7 @@ const HEIGHT = 190;
 const GAP_MS = 7000;
 const [TEAL, VIOLET, RED] = ["#14a393", "#8577e6", "#e5604d"];
 /** @type {import("uplot").Scale} */
-const LINEAR = { range: (_, __, most) => [0, Math.max(most * 1.1, 1)] };
+const LINEAR = { range: (_, __, most) => [0, Math.max(most * 1.1, 4)] };
 /** One slow request would flatten an hour of latencies on a linear scale. @type {import("uplot").Scale} */
 const LOGARITHMIC = {
   distr: 3,

@@ -6,6 +6,9 @@ import { element, update } from "./dom.js";
 import * as format from "./format.js";
 import { badge, bar, card, delivered, detail, empty, failure, list, loading, table } from "./widgets.js";
 
+/** Seconds. A change normally reaches the archive within two. */
+const ARCHIVE_LAG_MAX = 20;
+
 /** @type {Record<string, string>} */
 const REASONS = {
   start: "The winner had known no leader since its start.",
@@ -111,7 +114,12 @@ export function clusterPage(_, signal) {
     update(repaired, others.join(", "));
     members.set(cluster.members.map((it) => ({ ...it, is_own: it.id === cluster.own, role: role(cluster, it) })));
     elections.set(mergedElections(cluster));
-    repairs.set(cluster.repairs);
+    repairs.set(
+      cluster.repairs.map((it) => ({
+        ...it,
+        text: it.text.replace(/\bn([\da-f]{8,16})\b/g, (_, id) => nameOf(cluster, id)),
+      })),
+    );
     plots.add(points);
   }
   repeat(signal, () => attempt(refresh));
@@ -130,10 +138,14 @@ const nameOf = (cluster, id) => cluster.members.find((it) => it.id === id)?.name
 /** @param {Cluster} cluster */
 function problems(cluster) {
   const damaged = cluster.members.filter((it) => it.summary?.damaged);
+  const lag = Math.max(0, ...cluster.members.map((it) => it.summary?.archive_lag ?? 0));
   const different = cluster.takeover ? cluster.members.filter((it) => it.summary?.differs) : [];
   return [
     ...(cluster.leader ? [] : ["This member has no leader. Writes fail until a majority of the voters is connected."]),
     ...cluster.alarms.slice(0, 10).map((it) => `Alarm ${it.kind} of ${nameOf(cluster, it.member)}. ${ALARMS[it.kind]}`),
+    ...(lag < ARCHIVE_LAG_MAX
+      ? []
+      : [`The archive lacks the changes of the last ${format.duration(lag)}. The leader's log has the reason.`]),
     ...damaged.map((it) => `Files of ${it.name} are damaged, and not repaired yet.`),
     ...different.map((it) => `The data of ${it.name} differ from etcd's. See “ctl takeover status”.`),
   ];
@@ -226,7 +238,10 @@ function archive(signal) {
     if (!answer) return update(state, empty("This member keeps no archive. --experimental-archive-url turns it on."));
     if (!listing || "error" in listing) return update(state, listing ? failure(listing.error) : loading());
     update(state);
-    update(note, `${format.bytes(listing.bytes)}, listed at ${format.time(listing.time)}`);
+    update(
+      note,
+      `${format.bytes(listing.bytes)}, listed at ${format.time(listing.time)}, not read: “util snapshot verify” does that`,
+    );
     stretches.set(listing.rows);
   });
   return card("Archive", note, state, stretches.root);

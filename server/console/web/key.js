@@ -61,7 +61,7 @@ export function keyPage(query, signal) {
       update(end, page.is_compacted && detail("Older versions are compacted."));
       return page;
     },
-    table(columns, "There is no version."),
+    table(columns, "Only a key that exists has versions here."),
   );
   versions.root.addEventListener("click", ({ target }) => {
     if (!(target instanceof HTMLButtonElement) || (target.name !== "shown" && target.name !== "other")) return;

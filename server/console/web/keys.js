@@ -1,7 +1,7 @@
 // The page of a prefix: its folders and keys, their treemap, and a live watch.
 
 import { ask } from "./api.js";
-import { address, element } from "./dom.js";
+import { address, button, element } from "./dom.js";
 import * as format from "./format.js";
 import { size, treemap } from "./treemap.js";
 import { liveWatch } from "./watch.js";
@@ -24,7 +24,12 @@ export function keysPage(query, signal) {
   const side = element("div", "stack", treemap(prefix, signal), liveWatch(prefix, signal));
   return [
     element("div", "heading", breadcrumbs(prefix), search(prefix, signal)),
-    element("div", "split", card("Folders and keys", null, entries.root), side),
+    element(
+      "div",
+      "split",
+      card("Folders and keys", [`as of ${format.time(Date.now())}`, button("Refresh", reload)], entries.root),
+      side,
+    ),
   ];
 }
 
@@ -41,7 +46,7 @@ function search(prefix, signal) {
   const form = element("form", { role: "search" }, input, element("button", "", "Show"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    if (input.value === prefix) dispatchEvent(new Event("hashchange"));
+    if (input.value === prefix) reload();
     else location.hash = address("keys", { prefix: input.value });
   });
   /** @param {KeyboardEvent} event */
@@ -53,4 +58,8 @@ function search(prefix, signal) {
   }
   addEventListener("keydown", focus, { signal });
   return form;
+}
+
+function reload() {
+  dispatchEvent(new Event("hashchange"));
 }

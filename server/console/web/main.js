@@ -74,7 +74,9 @@ function showLogin() {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     update(state, detail("Checking…"));
-    logIn(name.value, password.value, signal).then(navigate, (error) => update(state, failure(error)));
+    logIn(name.value, password.value, signal).then(navigate, (error) =>
+      /not enabled/.test(error.message) ? navigate() : update(state, failure(error)),
+    );
   });
   logOut();
   update(viewer);

@@ -65,6 +65,7 @@ interface Summary {
   memory: Usage | null;
   damaged: number;
   repaired: number;
+  archive_lag: number;
   elections: Election[];
   equal_revision: number;
   differs: boolean;

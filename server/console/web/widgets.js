@@ -4,6 +4,7 @@ import { address, button, element, update } from "./dom.js";
 import * as format from "./format.js";
 
 const PAGE_ROWS = 10;
+const LATE_MS = 4000;
 
 /** @param {string} title @param {Child | Child[]} tools @param {...Child} content */
 export function card(title, tools, ...content) {
@@ -44,7 +45,7 @@ export function prefixLink(prefix, label = prefix) {
 
 /** A heading with a link for each folder of a key. @param {string} key */
 export function breadcrumbs(key) {
-  const folders = [...key.slice(0, -1).matchAll(/\/?[^/]*\//g)].slice(0, 12);
+  const folders = [...key.slice(0, -1).matchAll(/\/?[^/]*\//gy)].slice(0, 12);
   const links = folders.map((folder) => prefixLink(key.slice(0, folder.index + folder[0].length), folder[0]));
   const rest = element("span", "key", format.shortened(key.slice(folders.join("").length)));
   return element("h1", "crumbs", element("a", { href: "#keys" }, "All keys"), links, rest);
@@ -59,6 +60,10 @@ export function delivered(...children) {
   const content = element("div", { class: "stack", hidden: "hidden" }, children);
   /** @param {() => Promise<unknown>} work */
   async function attempt(work) {
+    const late = setTimeout(() => {
+      update(state, failure("The member does not answer."));
+      content.classList.add("stale");
+    }, LATE_MS);
     try {
       await work();
       update(state);
@@ -66,6 +71,7 @@ export function delivered(...children) {
     } catch (error) {
       update(state, failure(error));
     }
+    clearTimeout(late);
     content.classList.toggle("stale", state.hasChildNodes());
   }
   return { root: element("div", "stack", state, content), attempt };

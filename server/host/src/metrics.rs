@@ -295,6 +295,11 @@ impl Metrics {
         assert!(self.sources.set(sources).is_ok(), "a member has its sources once");
     }
 
+    /// How long the archive has lacked a change that this member is to write.
+    pub(crate) fn archive_lag(&self) -> Option<Duration> {
+        Some(self.sources.get()?.archive.as_ref()?.borrow().lag(self.now.get()))
+    }
+
     /// The call counters of each thread.
     pub(crate) fn calls(&self) -> &[Arc<CallTallies>] {
         self.sources.get().map_or(&[], |sources| &sources.calls)

@@ -20,6 +20,11 @@ pub(crate) fn text(key: &[u8]) -> String {
         }
         escape(chunk.invalid(), &mut text);
     }
+    // Nobody would see a space at the end.
+    if text.ends_with(' ') {
+        text.pop();
+        escape(b" ", &mut text);
+    }
     text
 }
 
@@ -43,7 +48,8 @@ pub(crate) fn bytes(text: &str) -> Vec<u8> {
 
 /// The standard library escapes the characters that Unicode does not count as printable.
 fn is_visible(letter: char) -> bool {
-    matches!(letter, ' '..='~') || letter.escape_debug().len() == 1
+    // It also escapes combining marks, which ordinary words of South Asian scripts have.
+    matches!(letter, ' '..='~' | '\u{900}'..='\u{eff}') || letter.escape_debug().len() == 1
 }
 
 fn escape(bytes: &[u8], text: &mut String) {
@@ -80,6 +86,7 @@ mod tests {
             assert!(bytes(&typed).len() <= typed.len());
         }
         assert_eq!(text(b"a\xff\\\n'\xc3\xa9"), r"a\xff\\\x0a'é");
+        assert_eq!(text("हिन्दी a ".as_bytes()), r"हिन्दी a\x20");
         assert_eq!(bytes(r"C:\xyz\"), br"C:\xyz\");
     }
 }

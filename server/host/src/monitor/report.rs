@@ -19,6 +19,7 @@ use holdfast_member::telemetry::delays::{Delays, WaitingFlow};
 use holdfast_member::telemetry::load::{
     Client, ConsensusTimes, EdgeLoad, SlowCall, Subject, Traffic, TrafficTable, WatchPosition,
 };
+use holdfast_net::call::Method;
 use serde_json::{Value, json};
 
 use super::key_text::text;
@@ -76,7 +77,7 @@ impl Reporter {
     }
 
     pub fn report(&self, view: &dyn View) -> Value {
-        let seconds: f64 = self.periods.iter().map(|(length, _)| length.as_secs_f64()).sum();
+        let seconds = self.periods.iter().map(|(length, _)| length).sum::<Duration>().as_secs_f64();
         let mut sums: BTreeMap<Row<'_>, Traffic> = BTreeMap::new();
         let tables = self.periods.iter().rev().flat_map(|(_, tables)| tables);
         for ((client, subject), traffic) in tables.flat_map(|table| &table.0) {
@@ -192,5 +193,12 @@ fn phase_ends(call: &SlowCall, metrics: &Metrics) -> Vec<(&'static str, Instant)
         Some(ends) if has_answer => ends.to_vec(),
         _ => vec![("consensus", replied)],
     };
-    [&[("admission", asked)], &consensus[..], &[("answer", call.ended)]].concat()
+    let has_password =
+        matches!(call.method, Method::Authenticate | Method::UserAdd | Method::UserChangePassword);
+    [
+        &[(if has_password { "password" } else { "admission" }, asked)],
+        &consensus[..],
+        &[("answer", call.ended)],
+    ]
+    .concat()
 }

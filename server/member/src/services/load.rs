@@ -30,6 +30,8 @@ use crate::telemetry::slow_log::SlowOptions;
 
 /// The most slow calls of a period. The slowest are kept.
 const SLOW_CALLS_MAX: usize = 8;
+/// Checking a password is slow on purpose.
+const SLOW_LOGIN: Duration = Duration::from_secs(1);
 const WATCHES_MAX: usize = 100;
 /// A stream that has got no event for this long, and could take one, has caught up.
 const QUIET: Duration = Duration::from_secs(1);
@@ -66,9 +68,11 @@ impl CallContext {
         bytes: usize,
     ) {
         let Some(requests) = self.load.requests.weight(bytes) else { return };
-        let touched = query.and_then(touched);
-        let writes =
-            if touched.is_some_and(|(_, written)| written.is_some()) { requests } else { 0 };
+        let is_write = match query {
+            Some(Query::Txn(txn)) => !txn.is_read_only(),
+            other => matches!(other, Some(Query::Write(_))),
+        };
+        let writes = if is_write { requests } else { 0 };
         let traffic = Traffic {
             requests,
             writes,
@@ -136,7 +140,8 @@ impl CallContext {
         }
         let ended = self.calls.streams().now();
         let (took, slow) = (ended.since(call.arrived_at), &mut self.load.period.slow);
-        if took <= self.load.slow_from {
+        if took <= self.load.slow_from || (call.method == Method::Authenticate && took < SLOW_LOGIN)
+        {
             return;
         }
         let rank = slow.partition_point(|other| other.ended.since(other.arrived) >= took);

@@ -86,7 +86,9 @@ impl UnaryCalls {
         if self.usage.is_sample() {
             self.usage.add(&query, &context.edge.user(&by));
         }
-        context.count_request((call, &by), method, Some(&query), len);
+        if !wants_load {
+            context.count_request((call, &by), method, Some(&query), len);
+        }
         context.ask(CallQuery { call, query, by });
     }
 }
@@ -107,8 +109,9 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
                 let json =
                     context.load.report.lock().expect("nothing panics with the lock").clone();
                 message = extended(&message, &LoadAnswer { json });
+            } else {
+                context.record_end(stream, &call, Some(Ok(message.len())));
             }
-            context.record_end(stream, &call, Some(Ok(message.len())));
             context.calls.log_if_slow(stream, &call, Some((&answer, message.len())));
             context.send(stream, message, true);
         }

@@ -80,7 +80,7 @@ pub enum Subject {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub requests: u64,
-    /// The requests that change keys.
+    /// The requests that change keys, leases or members.
     pub writes: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,

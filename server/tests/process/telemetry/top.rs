@@ -60,6 +60,7 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     let start = Instant::now();
     while !ctl(&server, &["--user=root:r", "top"]).contains("127.0.0.1  root") {
         assert!(start.elapsed().as_secs() < 60, "no client has a name");
+        ctl(&server, &["--user=root:r", "get", "a"]);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
@@ -87,4 +88,10 @@ async fn a_write_that_waits_for_a_peer_has_the_phase_replication() {
     assert_eq!(names, ["admission", "queue", "disk", "replication", "apply", "answer"]);
     let whole = call["seconds"].as_f64().expect("a number");
     assert!((seconds.iter().sum::<f64>() - whole).abs() < 1e-6, "{call}");
+
+    cluster.kill(paused);
+    let (has_succeeded, said) =
+        run("ctl", &["--endpoints", &url, "top", "--cluster", "--command-timeout=3s"]);
+    assert!(!has_succeeded, "{said}");
+    has_all(&said, &["Put key:", &format!("{}: context deadline", cluster.layout.name(paused))]);
 }

@@ -17,7 +17,6 @@ use holdfast_member::telemetry::load::{LoadAnswer, LoadQuestion};
 use holdfast_net::proto::stub::Rpc;
 use serde_json::{Value, json};
 
-use super::cluster;
 use crate::ctl::client::Client;
 use crate::ctl::print::Format;
 use crate::ctl::settings::Settings;
@@ -29,7 +28,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// The most characters of a cell, except for the last one of a row.
 const CELL_MAX: usize = 48;
 
-/// The report of an endpoint.
+/// A member's name or endpoint, and its report.
 type Report<'a> = (&'a str, Result<Value, Exit>);
 
 /// One table of the screen.
@@ -102,11 +101,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
             return Err(Exit::new(Exit::BAD_ARGS, "top prints the formats simple, table and json"));
         }
     };
-    let endpoints = cluster::endpoints(&session, &settings).await?;
-    let clients = endpoints
-        .iter()
-        .map(|url| Client::new(Settings { endpoints: vec![url.clone()], ..settings.from_now() }));
-    let clients = clients.collect::<Result<Vec<_>, _>>()?;
+    let clients = members(&settings, session.invocation.flags.switch("cluster")).await?;
     let mut reports = ask_all(&clients).await;
     let has_answer = reports.iter().any(|(_, report)| report.is_ok());
     if has_answer
@@ -122,7 +117,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     }
     if is_json {
         let all = reports.iter().filter_map(|(endpoint, load)| {
-            Some(json!({ "endpoint": endpoint, "load": load.as_ref().ok()? }))
+            Some(json!({ "member": endpoint, "load": load.as_ref().ok()? }))
         });
         say(format!("{}\n", Value::from_iter(all)).as_bytes())?;
     } else if has_answer {
@@ -131,12 +126,30 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     reports.into_iter().try_for_each(|(_, report)| report.map(drop))
 }
 
-async fn ask_all(clients: &[Client]) -> Vec<Report<'_>> {
+/// A name and a client for each member to ask. The list of members needs no majority.
+async fn members(settings: &Settings, are_all_wanted: bool) -> Result<Vec<(String, Client)>, Exit> {
+    let mut named: Vec<_> =
+        settings.endpoints.iter().map(|url| (url.clone(), vec![url.clone()])).collect();
+    if are_all_wanted {
+        let request = method::MemberListRequest { linearizable: false };
+        let list = Client::new(settings.from_now())?.ask(&method::MEMBER_LIST, &request).await?;
+        let started = list.members.into_iter().filter(|member| !member.client_ur_ls.is_empty());
+        named = started.map(|member| (member.name, member.client_ur_ls)).collect();
+    }
+    named
+        .into_iter()
+        .map(|(name, endpoints)| {
+            Ok((name, Client::new(Settings { endpoints, ..settings.from_now() })?))
+        })
+        .collect()
+}
+
+async fn ask_all(clients: &[(String, Client)]) -> Vec<Report<'_>> {
     let tasks: Vec<_> =
-        clients.iter().map(|client| tokio::spawn(ask(client.restarted()))).collect();
+        clients.iter().map(|(_, client)| tokio::spawn(ask(client.restarted()))).collect();
     let mut reports = Vec::new();
-    for (client, task) in clients.iter().zip(tasks) {
-        reports.push((&*client.settings.endpoints[0], task.await.expect("it does not panic")));
+    for ((name, _), task) in clients.iter().zip(tasks) {
+        reports.push((&**name, task.await.expect("it does not panic")));
     }
     reports
 }
@@ -149,13 +162,8 @@ async fn ask(client: Client) -> Result<Value, Exit> {
                 format!("{why}{}", if is_denied { ": top needs the role root" } else { "" })
             })
         })?;
-    serde_json::from_slice(&answer.json).map_err(|_| {
-        let endpoint = &client.settings.endpoints[0];
-        Exit::new(
-            Exit::ERROR,
-            format!("{endpoint} reports no load: it is etcd, or an older release of Holdfast"),
-        )
-    })
+    let missing = "the member reports no load: it is etcd, or an older release of Holdfast";
+    serde_json::from_slice(&answer.json).map_err(|_| Exit::new(Exit::ERROR, missing))
 }
 
 /// The text that replaces the terminal's content. Without a limit, the tables fill the terminal.
@@ -164,24 +172,30 @@ fn screen(reports: &[Report<'_>], limit: usize) -> String {
         .ok()
         .filter(|size| size.ws_row > 1 && size.ws_col > 1);
     let (height, width) = size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
+    // A low terminal has no room for empty lines.
+    let fitted =
+        |rows| lines(reports, rows).into_iter().filter(|line| height > 36 || !line.is_empty());
     let rows = (1..=if limit == 0 { 20 } else { limit.min(height) })
         .rev()
-        .find(|rows| lines(reports, *rows).len() < height);
-    let shown = lines(reports, rows.unwrap_or(1)).into_iter().take(height - 1);
+        .find(|rows| fitted(*rows).count() < height);
+    let shown = fitted(rows.unwrap_or(1)).take(height - 1);
     let shown: String = shown.map(|line| format!("{}\x1b[K\n", cut(&line, width - 1))).collect();
     format!("\x1b[H{shown}\x1b[J")
 }
 
 fn lines(reports: &[Report<'_>], limit: usize) -> Vec<String> {
-    let heads = reports.iter().map(|(endpoint, report)| match report {
-        Ok(load) => format!(
-            "{endpoint}: rates of the last {:.0} s; since its start {} writes delayed, {} refused",
-            number(&load["seconds"]),
-            load["delayed_writes"],
-            load["refused_writes"]
-        ),
-        Err(exit) => format!("{endpoint}: {}", exit.sentence()),
+    let all =
+        |name| reports.iter().filter_map(move |(_, load)| Some(number(&load.as_ref().ok()?[name])));
+    let [delayed, refused] =
+        ["delayed_writes", "refused_writes"].map(|name| all(name).sum::<f64>() as u64);
+    let seconds = all("seconds").fold(0.0, f64::max);
+    let head = format!(
+        "Rates of the last {seconds:.0} s. Writes since the start: {delayed} delayed, {refused} refused"
+    );
+    let failures = reports.iter().filter_map(|(name, report)| {
+        Some(format!("{name}: {}", report.as_ref().err()?.sentence()))
     });
+    let heads = [head].into_iter().chain(failures);
     let tables = SECTIONS.iter().flat_map(|section| table(section, reports, limit));
     heads.chain(tables).map(|line| line.replace(char::is_control, "?")).collect()
 }

@@ -94,6 +94,7 @@ impl Overview {
             "store": [machine::stored_bytes(edge.snapshot()), edge.quota().max(0)],
             "disk": disk, "memory": resident_bytes().map(|used| (used, budget)),
             "damaged": damage.places.get(), "repaired": damage.repaired.get(),
+            "archive_lag": self.metrics.archive_lag().unwrap_or_default().as_secs(),
             "elections": self.metrics.leadership.elections.all(),
             "equal_revision": report.equal_revision, "differs": !report.difference.is_empty(),
         })
