@@ -42,7 +42,7 @@ pub(super) struct LoadRecorder {
     answers: Sampler,
     pub report: SharedReport,
     period: EdgeLoad,
-    slow_from: Duration,
+    slow_from_ns: u64,
 }
 
 impl LoadRecorder {
@@ -52,7 +52,7 @@ impl LoadRecorder {
             answers: Sampler::new(!seed),
             report: SharedReport::default(),
             period: EdgeLoad::default(),
-            slow_from: slow.call.min(slow.apply),
+            slow_from_ns: slow.call.min(slow.apply).as_nanos().try_into().unwrap_or(u64::MAX),
         }
     }
 }
@@ -62,12 +62,24 @@ impl CallContext {
     #[inline]
     pub fn count_request(
         &mut self,
-        (stream, by): (StreamId, &Credential),
+        caller: (StreamId, &Credential),
         method: Method,
         query: Option<&Query>,
         bytes: usize,
     ) {
-        let Some(requests) = self.load.requests.weight(bytes) else { return };
+        if let Some(weight) = self.load.requests.weight(bytes) {
+            self.count_sampled_request(caller, method, query, (weight, bytes));
+        }
+    }
+
+    #[cold]
+    fn count_sampled_request(
+        &mut self,
+        (stream, by): (StreamId, &Credential),
+        method: Method,
+        query: Option<&Query>,
+        (requests, bytes): (u64, usize),
+    ) {
         let is_write = match query {
             Some(Query::Txn(txn)) => !txn.is_read_only(),
             other => matches!(other, Some(Query::Write(_))),
@@ -126,11 +138,28 @@ impl CallContext {
         call: &OpenCall,
         outcome: Option<Result<usize, Rejection>>,
     ) {
+        let weight = outcome.and_then(|bytes| self.load.answers.weight(bytes.ok()?));
+        if weight.is_some()
+            || self.calls.streams().now().0.saturating_sub(call.arrived_at.0)
+                > self.load.slow_from_ns
+        {
+            self.record_sampled_or_slow(stream, call, outcome, weight);
+        }
+    }
+
+    #[cold]
+    fn record_sampled_or_slow(
+        &mut self,
+        stream: StreamId,
+        call: &OpenCall,
+        outcome: Option<Result<usize, Rejection>>,
+        weight: Option<u64>,
+    ) {
         let CallState::Unary(request) = &call.state else { return };
         // The small answer to a large write is negligible, and its request is not kept.
         if let Some(Ok(bytes)) = outcome
             && (request.len <= request.prefix.len().max(bytes) || request.prefix.is_empty())
-            && let Some(weight) = self.load.answers.weight(bytes)
+            && let Some(weight) = weight
         {
             let subject = subject_of(
                 call.method,
@@ -140,7 +169,8 @@ impl CallContext {
         }
         let ended = self.calls.streams().now();
         let (took, slow) = (ended.since(call.arrived_at), &mut self.load.period.slow);
-        if took <= self.load.slow_from || (call.method == Method::Authenticate && took < SLOW_LOGIN)
+        if took <= Duration::from_nanos(self.load.slow_from_ns)
+            || (call.method == Method::Authenticate && took < SLOW_LOGIN)
         {
             return;
         }

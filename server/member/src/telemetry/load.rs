@@ -179,12 +179,16 @@ impl Sampler {
             return Some(1);
         }
         self.left -= 1;
-        (self.left == 0).then(|| {
-            self.seen += self.distance;
-            let mean = (self.seen / MESSAGES_PER_STEP).clamp(1, DISTANCE_MAX);
-            self.left = 1 + self.rng.below(2 * mean - 1);
-            std::mem::replace(&mut self.distance, self.left)
-        })
+        (self.left == 0).then(|| self.draw_next())
+    }
+
+    /// Returns the distance that has ended.
+    #[cold]
+    fn draw_next(&mut self) -> u64 {
+        self.seen += self.distance;
+        let mean = (self.seen / MESSAGES_PER_STEP).clamp(1, DISTANCE_MAX);
+        self.left = 1 + self.rng.below(2 * mean - 1);
+        std::mem::replace(&mut self.distance, self.left)
     }
 }
 
