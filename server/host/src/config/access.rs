@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowed(
     pub(crate) Option<BTreeSet<String>>,
-    /// For hosts: `--enable-console`, if it is given. The structs around this one have only public
+    /// For hosts: `--enable-console`, unless it is `auto`. The structs around this one have only public
     /// fields, so a new field there would break the programs that construct them.
     pub(crate) Option<bool>,
 );

@@ -530,8 +530,8 @@ pub const FLAGS: &[Flag] = &[
         "enable-console",
         Switch,
         Served,
-        "false",
-        "Serve the console at /ui/. Without this flag, it is on if all client URLs are on loopback.",
+        "auto",
+        "Serve the console at /ui/: true, false, or auto for only loopback client URLs. Holdfast's own.",
     ),
     flag(
         "enable-pprof",

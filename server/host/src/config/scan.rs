@@ -144,6 +144,8 @@ pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
         // etcd does not look at the values of flags that it ignores.
         _ if flag.standing == Support::Ignored => Ok(()),
         Kind::Text => Ok(()),
+        // A switch may have the default `auto`.
+        Kind::Switch if value == flag.default => Ok(()),
         Kind::Switch => value::switch(value).map(drop),
         Kind::Count if size::is_bytes(flag.name) => value::check_size(value, value::count),
         Kind::Signed if size::is_bytes(flag.name) => value::check_size(value, value::signed),

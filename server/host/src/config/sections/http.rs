@@ -33,7 +33,8 @@ pub(in crate::config) fn read(
         )));
     }
     let Allowed(hosts, _) = Allowed::of(values.text("host-whitelist").split(','));
-    let console = values.is_given("enable-console").then(|| values.switch("enable-console"));
+    let console =
+        (values.text("enable-console") != "auto").then(|| values.switch("enable-console"));
     Ok(HttpFlags {
         listen,
         access: Access { origins: origins(values.text("cors"))?, hosts: Allowed(hosts, console) },
