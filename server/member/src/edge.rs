@@ -106,6 +106,16 @@ pub struct CallQuery {
     pub by: Credential,
 }
 
+/// How a query has reached the edge.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct Arrival {
+    /// Connections share the capacity for writes equally.
+    pub connection: ConnectionId,
+    /// The length of the decompressed message. The query's keys and values keep all of it in memory.
+    pub message_bytes: usize,
+}
+
 /// Serves the calls and watches of one thread from the states that the driver publishes.
 pub struct Edge {
     config: EdgeConfig,
@@ -137,21 +147,20 @@ impl Edge {
     /// Takes a query. Requests for the driver are added to `inbox`. Linearizable reads are gathered
     /// until [`Edge::flush`].
     pub fn ask(&mut self, now: Instant, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
-        self.ask_over(ConnectionId::default(), now, asked, inbox);
+        self.ask_over(Arrival::default(), now, asked, inbox);
     }
 
-    /// As [`Edge::ask`], for a query that came over this connection. Connections share the capacity
-    /// for writes equally.
+    /// As [`Edge::ask`], for a query that came over a connection.
     #[doc(hidden)]
     pub fn ask_over(
         &mut self,
-        connection: ConnectionId,
+        arrival: Arrival,
         now: Instant,
         asked: CallQuery,
         inbox: &mut Vec<DriverInput>,
     ) {
         self.tick(now);
-        Intake { connection, ..self.intake() }.ask(asked, inbox);
+        Intake { arrival, ..self.intake() }.ask(asked, inbox);
     }
 
     /// As [`Edge::ask`], for the write that cleans up after a Lock or Campaign. This write does not wait
@@ -260,12 +269,12 @@ impl Edge {
 
     fn intake(&mut self) -> Intake<'_> {
         let Edge { config, state, access, calls, .. } = self;
-        Intake { config, state, access, calls, connection: ConnectionId::default() }
+        Intake { config, state, access, calls, arrival: Arrival::default() }
     }
 
     fn continuation(&mut self) -> Continuation<'_> {
         let Edge { config, state, access, calls, watches, compactor, inspection, .. } = self;
-        let intake = Intake { config, state, access, calls, connection: ConnectionId::default() };
+        let intake = Intake { config, state, access, calls, arrival: Arrival::default() };
         Continuation::new(intake, watches, compactor, inspection)
     }
 }

@@ -17,7 +17,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
 use holdfast_core::store::View;
 use holdfast_member::auth::Credential;
-use holdfast_member::edge::CallQuery;
+use holdfast_member::edge::{Arrival, CallQuery};
 use holdfast_net::call::ConnectionId;
 use holdfast_storage::engine::Sizes;
 
@@ -117,7 +117,8 @@ impl Scenario {
         let query = Query::Write(Write::Put(put));
         let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
         let connection = ConnectionId { number: connection, client: None };
-        self.ask(Some(member), |edge, now, inbox| edge.ask_over(connection, now, asked, inbox));
+        let arrival = Arrival { connection, ..Arrival::default() };
+        self.ask(Some(member), |edge, now, inbox| edge.ask_over(arrival, now, asked, inbox));
     }
 
     fn revision_of(&self, member: usize, key: &str) -> Result<i64, String> {

@@ -21,7 +21,7 @@ use super::load::LoadRecorder;
 use crate::auth::Credential;
 use crate::border::Comparisons;
 use crate::driver::DriverInput;
-use crate::edge::{CallQuery, Edge};
+use crate::edge::{Arrival, CallQuery, Edge};
 
 /// The ids of internal calls begin after this one. The ids of clients' calls are lower.
 const INTERNAL: u64 = 0xff << 56;
@@ -98,10 +98,10 @@ impl CallContext {
     }
 
     /// Passes a client's query of the current batch to the edge.
-    pub fn ask(&mut self, asked: CallQuery) {
+    pub fn ask(&mut self, asked: CallQuery, message_bytes: usize) {
         let now = self.arrival_time();
         let connection = self.calls.streams().connection(asked.call);
-        self.edge.ask_over(connection, now, asked, &mut self.inbox);
+        self.edge.ask_over(Arrival { connection, message_bytes }, now, asked, &mut self.inbox);
     }
 
     /// Passes a query to the edge as a new internal call, and returns that call.

@@ -51,7 +51,7 @@ pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext
     };
     context.count_request((stream, &by), Method::LeaseKeepAlive, None, message.len());
     let before = context.edge.answers_waiting();
-    context.ask(CallQuery { call: stream, query, by });
+    context.ask(CallQuery { call: stream, query, by }, message.len());
     let is_refused = context.edge.answers_waiting() > before;
     if let Some(renewals) = state(stream, context) {
         renewals.unanswered += 1;

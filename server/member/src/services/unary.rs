@@ -93,7 +93,7 @@ impl UnaryCalls {
         if !wants_load {
             context.count_request((call, &by), method, Some(&query), len);
         }
-        context.ask(CallQuery { call, query, by });
+        context.ask(CallQuery { call, query, by }, len);
         // The refusals of a flood would otherwise pile up until the driver's next turn.
         if context.edge.take_overloaded(call) {
             context.calls.streams().count_refusal(call);

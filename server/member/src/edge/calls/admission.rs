@@ -75,6 +75,14 @@ pub(super) struct Write {
     pub identity: Identity,
     pub op: Op,
     pub cost: u64,
+    pub message_bytes: u64,
+}
+
+impl Write {
+    /// The memory that the write holds. Its message may have unknown fields of any length.
+    fn bytes(&self) -> u64 {
+        flow::bytes(&self.op).max(self.message_bytes)
+    }
 }
 
 /// The decision about a new write.
@@ -166,7 +174,7 @@ impl Admission {
             let reserved_by = Some(Box::new((connection, flow)));
             return Decision::Send(write, Charge { cost, since: now, reserved_by });
         }
-        if !self.memory.take(connection, &flow, flow::bytes(&write.op)) {
+        if !self.memory.take(connection, &flow, write.bytes()) {
             self.delays.refused_writes += 1;
             return Decision::Refuse;
         }
@@ -276,7 +284,7 @@ impl Admission {
     /// A write has left the queue.
     fn left(&mut self, Waiting { flow, write, .. }: Waiting) -> Write {
         self.tickets.remove(&write.call);
-        self.memory.give_back(write.connection, &flow, flow::bytes(&write.op));
+        self.memory.give_back(write.connection, &flow, write.bytes());
         write
     }
 

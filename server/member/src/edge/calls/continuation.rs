@@ -194,9 +194,11 @@ impl<'a> Continuation<'a> {
     fn dispatch(&mut self, unidentified: Unidentified) {
         let intake = &mut self.intake;
         match unidentified {
-            Unidentified::Ask(asked) => {
+            Unidentified::Ask(asked, message_bytes) => {
                 let mut inbox = intake.calls.requests.lend_deferred();
+                intake.arrival.message_bytes = message_bytes;
                 intake.dispatch(*asked, &mut inbox);
+                intake.arrival.message_bytes = 0;
                 intake.calls.requests.return_deferred(inbox);
             }
             Unidentified::Watch(stream, request, by) => {

@@ -17,7 +17,7 @@ use holdfast_core::machine::guard::Act;
 use holdfast_core::machine::mixed::{Mixed, Note};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
-use holdfast_net::call::{ConnectionId, StreamId};
+use holdfast_net::call::StreamId;
 
 use super::Calls;
 use super::admission::{self, Decision};
@@ -29,7 +29,7 @@ use crate::edge::access::Access;
 use crate::edge::login::{Login, PasswordHandler};
 use crate::edge::reads::{PendingRead, Read};
 use crate::edge::state::MemberState;
-use crate::edge::{CallQuery, EdgeConfig, maintenance};
+use crate::edge::{Arrival, CallQuery, EdgeConfig, maintenance};
 
 /// The handler of new calls.
 pub(in crate::edge) struct Intake<'a> {
@@ -37,8 +37,8 @@ pub(in crate::edge) struct Intake<'a> {
     pub state: &'a MemberState,
     pub access: &'a mut Access,
     pub calls: &'a mut Calls,
-    /// The connection of the new call. The default for a call that has waited before.
-    pub connection: ConnectionId,
+    /// A call that has waited before has the default connection.
+    pub arrival: Arrival,
 }
 
 impl Intake<'_> {
@@ -46,7 +46,7 @@ impl Intake<'_> {
     pub fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
         match self.awaited_entry(&asked.by) {
             Some(entry) => {
-                let call = Unidentified::Ask(Box::new(asked));
+                let call = Unidentified::Ask(Box::new(asked), self.arrival.message_bytes);
                 self.calls.waits.await_token(self.state.now(), entry, call);
             }
             None => self.dispatch(asked, inbox),
@@ -173,7 +173,10 @@ impl Intake<'_> {
             Ok(identity) => identity,
             Err(rejection) => return self.calls.answers.refuse(call, rejection),
         };
-        let write = admission::Write { call, connection: self.connection, identity, op, cost };
+        let (connection, message_bytes) =
+            (self.arrival.connection, self.arrival.message_bytes as u64);
+        let cost = cost.max(message_bytes);
+        let write = admission::Write { call, connection, identity, op, cost, message_bytes };
         let now = self.state.now();
         match self.calls.admission.decide(now, write) {
             Decision::Send(write, charge) => self.calls.send_write(write, charge, inbox),

@@ -44,7 +44,8 @@ pub(super) enum Until {
 
 /// A query or a request for a watch whose caller cannot be identified yet.
 pub(super) enum Unidentified {
-    Ask(Box<CallQuery>),
+    /// The query, and the length of its message.
+    Ask(Box<CallQuery>, usize),
     Watch(WatchStreamId, WatchRequest, Credential),
 }
 
@@ -73,7 +74,7 @@ impl Until {
     /// The call. A request for a watch is none.
     fn call(&self) -> Option<StreamId> {
         match self {
-            Until::TokenAssigned(_, Unidentified::Ask(asked)) => Some(asked.call),
+            Until::TokenAssigned(_, Unidentified::Ask(asked, _)) => Some(asked.call),
             Until::TokenAssigned(_, Unidentified::Watch(..)) | Until::Cancelled(_) => None,
             Until::LeaseApplied { call, .. }
             | Until::Compacted { call, .. }

@@ -13,11 +13,15 @@ impl Rig {
         self.write_over((connection, call), Write::Put(put));
     }
 
-    fn write_over(&mut self, (number, call): (u64, u64), write: Write) {
+    fn write_over(&mut self, over: (u64, u64), write: Write) {
+        self.write_in_message(over, write, 0);
+    }
+
+    fn write_in_message(&mut self, (number, call): (u64, u64), write: Write, message_bytes: usize) {
         let query = Query::Write(write);
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         let connection = ConnectionId { number, client: Some([10, 0, 0, number as u8].into()) };
-        self.edge.ask_over(connection, self.now, asked, &mut self.inbox);
+        self.edge.ask_over(Arrival { connection, message_bytes }, self.now, asked, &mut self.inbox);
     }
 
     /// Connection 1 sends the large puts 1 to 10. Returns the requests of the two that fill the window.
@@ -134,6 +138,28 @@ fn without_memory_the_flow_that_holds_the_most_is_refused() {
     assert_eq!(rig.edge.delays().refused_writes, 1_000 - 179);
     (1..=10).for_each(|call| rig.put_over((1, call), "/registry/events/a", LARGE));
     assert_eq!(rig.taken().len(), 1, "large writes have a pool of their own");
+}
+
+#[test]
+fn a_short_write_in_a_long_message_counts_as_long() {
+    let flood = |rig: &mut Rig, message_bytes| {
+        let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
+        for call in 0..200 {
+            rig.write_in_message((1, call), Write::Put(put.clone()), message_bytes);
+        }
+    };
+    for (message_bytes, waiting) in [(20_000, 10), (1_000_000, 5)] {
+        let mut rig = crowded_rig();
+        for _ in 0..2 {
+            flood(&mut rig, message_bytes);
+            assert_eq!(200 - rig.taken().len(), waiting, "the others are refused at once");
+            rig.now = rig.now + Limits::default().request_timeout;
+            assert_eq!(rig.taken().len(), waiting);
+        }
+    }
+    let mut rig = Rig::new(0, 64);
+    flood(&mut rig, LARGE);
+    assert_eq!(rig.passed().0, [0, 1], "two fill the window");
 }
 
 #[test]
