@@ -18,7 +18,7 @@
 //!  4. A connection whose calls are refused pauses between its reads, for [`PAUSE_MAX`] at most.
 //!     Otherwise clients that repeat their calls at once would take all of the worker's time. Such
 //!     connections take turns, so that their reads do not come together.
-//!  5. A connection that has renewed leases waits for no turn, and its pauses are shorter.
+//!  5. A connection that has granted or renewed leases waits for no turn, and its pauses are shorter.
 //!
 //! Price: a renewal behind refused calls of its own connection waits for their pauses. This is about a
 //! second for 100,000 calls.

@@ -54,7 +54,7 @@ pub(super) struct SharedConnection {
     counted: Cell<MemoryUse>,
     /// The calls that were refused for overload since the connection's last pause.
     refusals: Cell<u32>,
-    /// Whether the connection has had a stream of lease renewals.
+    /// Whether the connection has granted or renewed a lease, so that it may send renewals.
     renews: Cell<bool>,
     rung: Cell<bool>,
     awake: Cell<bool>,
@@ -452,7 +452,8 @@ impl Streams {
                 let until = call.timeout.map_or(Instant::NEVER, |timeout| since + timeout);
                 if let Some((_, entry)) = table.find(call.stream) {
                     entry.called = Called { method, since, until, reads: false };
-                    if let (Method::LeaseKeepAlive, Some((shared, _))) = (method, &entry.owner) {
+                    let is_of_lease = matches!(method, Method::LeaseGrant | Method::LeaseKeepAlive);
+                    if let (true, Some((shared, _))) = (is_of_lease, &entry.owner) {
                         shared.renews.set(true);
                     }
                 }

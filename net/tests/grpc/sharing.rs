@@ -30,6 +30,7 @@ impl Services for Keeper {
             FromClient::Call(call) if call.method == Method::Put => {
                 self.puts.push_back((call.stream, call.message.len()));
             }
+            FromClient::Call(call) if call.method == Method::LeaseGrant => {}
             FromClient::Call(call) => self.send_events(call.stream),
             FromClient::Writable { stream } => self.send_events(stream),
             _ => {}
@@ -258,6 +259,27 @@ fn a_connection_whose_calls_are_refused_pauses_and_others_do_not() {
         assert_eq!((keeper.borrow().sizes(), streams.delays().backlogs), (vec![1], 1));
         tokio::time::sleep(Duration::from_millis(50)).await;
         assert_eq!(keeper.borrow().sizes(), [1, 5]);
+    });
+}
+
+/// Its first renewal may already lie behind the refused calls.
+#[test]
+fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
+    run(async {
+        let keeper = keeper();
+        let (mut plain, mut holder) = (connect(&keeper).await, connect(&keeper).await);
+        let mut calls = vec![ask(&mut holder, "/etcdserverpb.Lease/LeaseGrant", &[], b"")];
+        for sender in [&mut plain, &mut holder] {
+            calls.extend((0..1_000).map(|_| ask(sender, PUT, &[], b"flood")));
+        }
+        rest().await;
+        let streams = keeper.borrow().streams.clone();
+        keeper.borrow().puts.iter().for_each(|(stream, _)| streams.count_refusal(*stream));
+        keeper.borrow_mut().release();
+        rest().await;
+        calls.extend([ask(&mut plain, PUT, &[], b"again"), ask(&mut holder, PUT, &[], b"h")]);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert_eq!((keeper.borrow().sizes(), streams.delays().backlogs), (vec![1], 2));
     });
 }
 
