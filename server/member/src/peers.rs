@@ -601,6 +601,7 @@ impl Peers {
                     queue.connected.set(true);
                     // Its answer shows that the peer has accepted this member.
                     link.ping();
+                    queue.tally.pinged(runtime.now());
                     self.tell(DriverInput::Connected { peer, hello });
                 }
                 LinkEvent::Alive => {

@@ -169,6 +169,25 @@ fn a_peer_that_falls_silent_after_the_handshake_is_given_up() {
 }
 
 #[test]
+fn an_outage_does_not_count_as_a_round_trip() {
+    on_pipes(async |pipes| {
+        let complaints = Rc::default();
+        let (one, two) = (peers(1, &complaints), peers(2, &complaints));
+        let mut silent = lay_pipe(&pipes);
+        one.update(&pipes, members(&[1, 2]));
+        greet(&mut silent).await;
+        pipes.sleep(Duration::from_secs(60)).await;
+        let (far, own) = (lay_pipe(&pipes), pipes.clone());
+        tokio::task::spawn_local(async move { two.listen_to(&own, far).await });
+        pipes.sleep(Duration::from_secs(3)).await;
+        assert_eq!(seen(&one), ["connected", "disconnected", "connected"]);
+        let mut sums = Vec::new();
+        one.tallies(&mut |_, tally, _| sums.push(tally.round_trips.sum()));
+        assert_eq!(sums, [0.0], "the clock of this test stands still while a task runs");
+    });
+}
+
+#[test]
 fn a_listener_that_never_greets_is_given_up_and_dialled_again() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
