@@ -161,7 +161,8 @@ fn an_empty_name_allows_nobody() {
                 [is_open; 2],
                 "{text:?}"
             );
-            assert_eq!(warnings.len(), if is_open { 0 } else { 2 }, "{warnings:?}");
+            let told = warnings.iter().filter(|warning| warning.contains("only an empty name"));
+            assert_eq!(told.count(), if is_open { 0 } else { 2 }, "{warnings:?}");
         }
     }
     for value in ["", " ", ","] {

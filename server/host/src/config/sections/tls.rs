@@ -163,6 +163,14 @@ fn check(
             "{auto} asks nobody for a certificate, as in etcd: {auth} and {ca} have no effect beside it"
         ));
     }
+    let has_lists = options.revoked.is_some() || options.allowed != Allowed::All;
+    if has_lists && !options.demands_certificate() {
+        let ca = options.side.flag("trusted-ca-file");
+        warnings.push(format!(
+            "no {side} is asked for a certificate, so lists of revoked certificates or of allowed names keep \
+             none out: set {ca}"
+        ));
+    }
     for url in urls {
         if url.is_secure() && options.own.is_none() && !options.auto {
             let [cert, key] = ["cert-file", "key-file"].map(|flag| options.side.flag(flag));
@@ -289,5 +297,20 @@ mod tests {
         assert_eq!(said, ["ignoring client auto TLS since certs given"]);
         let said = warnings(&[&ours[..], &["--trusted-ca-file=c"]].concat());
         assert!(said[0].starts_with("--auto-tls asks nobody for a certificate"), "{said:?}");
+    }
+
+    #[test]
+    fn a_list_that_keeps_nobody_out_causes_a_warning() {
+        for (list, ca) in [
+            ("--client-crl-file=l", "--trusted-ca-file"),
+            ("--client-cert-allowed-hostname=a", "--trusted-ca-file"),
+            ("--peer-crl-file=l", "--peer-trusted-ca-file"),
+            ("--peer-cert-allowed-cn=a", "--peer-trusted-ca-file"),
+        ] {
+            let said = parse(&[list]).expect("is valid").warnings;
+            assert!(said.iter().any(|it| it.ends_with(&format!("none out: set {ca}"))), "{said:?}");
+            let said = parse(&[list, &format!("{ca}=c")]).expect("is valid").warnings;
+            assert!(said.is_empty(), "{said:?}");
+        }
     }
 }
