@@ -413,11 +413,11 @@ impl Credentials {
                 warn!(
                     endpoint = side,
                     error = why,
-                    "TLS files have changed and cannot be used; those from before stay in use"
+                    "some TLS files have changed and cannot be used; for these, those from before stay in use"
                 );
             }
             None if has_changed => {}
-            None => info!(endpoint = side, "TLS files are again as they were"),
+            None => info!(endpoint = side, "all TLS files can be used again"),
         }
         state.trouble = trouble;
     }
