@@ -31,8 +31,8 @@ use tonic::Status;
 use crate::ctl::client::Client;
 
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
-const NO_CONSOLE: &str =
-    "it has no console for this command: it is etcd, a gRPC proxy, or an older release of Holdfast";
+const NO_CONSOLE: &str = "it has no console for this command: it is a peer port, etcd, a gRPC \
+                          proxy, or an older release of Holdfast";
 
 /// The endpoints of the command, and its login.
 pub(super) struct Members {
