@@ -59,6 +59,20 @@ async fn the_peer_port_has_etcds_pages() {
     assert_eq!(read(slow).status, 200);
 }
 
+/// A browser may offer its client certificate to this port, too.
+#[tokio::test]
+async fn the_peer_port_answers_no_page_of_another_origin() {
+    let server = Server::start("peer-origin", &[]).await;
+    for (field, status) in [
+        ("origin: http://other", 403),
+        ("sec-fetch-site: cross-site", 403),
+        ("origin: http://x", 200),
+    ] {
+        let request = format!("GET /members HTTP/1.1\r\nhost: x\r\n{field}\r\n\r\n");
+        assert_eq!(send(server.layout.ports[0].1, request.as_bytes()).status, status, "{field}");
+    }
+}
+
 #[tokio::test]
 async fn pages_need_a_peers_certificate_and_no_quorum() {
     let mut cluster = Cluster::prepare("peer-pages-tls", 3);
