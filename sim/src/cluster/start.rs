@@ -69,7 +69,12 @@ impl Cluster {
         let slot = &mut self.members[member];
         // On a full disk, only a member that has started before can start, and only with whole files.
         let needs_room = || slot.is_damaged || !Engine::exists(&*slot.disk).unwrap_or(true);
-        let excused = slot.full && needs_room() || slot.explains(fault);
+        // Damaged entries below the checkpoint stay in the log of a healed member. A start replaces
+        // that log.
+        let lacks_room_for_log = fault.what == "replace the damaged log"
+            && fault.cause.ends_with("bytes are in use")
+            && slot.disk.has_damaged_log();
+        let excused = slot.full && (needs_room() || lacks_room_for_log) || slot.explains(fault);
         let cut = slot.disk.is_cut();
         cx.say(|| format!("m{member} does not start: {fault}"));
         if cut {

@@ -161,6 +161,13 @@ impl SimDisk {
         self.lock().damaged.iter().any(|name| name.name().ends_with(".seg"))
     }
 
+    /// Whether a file with log entries has a damaged sector now.
+    pub(crate) fn has_damaged_log(&self) -> bool {
+        let state = self.lock();
+        let mut segments = state.names.iter().filter(|(name, _)| name.name().ends_with(".seg"));
+        segments.any(|(_, id)| !state.files[id].marks.is_empty())
+    }
+
     /// Whether the running process may write to a file of the log that is cut or gone.
     #[doc(hidden)]
     pub fn has_lost_log_file(&self) -> bool {
