@@ -5,6 +5,8 @@
 
 pub mod alarm;
 pub mod auth;
+#[doc(hidden)]
+pub mod duties;
 pub mod key_range;
 pub mod kv;
 pub mod membership;

@@ -42,6 +42,7 @@
 //! Worked example, one voter: `Request(put)`, `Drained` → `Append(w7)`; `Synced(w7)`, `Drained` →
 //! `Publish`, `Reply`.
 
+use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::membership::Membership;
 use crate::api::membership::Started;
 use crate::api::response::{Body, Response};
@@ -394,15 +395,31 @@ impl Node {
         self.raft.is_installing()
     }
 
+    /// The conditions that this member is in.
+    #[doc(hidden)]
+    pub fn conditions(&self) -> Conditions {
+        self.raft
+            .conditions()
+            .with(Condition::Leaves, self.members.is_leaving())
+            .with(Condition::OnlyVotes, self.members.only_votes())
+            .with(Condition::Forces, self.members.is_forcing(self.appends.newest_synced()))
+            .with(Condition::Mixed, self.is_mixed())
+    }
+
+    /// Whether this member may do a duty now.
+    #[doc(hidden)]
+    pub fn may(&self, duty: Duty) -> bool {
+        self.conditions().allow(duty)
+    }
+
     /// The node's public state.
     pub fn status(&self) -> Status {
+        let conditions = self.conditions();
         let leader = self.raft.leader().or(self.leadership.leader_in_replacement());
         Status {
             term: self.raft.term(),
-            leader: leader.filter(|_| !self.members.only_votes()),
-            // Raft counts a removed member as a learner. It reports Follower, because clients of a
-            // learner get errors that do not apply to it.
-            role: if self.members.is_leaving() { Role::Follower } else { self.raft.role() },
+            leader: leader.filter(|_| conditions.allow(Duty::NameLeader)),
+            role: if conditions.allow(Duty::NameRole) { self.raft.role() } else { Role::Follower },
             commit: self.raft.commit(),
             applied: self.applier.published().applied,
             last: self.raft.log().last(),
@@ -496,9 +513,9 @@ impl Node {
         self.replacements.heard(from);
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
-        let is_fenced =
-            if is_repair { self.members.is_removed(from) } else { self.members.is_fenced(from) };
-        if !self.disputes.heard(now, from, &message) || is_fenced {
+        let is_ignored =
+            if is_repair { self.members.is_removed(from) } else { self.members.is_ignored(from) };
+        if !self.disputes.heard(now, from, &message) || is_ignored {
             return;
         }
         let message =

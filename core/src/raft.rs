@@ -32,6 +32,7 @@ use std::collections::VecDeque;
 
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, eraftpb};
 
+use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::status::Role;
 use crate::entry::HardState;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
@@ -90,6 +91,8 @@ pub struct Raft {
     synced: WalSeq,
     durable_term: Term,
     installing: Option<Installing>,
+    /// The conditions that the node has set.
+    conditions: Conditions,
     older_copies: OlderCopies,
     change_to_pair: membership::ChangeToPair,
     stand_aside: membership::StandAside,
@@ -159,6 +162,7 @@ impl Raft {
             synced: boot.last_seq,
             durable_term,
             installing: None,
+            conditions: Conditions::default(),
             older_copies: OlderCopies::default(),
             change_to_pair: membership::ChangeToPair::default(),
             stand_aside: membership::StandAside::default(),
@@ -170,9 +174,11 @@ impl Raft {
 
     /// Begins with a virtual tail, if the log has lost entries, and perhaps without a state.
     pub(crate) fn start(&mut self, tail: Option<Position>, lacks_state: bool) -> Result<(), Fault> {
-        self.older_copies = OlderCopies::new(tail, lacks_state);
+        self.older_copies = OlderCopies::new(tail);
+        self.set(Condition::LacksState, lacks_state);
         self.forget_durable_tail();
-        if self.raw.raft.prs().is_singleton() && self.raw.raft.promotable() && !self.is_unfit() {
+        if self.raw.raft.prs().is_singleton() && self.raw.raft.promotable() && self.may(Duty::Lead)
+        {
             // The only voter wins its election in any case. Waiting for the election timeout would
             // only delay the start.
             let campaigned = self.call(|raw| raw.campaign());
@@ -188,7 +194,7 @@ impl Raft {
     pub fn tick(&mut self) {
         let alone = self.raw.raft.prs().is_singleton() && self.role() != Role::Leader;
         let early = alone && (!self.waiting.is_empty() || self.is_appending());
-        if !self.is_installing() && !early && !self.must_not_campaign() {
+        if self.may(Duty::TakePart) && !early && !self.must_not_campaign() {
             self.call(|raw| raw.tick());
         }
     }
@@ -214,7 +220,7 @@ impl Raft {
         if received.kind == RaftKind::Heartbeat {
             self.check_heartbeat(&mut received);
         }
-        if self.is_installing() || received.kind == RaftKind::Snapshot {
+        if !self.may(Duty::TakePart) || received.kind == RaftKind::Snapshot {
             return; // `staged` takes snapshots, after their files
         }
         let received = message::to_raft(received);
@@ -365,8 +371,7 @@ impl Raft {
     /// before its whole log is durable.
     pub fn campaign(&mut self) {
         let early = self.raw.raft.prs().is_singleton() && !self.is_log_durable();
-        let may_lead = self.raw.raft.promotable() && !self.is_unfit();
-        if !self.is_installing() && !early && may_lead {
+        if !early && self.raw.raft.promotable() && self.may(Duty::Lead) {
             self.call(|raw| drop(raw.campaign()));
         }
     }
@@ -448,6 +453,22 @@ impl Raft {
     /// Highest committed index.
     pub fn commit(&self) -> Index {
         Index(self.raw.raft.raft_log.committed)
+    }
+
+    /// The conditions that consensus knows of.
+    pub(crate) fn conditions(&self) -> Conditions {
+        self.conditions
+            .with(Condition::LacksEntries, self.missing().is_some())
+            .with(Condition::Installs, self.is_installing())
+    }
+
+    pub(crate) fn may(&self, duty: Duty) -> bool {
+        self.conditions().allow(duty)
+    }
+
+    /// Begins or ends a condition that does not follow from the log.
+    pub(crate) fn set(&mut self, condition: Condition, holds: bool) {
+        self.conditions = self.conditions.with(condition, holds);
     }
 
     /// Whether a snapshot install is pending, from the moment raft has accepted the snapshot.

@@ -265,7 +265,7 @@ impl Members {
     }
 
     /// Whether a peer's messages are dropped.
-    pub(super) fn is_fenced(&self, peer: MemberId) -> bool {
+    pub(super) fn is_ignored(&self, peer: MemberId) -> bool {
         let stranger =
             self.members_if_only_voter.as_ref().is_some_and(|known| !known.contains(&peer));
         stranger || self.force_new_entry.is_some() || self.removed.contains(&peer)
@@ -680,7 +680,7 @@ mod tests {
             (&[1, 2], forced, 2, false),
         ] {
             let members = members(ids, forced);
-            assert_eq!(!members.is_fenced(MemberId(peer)), heard, "{ids:?} hear {peer}");
+            assert_eq!(!members.is_ignored(MemberId(peer)), heard, "{ids:?} hear {peer}");
         }
     }
 }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use super::Node;
 use super::fact::Fact;
 use super::output::Output;
+use crate::api::duties::{Condition, Duty};
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::repair::Repair;
@@ -109,18 +110,18 @@ impl Node {
 
     /// Whether the store is empty because its files are damaged. The member waits for a snapshot.
     pub fn lacks_state(&self) -> bool {
-        self.repairs.health.is_lost()
+        self.conditions().has(Condition::LacksState)
     }
 
-    /// Whether damage or its removal keeps this member from being a candidate.
+    /// Whether a condition such as damage or its removal keeps this member from being a candidate.
     pub fn is_unfit_to_lead(&self) -> bool {
-        self.raft.is_unfit()
+        !self.may(Duty::Lead)
     }
 
     /// Whether this member takes itself for removed, and so is no candidate.
     #[doc(hidden)]
     pub fn stands_aside(&self) -> bool {
-        self.raft.stands_aside()
+        self.conditions().has(Condition::StandsAside)
     }
 
     /// Begins to hand over the leadership. Returns false if this member does not lead, or if no other

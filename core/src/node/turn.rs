@@ -20,6 +20,7 @@ use super::leases::{AnswerContext, LeaseReply};
 use super::members::{ChangeContext, removed};
 use super::{IndexWaiter, Node, NodeContext};
 use crate::api::auth::TokenChange;
+use crate::api::duties::{Condition, Duty};
 use crate::api::response::{Body, Event};
 use crate::api::status::Role;
 use crate::limits::Limits;
@@ -163,7 +164,7 @@ impl Node {
     /// compaction could remove these records. It must not come within an entry, because nothing may
     /// be published then.
     fn compact(&mut self, store: &mut impl Store, out: &mut Output) {
-        self.last_turn.has_compacted = self.plan(None).compacts && !self.is_state_frozen();
+        self.last_turn.has_compacted = self.plan(None).compacts && self.may(Duty::SaveState);
         if !self.last_turn.has_compacted {
             return;
         }
@@ -182,7 +183,7 @@ impl Node {
         store: &mut impl Store,
         out: &mut Output,
     ) -> Result<(), Fault> {
-        if self.members.is_forcing(self.appends.newest_synced()) {
+        if self.conditions().has(Condition::Forces) {
             return Ok(());
         }
         self.take_readies(now, out);
@@ -248,7 +249,7 @@ impl Node {
         }
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leases.send_questions(&node, &mut self.reads, out);
-        if self.lacks_state() || self.is_mixed() {
+        if !self.may(Duty::ManageMembers) {
             return Ok(());
         }
         self.replacements.tend(&node, (&self.members, store), &mut self.proposer, &mut self.raft);
@@ -268,7 +269,7 @@ impl Node {
         }
         let (applied, limits) = (self.applier.published().applied, &self.config.limits);
         let state = self.checkpoint_context(now, limits, store);
-        if !self.is_state_frozen() && self.checkpoints.order(&state, &self.raft, out) {
+        if self.may(Duty::SaveState) && self.checkpoints.order(&state, &self.raft, out) {
             self.unsaved.ordered();
         }
         let cache_bytes = if self.raft.is_alone() { 0 } else { limits.log_cache_bytes };

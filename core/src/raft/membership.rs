@@ -17,6 +17,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType};
 use raft::{Progress, ProgressState, eraftpb};
 
 use super::{Boot, Raft};
+use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::api::status::Role;
@@ -105,7 +106,6 @@ pub(super) struct ChangeToPair {
 /// The state of law 2.
 #[derive(Debug, Default)]
 pub(super) struct StandAside {
-    is_active: bool,
     /// The ticks for which this member has stood aside since its start.
     ticks: usize,
 }
@@ -181,19 +181,15 @@ impl Raft {
     /// Follows law 2, once per tick. `is_refused` says whether a voter refuses this member as removed.
     pub(crate) fn heed_refusal(&mut self, is_refused: bool) {
         let own = MemberId(self.raw.raft.id);
-        self.stand_aside.is_active = is_refused
+        let stands_aside = is_refused
             && self.stand_aside.ticks < STAND_ASIDE_TIMEOUTS * self.election_ticks
             && !self.is_installing()
             && self.unapplied_changes().iter().any(|change| removes(change, own));
-        self.stand_aside.ticks += usize::from(self.stands_aside());
-        if self.stands_aside() && !matches!(self.role(), Role::Follower | Role::Learner) {
+        self.set(Condition::StandsAside, stands_aside);
+        self.stand_aside.ticks += usize::from(stands_aside);
+        if stands_aside && !matches!(self.role(), Role::Follower | Role::Learner) {
             self.resign(self.last().index);
         }
-    }
-
-    /// Whether law 2 keeps this member from leading now.
-    pub(crate) fn stands_aside(&self) -> bool {
-        self.stand_aside.is_active
     }
 
     /// The last entry up to which a member's log is known to equal the leader's. `None` if this

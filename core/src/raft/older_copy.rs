@@ -43,6 +43,7 @@ use std::collections::BTreeMap;
 use raft::{INVALID_ID, ProgressState};
 
 use super::Raft;
+use crate::api::duties::Duty;
 use crate::api::status::Role;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
 use crate::message::{PeerHello, RaftKind, RaftMessage};
@@ -61,13 +62,11 @@ pub(super) struct OlderCopies {
     named: Position,
     /// The same entry, until it is reported to the operator.
     untold: Option<Position>,
-    /// The member has no state that it could lead with.
-    lacks_state: bool,
 }
 
 impl OlderCopies {
-    pub(super) fn new(tail: Option<Position>, lacks_state: bool) -> OlderCopies {
-        OlderCopies { tail, lacks_state, ..OlderCopies::default() }
+    pub(super) fn new(tail: Option<Position>) -> OlderCopies {
+        OlderCopies { tail, ..OlderCopies::default() }
     }
 }
 
@@ -174,7 +173,7 @@ impl Raft {
             RaftKind::RequestVote | RaftKind::RequestPreVote => {
                 self.missing().is_none_or(|missing| received.log >= missing)
             }
-            RaftKind::TimeoutNow => !self.is_unfit(),
+            RaftKind::TimeoutNow => self.may(Duty::Lead),
             _ => true,
         }
     }
@@ -184,7 +183,7 @@ impl Raft {
     /// clients.
     pub(super) fn must_not_campaign(&mut self) -> bool {
         let due = self.raw.raft.election_elapsed + 1 >= self.timeout;
-        let must_not = due && self.role() != Role::Leader && self.is_unfit();
+        let must_not = due && self.role() != Role::Leader && !self.may(Duty::Lead);
         if must_not {
             self.keep_vote();
             self.raw.raft.election_elapsed = self.election_ticks;
@@ -224,16 +223,6 @@ impl Raft {
         let log = &self.raw.raft.raft_log;
         let durable = || Position::new(log.persisted, log.term(log.persisted).unwrap_or(0));
         self.older_copies.tail.take_if(|tail| *tail <= durable());
-    }
-
-    /// Whether this member must not be a candidate, by law 3 or by law 2 of `membership.rs`.
-    pub(crate) fn is_unfit(&self) -> bool {
-        self.older_copies.lacks_state || self.stands_aside() || self.missing().is_some()
-    }
-
-    /// Keeps this member from being a candidate while it has no usable state.
-    pub(crate) fn set_unfit(&mut self, lacks_state: bool) {
-        self.older_copies.lacks_state = lacks_state;
     }
 
     /// The end of the log, including entries that were received in this turn.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use holdfast_core::api::duties::Duty;
 use holdfast_core::api::request::{Ask, Request};
 use holdfast_core::message::Message;
 
@@ -113,11 +114,10 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     }
 }
 
-/// Whether the archive works. An empty store in place of a lost state must not reach it. Neither must the
-/// log of a mixed cluster, because a restore applies entries by Holdfast's rules.
+/// Whether the archive works.
 #[doc(hidden)]
 pub fn may_archive(driver: &Driver) -> bool {
-    !driver.node().lacks_state() && !driver.node().is_mixed()
+    driver.node().may(Duty::Archive)
 }
 
 /// The parts of a member around its driver.

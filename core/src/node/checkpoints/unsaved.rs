@@ -37,6 +37,7 @@
 //! Worked example, a limit of 64 MiB: a checkpoint begins at 16 MiB, and the disk is slow. At 48 MiB
 //! new puts wait. The checkpoint ends, 32 MiB are left, and the puts are proposed.
 
+use crate::api::duties::Duty;
 use crate::entry::command::Command;
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage};
@@ -87,7 +88,7 @@ impl Node {
     /// the disk.
     pub(in crate::node) fn checkpoint_failed(&mut self, now: Instant) {
         self.space.plan_retry(now, self.config.limits.election_timeout);
-        if !self.checkpoints.failed() && !self.raft.is_installing() && !self.is_state_frozen() {
+        if !self.checkpoints.failed() && !self.raft.is_installing() && self.may(Duty::SaveState) {
             self.unsaved.retry_from = Some(now + self.config.limits.election_timeout);
             self.space.is_checkpoint_stuck = self.unsaved.is_high();
         }

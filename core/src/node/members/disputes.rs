@@ -33,6 +33,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
 use crate::api::request::Op;
 use crate::api::status::Role;
@@ -266,7 +267,7 @@ impl Disputes {
         if state.applied.index < self.committed {
             return None; // the voters may still be those of the past
         }
-        if raft.stands_aside() {
+        if raft.conditions().has(Condition::StandsAside) {
             self.doubted_since = None; // this member may still be needed as a leader
         }
         self.weigh(node)

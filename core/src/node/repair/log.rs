@@ -215,7 +215,7 @@ impl Node {
             |voter: &MemberId| answers.get(voter).is_some_and(|told| told.tail <= last);
         let others = self.raft.possible_other_voters();
         let has_all = others.is_some_and(|others| others.iter().all(has_no_more));
-        if has_all && !self.repairs.health.is_lost() {
+        if has_all && !self.lacks_state() {
             self.raft.lower_tail(last);
         }
     }

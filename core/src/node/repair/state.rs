@@ -13,6 +13,7 @@
 //! Worked example: the page file of n2 is gone, and its log has the entries 81 to 95. n2 votes and
 //! acknowledges entries as before. n3 sends its checkpoint at 90. n2 applies the entries from 91 on.
 
+use crate::api::duties::{Condition, Duty};
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::Message;
@@ -40,18 +41,12 @@ pub(super) enum Health {
         least: Index,
     },
     /// A snapshot is being put to use.
-    Replacing {
-        was_lost: bool,
-    },
+    Replacing,
 }
 
 impl Health {
     pub fn at_start(is_lost: bool, checkpoint: Index) -> Health {
         if is_lost { Health::Lost { least: checkpoint.max(Index(1)) } } else { Health::Usable }
-    }
-
-    pub fn is_lost(self) -> bool {
-        matches!(self, Health::Lost { .. } | Health::Replacing { was_lost: true })
     }
 
     /// Lets the next turn try a blocked entry again.
@@ -67,7 +62,7 @@ impl Health {
             // A part of the blocked entry may be applied. The engine takes only later snapshots then.
             Health::Blocked { at, .. } => Some(at.index.next()),
             Health::Lost { least } => Some(least),
-            Health::Usable | Health::Replacing { .. } => None,
+            Health::Usable | Health::Replacing => None,
         }
     }
 
@@ -76,7 +71,7 @@ impl Health {
         let what = match self {
             Health::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
             Health::Lost { .. } => "the state on this disk is damaged".into(),
-            Health::Usable | Health::Replacing { .. } => return None,
+            Health::Usable | Health::Replacing => return None,
         };
         Some(format!(
             "{what}, so this member applies no entries until another member has sent its data. \
@@ -89,19 +84,11 @@ impl Health {
 impl Node {
     /// Whether the next committed entry must wait, for the disk or for a repair.
     pub(in crate::node) fn must_not_apply(&self) -> bool {
-        match self.repairs.health {
-            Health::Usable | Health::Blocked { is_due: true, .. } => {
-                self.applier.awaits_value
-                    || self.waits_for_checkpoint()
-                    || self.unsaved_removal().is_some()
-            }
-            Health::Blocked { .. } | Health::Lost { .. } | Health::Replacing { .. } => true,
-        }
-    }
-
-    /// Whether law 3 holds now.
-    pub(in crate::node) fn is_state_frozen(&self) -> bool {
-        matches!(self.repairs.health, Health::Lost { .. } | Health::Replacing { .. })
+        !self.may(Duty::Apply)
+            || matches!(self.repairs.health, Health::Blocked { is_due: false, .. })
+            || self.applier.awaits_value
+            || self.waits_for_checkpoint()
+            || self.unsaved_removal().is_some()
     }
 
     /// Whether a snapshot may take the place of the committed entries that wait.
@@ -147,7 +134,7 @@ impl Node {
     /// Sends a peer the checkpoint, or makes a later one for its next question.
     pub(super) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
         let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
-        let is_busy = self.is_state_frozen() || self.raft.is_installing();
+        let is_busy = !self.may(Duty::SaveState) || self.raft.is_installing();
         if !is_known || is_busy || self.repairs.shipping.contains(&to) {
             return;
         }
@@ -169,7 +156,7 @@ impl Node {
 
     /// Whether a snapshot is being put to use for a repair.
     pub(in crate::node) fn is_replacing_state(&self) -> bool {
-        matches!(self.repairs.health, Health::Replacing { .. })
+        matches!(self.repairs.health, Health::Replacing)
     }
 
     /// Begins to put a snapshot to use for which [`Node::is_for_repair`] holds. Returns false if it
@@ -190,14 +177,15 @@ impl Node {
             out.effects.push(Effect::Discard { at: meta.at });
             return true;
         }
-        self.repairs.health = Health::Replacing { was_lost: self.repairs.health.is_lost() };
-        self.raft.set_unfit(true);
+        self.repairs.health = Health::Replacing;
+        self.raft.set(Condition::ReplacesState, true);
         true
     }
 
     /// A snapshot has become the state.
     pub(in crate::node) fn state_is_usable(&mut self) {
         self.repairs.health = Health::Usable;
-        self.raft.set_unfit(false);
+        self.raft.set(Condition::LacksState, false);
+        self.raft.set(Condition::ReplacesState, false);
     }
 }

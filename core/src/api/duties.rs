@@ -1,0 +1,111 @@
+//! The one table of what a member may do.
+//!
+//! A member is in any number of [`Condition`]s. It may do a [`Duty`] unless one of them forbids that.
+//! Each part of the node keeps the state from which its conditions follow.
+//!
+//! Leaves out that a member which lacks entries votes only for candidates that have them
+//! (`raft/older_copy.rs`), and the refusals of a learner (`server/member/src/services/learner.rs`).
+//!
+//! Worked example: a member has lost its key index. It votes and acknowledges entries. It is no
+//! candidate, makes no checkpoint, and writes nothing to the archive.
+
+/// Something that a healthy member does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// It votes, and acknowledges entries.
+    TakePart,
+    /// It asks for votes, and leads.
+    Lead,
+    /// It applies committed entries.
+    Apply,
+    /// It compacts its state, saves it, and sends it to peers.
+    SaveState,
+    /// It tells its clients who leads.
+    NameLeader,
+    /// It tells its clients its role in Raft. Otherwise it calls itself a follower.
+    NameRole,
+    /// It publishes its birth, and replaces other members.
+    ManageMembers,
+    /// It writes to the archive.
+    Archive,
+}
+
+/// Something that keeps a member from some of its duties.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// Its store is empty, because the files are damaged (`node/repair/state.rs`).
+    LacksState,
+    /// A snapshot takes the place of its damaged state.
+    ReplacesState,
+    /// Its log ends before an entry that it may have acknowledged (`raft/older_copy.rs`).
+    LacksEntries,
+    /// It installs a snapshot in place of its log.
+    Installs,
+    /// Its log has its own removal, and a voter refuses it (`raft/membership.rs`).
+    StandsAside,
+    /// It was removed, and halts soon (`node/members.rs`).
+    Leaves,
+    /// It was removed some time ago, and runs on because the remaining voter may need it.
+    OnlyVotes,
+    /// The entries of `--force-new-cluster` are not durable yet.
+    Forces,
+    /// Its cluster may have members of etcd (`node/mixed.rs`).
+    Mixed,
+}
+
+/// The duties that each condition forbids.
+const FORBIDDEN: [(Condition, &[Duty]); 9] = {
+    use Duty::*;
+    [
+        // An empty store must not reach the archive.
+        (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive]),
+        (Condition::ReplacesState, &[Lead, Apply, SaveState]),
+        (Condition::LacksEntries, &[Lead]),
+        (Condition::Installs, &[TakePart, Lead]),
+        (Condition::StandsAside, &[Lead]),
+        // Raft counts a removed member as a learner, and the errors of a learner do not apply to it.
+        (Condition::Leaves, &[NameRole]),
+        // Its clients must move to another member.
+        (Condition::OnlyVotes, &[NameLeader]),
+        (Condition::Forces, &[Apply]),
+        // A restore applies the entries of an archive by Holdfast's rules.
+        (Condition::Mixed, &[ManageMembers, Archive]),
+    ]
+};
+
+/// For each duty, the conditions that forbid it. Every turn asks, so the table is not searched.
+const FORBIDDING: [u16; 16] = {
+    let (mut sets, mut row) = ([0; 16], 0);
+    while row < FORBIDDEN.len() {
+        let (condition, mut duties) = FORBIDDEN[row];
+        while let [duty, rest @ ..] = duties {
+            sets[*duty as usize] |= 1 << condition as u16;
+            duties = rest;
+        }
+        row += 1;
+    }
+    sets
+};
+
+/// The conditions that a member is in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Conditions(u16);
+
+impl Conditions {
+    /// The same conditions, with or without one more.
+    #[must_use]
+    pub fn with(self, condition: Condition, holds: bool) -> Conditions {
+        let others = self.0 & !(1 << condition as u16);
+        Conditions(others | u16::from(holds) << condition as u16)
+    }
+
+    /// Whether the member is in this condition.
+    pub fn has(self, condition: Condition) -> bool {
+        self.0 & 1 << condition as u16 != 0
+    }
+
+    /// Whether no condition forbids a duty.
+    pub fn allow(self, duty: Duty) -> bool {
+        self.0 & FORBIDDING[duty as usize] == 0
+    }
+}
