@@ -3,6 +3,8 @@
 //! [`query`] has whole calls as an edge sees them. [`request`] and [`response`] have the part of a
 //! call that passes through the core. The other modules have the types within these.
 
+#[doc(hidden)]
+pub mod advice;
 pub mod alarm;
 pub mod auth;
 #[doc(hidden)]

@@ -20,6 +20,7 @@
 //! | [`Leases`] | when leases expire, and how renewals are answered |
 //! | [`Members`] | when a membership change is proposed or refused |
 //! | [`Disputes`] | when the word of its peers stops a member |
+//! | [`Findings`] | when a member is fenced |
 //! | [`Replacements`] | when the leader replaces a member that has lost its data |
 //! | [`Requests`] | which requests still need an answer |
 //! | [`Appends`] | up to where the log is durable |
@@ -92,6 +93,9 @@ use leases::{Leases, WaitingQuestion};
 use members::Members;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
+use members::fence::Findings;
+#[doc(hidden)]
+pub use members::fence::Found;
 #[doc(hidden)]
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
@@ -163,6 +167,7 @@ pub struct Node {
     leases: Leases,
     members: Members,
     disputes: Disputes,
+    findings: Findings,
     replacements: Replacements,
     appends: Appends,
     checkpoints: Checkpoints,
@@ -230,6 +235,7 @@ impl Node {
             leases: Leases::new(&config),
             members: Members::load(&config, store, forced, last_seq.next()),
             disputes,
+            findings: Findings::default(),
             replacements: Replacements::default(),
             appends,
             checkpoints,
@@ -256,6 +262,7 @@ impl Node {
     pub fn step(&mut self, now: Instant, input: Input, store: &mut impl Store, out: &mut Output) {
         match input {
             Input::Wake => {}
+            Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse_fenced(&request),
             Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
@@ -310,6 +317,9 @@ impl Node {
                 self.repairs.set_shipping(to, false);
                 self.raft.shipped(to, complete);
                 self.checkpoints.has_transfer_failed = !complete;
+            }
+            Input::Folder { misplacement } => {
+                (self.findings.misplacement, self.findings.is_due) = (misplacement, true);
             }
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
@@ -426,6 +436,7 @@ impl Node {
             pending: self.requests.len(),
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
+            fence: self.fence(),
         }
     }
 
@@ -509,13 +520,19 @@ impl Node {
         }
     }
 
+    /// Whether this member acts on a peer's messages.
+    #[doc(hidden)]
+    pub fn listens_to(&self, _peer: MemberId) -> bool {
+        self.fence().is_none()
+    }
+
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
         let is_ignored =
             if is_repair { self.members.is_removed(from) } else { self.members.is_ignored(from) };
-        if !self.disputes.heard(now, from, &message) || is_ignored {
+        if !self.disputes.heard(now, from, &message) || is_ignored || !self.listens_to(from) {
             return;
         }
         let message =
@@ -593,7 +610,10 @@ impl Node {
     fn send(&self, messages: Vec<RaftMessage>, out: &mut Output) {
         let send =
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
-        out.effects.extend(messages.into_iter().map(send));
+        // A leader that is being fenced still hands over.
+        let may_leave =
+            |it: &RaftMessage| self.fence().is_none() || it.kind == RaftKind::TimeoutNow;
+        out.effects.extend(messages.into_iter().filter(may_leave).map(send));
     }
 
     /// An answer whose header has the revision of the published state.

@@ -61,6 +61,15 @@ groups:
           description: >-
             {{ $labels.instance }} cannot repair {{ $value }} places of its files. Its log says what is missing.
 
+      - alert: HoldfastMemberFenced
+        expr: holdfast_fenced > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is fenced."
+          description: >-
+            {{ $labels.instance }} neither votes nor serves. Its log says what it has seen, and what to do.
+
       - alert: HoldfastPrefixFillsQuota
         expr: >-
           holdfast_prefix_bytes

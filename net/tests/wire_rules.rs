@@ -499,6 +499,7 @@ const UNAVAILABLE: &[Rejection] = &[
     Rejection::LeaderChanged,
     Rejection::Stopped,
     Rejection::Unhealthy,
+    Rejection::Fenced,
     Rejection::Timeout,
     Rejection::TimeoutLeaderFail,
     Rejection::TimeoutConnectionLost,

@@ -26,6 +26,8 @@ pub enum Duty {
     NameRole,
     /// It publishes its birth, and replaces other members.
     ManageMembers,
+    /// It answers clients.
+    Serve,
     /// It writes to the archive.
     Archive,
 }
@@ -51,10 +53,12 @@ pub enum Condition {
     Forces,
     /// Its cluster may have members of etcd (`node/mixed.rs`).
     Mixed,
+    /// An assumption is broken (`node/members/fence.rs`).
+    Fenced,
 }
 
 /// The duties that each condition forbids.
-const FORBIDDEN: [(Condition, &[Duty]); 9] = {
+const FORBIDDEN: [(Condition, &[Duty]); 10] = {
     use Duty::*;
     [
         // An empty store must not reach the archive.
@@ -70,6 +74,10 @@ const FORBIDDEN: [(Condition, &[Duty]); 9] = {
         (Condition::Forces, &[Apply]),
         // A restore applies the entries of an archive by Holdfast's rules.
         (Condition::Mixed, &[ManageMembers, Archive]),
+        (
+            Condition::Fenced,
+            &[TakePart, Lead, SaveState, NameLeader, ManageMembers, Serve, Archive],
+        ),
     ]
 };
 

@@ -158,6 +158,8 @@ rejections! {
     /// Not in etcd: no version of etcd can read the data, so none could take over.
     DowngradeUnsupported =
         "etcdserver: downgrade is not supported: the data is in a format of Holdfast that no version of etcd reads",
+    /// Not in etcd: this member has found that an assumption is broken.
+    Fenced = "etcdserver: this member is fenced, and its log says why",
 }
 
 impl fmt::Display for Rejection {

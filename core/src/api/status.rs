@@ -1,5 +1,6 @@
 //! A node's public state after a turn, for Maintenance.Status, health checks and metrics.
 
+use crate::api::advice::Finding;
 use crate::id::{Index, MemberId, Position, Term};
 
 /// Raft role (thesis 3.3, 9.6, 4.2.1).
@@ -40,6 +41,9 @@ pub struct Status {
     pub unsaved_bytes: u64,
     /// Whether a checkpoint is being made.
     pub saving: bool,
+    /// The reason for which the member is fenced, if it is.
+    #[doc(hidden)]
+    pub fence: Option<Finding>,
 }
 
 /// A member that stops first saves its state, unless less log than this follows the last

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::Found;
+use crate::api::advice::Finding;
 use crate::api::membership::MemberChange;
 use crate::api::response::AlarmKind;
 use crate::api::status::Role;
@@ -190,6 +192,12 @@ pub enum Fact {
         /// The bytes that it has read.
         bytes: u64,
     },
+    /// The member has found a broken assumption, or cannot serve. Repeated while that lasts.
+    #[doc(hidden)]
+    Found(Found),
+    /// The cause of a finding is gone, or a graver finding takes its place.
+    #[doc(hidden)]
+    Resolved(Finding),
 }
 
 impl fmt::Display for Fact {
@@ -246,6 +254,8 @@ impl fmt::Display for Fact {
             Fact::Unrepaired { what } => f.write_str(what),
             Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
             Fact::Scrubbed { bytes } => write!(f, "the scrubber has read {bytes} bytes"),
+            Fact::Found(found) => write!(f, "{}: {}", found.finding.message(), found.seen),
+            Fact::Resolved(finding) => write!(f, "no longer: {}", finding.message()),
         }
     }
 }

@@ -115,6 +115,11 @@ pub enum Input {
         /// Whether there is no room.
         full: bool,
     },
+    /// The driver has checked whether the path of the data directory still names the opened folder.
+    Folder {
+        /// What it has seen instead, as a sentence.
+        misplacement: Option<String>,
+    },
     /// The archive needs a read index. [`Output::is_confirmed`](crate::node::output::Output) answers it,
     /// however long that takes.
     Confirm,

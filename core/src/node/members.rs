@@ -66,6 +66,7 @@ use crate::time::Instant;
 
 mod checks;
 pub(super) mod disputes;
+pub(super) mod fence;
 pub(super) mod replacements;
 
 use checks::{ChangeError, Reconfiguration};

@@ -160,6 +160,9 @@ impl Node {
 
     /// Does what is due once per heartbeat.
     pub(super) fn tend_repairs(&mut self, now: Instant, out: &mut Output) {
+        if self.fence().is_some() {
+            return;
+        }
         self.repairs.health.retry();
         self.refill_log(out);
         self.hand_over_if_damaged(now, out);

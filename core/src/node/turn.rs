@@ -92,6 +92,7 @@ impl Node {
         self.applier.awaits_value &= store.is_prefetching();
         // A member that must stop neither votes nor proposes first.
         self.settle_disputes(now)?;
+        self.review_findings(now, out);
         if now >= self.next_tick {
             // Ticks that were missed during a pause are skipped. If they all came now, every
             // timeout would expire at once.
@@ -225,6 +226,7 @@ impl Node {
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
         self.disputes.tick();
+        self.findings.is_due = true;
         self.tend_repairs(now, out);
         self.expire_requests(now, out);
         self.revisit_renewals();

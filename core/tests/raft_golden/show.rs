@@ -29,6 +29,8 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::Damaged { .. }
         | Fact::Repaired { .. }
         | Fact::Unrepaired { .. }
+        | Fact::Found(_)
+        | Fact::Resolved(_)
         | Fact::EntriesLost { .. } => true,
         Fact::LeaderChanged { .. }
         | Fact::Committed { .. }

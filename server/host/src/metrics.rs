@@ -375,6 +375,8 @@ impl Metrics {
                 | Fact::Repaired { .. }
                 | Fact::Unrepaired { .. }
                 | Fact::DamageLeft { .. }
+                | Fact::Found(_)
+                | Fact::Resolved(_)
                 | Fact::Scrubbed { .. } => {}
             }
         }

@@ -327,6 +327,7 @@ impl Driver {
     /// Passes a peer's message to the storage engine or to the core.
     fn receive(&mut self, now: Instant, from: MemberId, message: Message) -> Result<(), Fault> {
         match message {
+            Message::Transfer(_) | Message::Repair(_) if !self.node.listens_to(from) => {}
             Message::Transfer(transfer) => {
                 let (ops, transfers) = (&mut self.ops, &mut self.transfers);
                 let events = self.engine.transfer(from, transfer, ops, transfers);

@@ -196,13 +196,17 @@ impl Sessions {
     /// their connections accept them, because their clients cannot know yet that this member stops.
     pub fn stop(&mut self) {
         self.is_stopping = true;
+        self.end_long_lived(Rejection::Stopped);
+        self.context.wake();
+    }
+
+    fn end_long_lived(&mut self, why: Rejection) {
         let streams = self.context.calls.iter().filter(|(_, call)| is_long_lived(call.method));
         let streams: Vec<StreamId> = streams.map(|(stream, _)| stream).collect();
         for stream in streams {
             health::report_not_serving(stream, &mut self.context);
-            self.end(stream, wire::status_of(Rejection::Stopped));
+            self.end(stream, wire::status_of(why));
         }
-        self.context.wake();
     }
 
     /// Starts the hand-over of the leadership. Call it once for a member, whatever the number of
@@ -215,6 +219,9 @@ impl Sessions {
     pub fn deliver(&mut self) {
         let now = self.context.now();
         self.context.calls.streams().set_now(now);
+        if self.view().status().fence.is_some() {
+            self.end_long_lived(Rejection::Fenced);
+        }
         self.deliver_answers(now);
         self.own.poll_initial_check(&mut self.context.edge);
         self.deliver_watches(now);
@@ -261,6 +268,8 @@ impl Sessions {
         let status = self.view().status();
         if self.is_stopping && is_long_lived(method) {
             Some(Rejection::Stopped)
+        } else if status.fence.is_some() && method != Method::Status {
+            Some(Rejection::Fenced)
         } else if matches!(metadata.client_api_version, Some(Err(()))) {
             Some(Rejection::InvalidClientApiVersion)
         } else if status.role == Role::Learner && !learner::may_serve(method) {

@@ -276,6 +276,10 @@ impl Node {
             return false;
         }
         let Some(snapshot) = self.applier.take_staged() else { return false };
+        if self.fence().is_some() {
+            out.effects.push(Effect::Discard { at: snapshot.meta.at });
+            return true;
+        }
         if self.is_for_repair(snapshot.meta.at) {
             return self.replace_state(snapshot, out);
         }

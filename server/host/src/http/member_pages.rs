@@ -115,6 +115,11 @@ impl MemberProbe {
 
 impl Probe for MemberProbe {
     async fn range(&self, serializable: bool) -> Result<(), String> {
+        if let Some(finding) =
+            self.sessions.borrow().view().status().fence.filter(|_| !serializable)
+        {
+            return Err(format!("this member is fenced: {}", finding.message()));
+        }
         if !serializable && !self.ready.is_ready() {
             return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
         }

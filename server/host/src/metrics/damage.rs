@@ -1,10 +1,11 @@
-//! Metrics of damage to the member's files, of its repair, and of the scrubber.
+//! Metrics of damage to the member's files, of its repair, of the scrubber, and of a fence.
 //!
 //! Worked example: a read meets a damaged block of values. `holdfast_damage_found_total` goes up by
 //! 1, and `holdfast_damaged_places` is 1 until the records have come from a peer.
 
 use std::cell::Cell;
 
+use holdfast_core::api::advice::Consequence;
 use holdfast_core::node::fact::Fact;
 use holdfast_member::telemetry::series::{Counter, Page};
 use serde_json::json;
@@ -19,6 +20,7 @@ pub struct Damage {
     pub places: Cell<u64>,
     pub events: Recent,
     pub lacks_data: Cell<bool>,
+    is_fenced: Cell<bool>,
     passes: Counter,
     scrubbed_bytes: Counter,
 }
@@ -41,6 +43,10 @@ impl Damage {
                 self.places.set(*places as u64);
                 self.lacks_data.set(*lacks_data);
             }
+            Fact::Found(found) => {
+                self.is_fenced.set(found.finding.consequence() == Consequence::Fenced);
+            }
+            Fact::Resolved(_) => self.is_fenced.set(false),
             Fact::Scrubbed { bytes } => {
                 self.passes.add(1);
                 self.scrubbed_bytes.add(*bytes);
@@ -57,6 +63,8 @@ impl Damage {
         page.counter("holdfast_damage_repaired_total", help).value(self.repaired.get());
         let help = "Damaged places that are not repaired yet.";
         page.gauge("holdfast_damaged_places", help).value(self.places.get());
+        let help = "1 while this member is fenced, because an assumption is broken.";
+        page.gauge("holdfast_fenced", help).value(u64::from(self.is_fenced.get()));
         let help = "Passes of the scrubber over all files.";
         page.counter("holdfast_scrub_passes_total", help).value(self.passes.get());
         let help = "Bytes that these passes have read.";

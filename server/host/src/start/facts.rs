@@ -6,12 +6,13 @@
 
 use std::cell::Cell;
 
+use holdfast_core::api::advice::{Addressee, Consequence, Finding};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{ClusterId, MemberId, Revision, Term};
 use holdfast_core::machine;
-use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::{Found, Replacement};
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_member::edge::reported_size;
@@ -42,6 +43,8 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::Reclaimed { bytes } => info!(bytes, "gave back what nobody can read any more"),
         // These have lines that depend on earlier facts ([`Elections`], [`Compactions`]).
         Fact::CompactionFinished { .. } | Fact::LeaderChanged { .. } | Fact::BecameRole { .. } => {}
+        Fact::Found(_) => {} // [`Advised`] knows the member's flags
+        Fact::Resolved(finding) => info!(finding = finding.message(), "a finding has ended"),
         Fact::AlarmRaised { member, kind, .. } => {
             warn!(member_id = %hex(member), alarm = kind.name(), "alarm raised");
         }
@@ -76,6 +79,31 @@ pub(super) fn log(own: Own, fact: &Fact) {
             "applied snapshot"
         ),
         Fact::MembersChanged { change, .. } => log_change(own, change),
+    }
+}
+
+/// The flags of a member that its advice names.
+pub(super) struct Advised {
+    pub name: String,
+    pub id: String,
+    pub data_dir: String,
+    pub peer_urls: String,
+}
+
+impl Advised {
+    pub fn advice(&self, finding: Finding) -> String {
+        let Advised { name, id, data_dir, peer_urls } = self;
+        finding.advice(&Addressee { name, id, data_dir, peer_urls })
+    }
+
+    /// Logs a finding of a member that stays up.
+    pub fn log(&self, Found { finding, seen, .. }: &Found) {
+        let (advice, message) = (self.advice(*finding), finding.message());
+        match finding.consequence() {
+            Consequence::Fenced => error!(fenced = true, seen, advice, "{message}"),
+            _ if *finding == Finding::NoLeader => warn!(seen, advice, "{message}"),
+            _ => error!(seen, advice, "{message}"),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::Driver;
+use holdfast_member::identity::Hex;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
 use tracing::warn;
@@ -24,6 +25,7 @@ use crate::metrics::Metrics;
 /// The observer of a member on a real machine.
 pub(super) struct Log {
     own: facts::Own,
+    advised: facts::Advised,
     elections: facts::Elections,
     compactions: facts::Compactions,
     metrics: Rc<Metrics>,
@@ -35,7 +37,14 @@ impl Log {
     pub(super) fn new(member: &MemberConfig, metrics: Rc<Metrics>, control: Arc<Control>) -> Log {
         let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
         let (elections, compactions) = Default::default();
-        Log { own, elections, compactions, metrics, slow: SlowDriver::new(member.slow), control }
+        let advised = facts::Advised {
+            name: member.name.clone(),
+            id: Hex(own.member.0).to_string(),
+            data_dir: member.data_dir.clone(),
+            peer_urls: member.peer_urls.join(","),
+        };
+        let slow = SlowDriver::new(member.slow);
+        Log { own, advised, elections, compactions, metrics, slow, control }
     }
 }
 
@@ -45,8 +54,10 @@ impl Observer for Log {
         for fact in facts {
             facts::log(self.own, fact);
             self.elections.learn(self.own, fact);
-            if let Fact::LeaderChanged { leader, .. } = fact {
-                self.control.set_leader(*leader);
+            match fact {
+                Fact::LeaderChanged { leader, .. } => self.control.set_leader(*leader),
+                Fact::Found(found) => self.advised.log(found),
+                _ => {}
             }
         }
     }

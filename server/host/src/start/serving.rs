@@ -136,7 +136,8 @@ async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     wait_until(DRAIN, &|| member.streams.connections() + edges.connections() == 0).await;
     let archive = member.archive.as_ref();
     archive.inspect(|archive| archive.borrow_mut().stop());
-    wait_until(SAVE, &|| member.sessions.borrow().view().status().is_saved()).await;
+    let status = || member.sessions.borrow().view().status();
+    wait_until(SAVE, &|| status().is_saved() || status().fence.is_some()).await;
     // All members may be stopping, so each one writes the entries that the archive lacks. What is
     // left stays in the log until the next start.
     wait_until(SAVE, &|| archive.is_none_or(|one| !one.borrow().delays_stop())).await;

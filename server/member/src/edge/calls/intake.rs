@@ -82,6 +82,11 @@ impl Intake<'_> {
     /// Takes a query whose caller can be identified.
     pub(super) fn dispatch(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
         let CallQuery { call, query, by } = asked;
+        // The liveness probe reads, too. Its failure would end the process.
+        let is_exempt = || matches!(query, Query::Status) || by == Credential::System;
+        if self.state.status().fence.is_some() && !is_exempt() {
+            return self.calls.answers.refuse(call, Rejection::Fenced);
+        }
         let reading = |read| PendingRead { call, by: by.clone(), read };
         let (purpose, ask) = match query {
             Query::Range(range) => {

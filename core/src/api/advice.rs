@@ -1,0 +1,247 @@
+//! What a member can find wrong about itself or its peers, and what an operator can do about it.
+//!
+//! The log line, the table in `docs/TROUBLESHOOTING.md` and the operator of the simulator all use these
+//! values. So the simulator carries out the same steps that an operator reads.
+//!
+//! Laws:
+//!  1. No step deletes data. A folder that is in the way is moved aside.
+//!  2. A remedy names the case in which it helps, because only the operator knows which data are wanted.
+//!
+//! Worked example: a member contradicts the two others. If they serve, the operator replaces the member.
+//! To keep the member's data instead, the operator starts a new cluster from them.
+
+use crate::store::Fault;
+
+/// Something that shows a broken assumption, or keeps a cluster from serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finding {
+    Contradicted,
+    Empty,
+    Elsewhere,
+    Misplaced,
+    PeerContradicts,
+    PeersAreEmpty,
+    AwaitsData,
+    NoLeader,
+    OtherHistory,
+    LostData,
+    FoundedTwice,
+    OldCopy,
+    Removed,
+}
+
+/// What a finding does to the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consequence {
+    /// The member only logs the finding.
+    GoesOn,
+    /// The member stays up, and does none of its duties while the finding lasts.
+    Fenced,
+    /// The process ends.
+    Exits,
+}
+
+/// The situation in which a remedy helps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Case {
+    OthersServe,
+    ThisServes,
+    DataAreElsewhere,
+    NewOnPurpose,
+    OthersWereRestored,
+    HasMoved,
+    IsCopy,
+    NewFolderIsWanted,
+    MembersAreDown,
+    Otherwise,
+}
+
+/// One action of an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Stop,
+    Start,
+    MoveAside,
+    PutDataBack,
+    RestoreSame,
+    Replace,
+    UpdateUrls,
+    StopPeers,
+    ReplacePeers,
+    StartOthers,
+    StopAll,
+    Force,
+    RejoinOthers,
+}
+
+/// Steps that end a finding.
+pub type Remedy = (Case, &'static [Step]);
+
+/// The member that an advice is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Addressee<'a> {
+    pub name: &'a str,
+    pub id: &'a str,
+    pub data_dir: &'a str,
+    pub peer_urls: &'a str,
+}
+
+impl Addressee<'_> {
+    /// The placeholders of the manual.
+    pub const ANY: Addressee<'static> =
+        Addressee { name: "NAME", id: "ID", data_dir: "DIR", peer_urls: "URL" };
+}
+
+const REPLACE: Remedy = (Case::OthersServe, &[Step::Stop, Step::MoveAside, Step::Replace]);
+const PUT_BACK: Remedy = (Case::DataAreElsewhere, &[Step::Stop, Step::PutDataBack, Step::Start]);
+const START_OTHERS: Remedy = (Case::MembersAreDown, &[Step::StartOthers]);
+const BEGIN_ANEW: Remedy = (Case::NewOnPurpose, &[Step::StopPeers, Step::Stop, Step::Start]);
+const REBUILD: Remedy = (Case::Otherwise, &[Step::StopAll, Step::Force, Step::RejoinOthers]);
+
+impl Finding {
+    pub const ALL: [Finding; 13] = {
+        use Finding::*;
+        [
+            Contradicted,
+            Empty,
+            Elsewhere,
+            Misplaced,
+            PeerContradicts,
+            PeersAreEmpty,
+            AwaitsData,
+            NoLeader,
+            OtherHistory,
+            LostData,
+            FoundedTwice,
+            OldCopy,
+            Removed,
+        ]
+    };
+
+    /// The finding with which a member has exited, if the fault is one.
+    pub fn of(fault: &Fault) -> Option<Finding> {
+        Finding::ALL.into_iter().find(|finding| finding.message() == fault.what)
+    }
+
+    /// The message of the log line.
+    pub fn message(self) -> &'static str {
+        match self {
+            Finding::Contradicted => "this member's log contradicts that of the majority",
+            Finding::Empty => "this member is empty, and a peer has data",
+            Finding::Elsewhere => "the peers do not reach this process as their member",
+            Finding::Misplaced => "the data directory is not the one that this member has opened",
+            Finding::PeerContradicts => "a peer's log contradicts this member's",
+            Finding::PeersAreEmpty => "peers are empty, and this member may have the last copy",
+            Finding::AwaitsData => "this member is empty, and waits for a member with data",
+            Finding::NoLeader => "this member has had no leader for a long time",
+            Finding::OtherHistory => "the other members have another history than this one",
+            Finding::LostData => {
+                "this member's data directory is not the one the cluster knows it by"
+            }
+            Finding::FoundedTwice => {
+                "a peer belongs to an earlier cluster that this member has founded"
+            }
+            Finding::OldCopy => {
+                "this member's data directory is an old copy: its cluster has gone on"
+            }
+            Finding::Removed => "the member has been permanently removed from the cluster",
+        }
+    }
+
+    pub fn consequence(self) -> Consequence {
+        use Finding::*;
+        match self {
+            Contradicted | Empty | Elsewhere | Misplaced => Consequence::Fenced,
+            PeerContradicts | PeersAreEmpty | AwaitsData | NoLeader => Consequence::GoesOn,
+            OtherHistory | LostData | FoundedTwice | OldCopy | Removed => Consequence::Exits,
+        }
+    }
+
+    /// The remedies, the most harmless one first.
+    pub fn remedies(self) -> &'static [Remedy] {
+        use Step::*;
+        match self {
+            Finding::Contradicted | Finding::Removed => &[REPLACE, REBUILD],
+            Finding::Empty | Finding::FoundedTwice => &[PUT_BACK, BEGIN_ANEW, REPLACE, REBUILD],
+            Finding::Elsewhere => {
+                &[(Case::IsCopy, &[Stop]), (Case::HasMoved, &[UpdateUrls]), REBUILD]
+            }
+            Finding::Misplaced => &[
+                (Case::NewFolderIsWanted, &[Stop, Start]),
+                (Case::DataAreElsewhere, &[PutDataBack]),
+            ],
+            Finding::PeerContradicts | Finding::PeersAreEmpty => {
+                &[(Case::ThisServes, &[ReplacePeers]), REBUILD]
+            }
+            Finding::AwaitsData => &[START_OTHERS, BEGIN_ANEW, REBUILD],
+            Finding::NoLeader => &[START_OTHERS, REPLACE, REBUILD],
+            Finding::OtherHistory => {
+                &[(Case::OthersWereRestored, &[MoveAside, RestoreSame, Start]), REPLACE, REBUILD]
+            }
+            Finding::LostData | Finding::OldCopy => &[PUT_BACK, REPLACE, REBUILD],
+        }
+    }
+
+    /// One sentence for each remedy.
+    pub fn advice(self, to: &Addressee<'_>) -> String {
+        let sentences = self.remedies().iter().map(|remedy| sentence(remedy, to));
+        sentences.collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// A remedy in words.
+pub fn sentence((case, steps): &Remedy, to: &Addressee<'_>) -> String {
+    let steps: Vec<String> = steps.iter().map(|step| step.text(to)).collect();
+    format!("{}: {}.", case.text(), steps.join("; "))
+}
+
+impl Case {
+    fn text(self) -> &'static str {
+        match self {
+            Case::OthersServe => "If the other members serve the data that you want to keep",
+            Case::ThisServes => "If this member serves the data that you want to keep",
+            Case::DataAreElsewhere => {
+                "If this member's newest data are elsewhere, as on a volume that is not mounted"
+            }
+            Case::NewOnPurpose => "If the cluster was founded anew on purpose",
+            Case::OthersWereRestored => "If the others were restored, and this member was left out",
+            Case::HasMoved => "If the member has moved, and the other members serve",
+            Case::IsCopy => "If this process runs on a copy, and the original still exists",
+            Case::NewFolderIsWanted => "If the folder that now has the path is the right one",
+            Case::MembersAreDown => "If members are down or cut off",
+            Case::Otherwise => {
+                "Otherwise go on from one member, and give up the writes that it lacks"
+            }
+        }
+    }
+}
+
+impl Step {
+    fn text(self, to: &Addressee<'_>) -> String {
+        let Addressee { name, id, data_dir, peer_urls } = to;
+        match self {
+            Step::Stop => "stop this process".into(),
+            Step::Start => "start the member".into(),
+            Step::MoveAside => format!("move {data_dir}/member aside"),
+            Step::PutDataBack => format!("mount or move these data to {data_dir}"),
+            Step::RestoreSame => "restore the same snapshot here".into(),
+            Step::Replace => format!(
+                "run `holdfast ctl member replace {name} --peer-urls {peer_urls}` against the \
+                 others, and start the member when the command says so"
+            ),
+            Step::UpdateUrls => {
+                format!("run `holdfast ctl member update {id} --peer-urls {peer_urls}` against them")
+            }
+            Step::StopPeers => "stop the peers that the message names".into(),
+            Step::ReplacePeers => "stop each peer that the message names, move its folder `member` \
+                                   aside, and replace it with `holdfast ctl member replace`"
+                .into(),
+            Step::StartOthers => "start them, and check the network".into(),
+            Step::StopAll => "stop all members".into(),
+            Step::Force => "start the chosen one once with `--force-new-cluster`".into(),
+            Step::RejoinOthers => "for one other member at a time, move its folder `member` aside, \
+                                   run `holdfast ctl member add`, and start it with the printed flags"
+                .into(),
+        }
+    }
+}
