@@ -2,6 +2,7 @@
 //! log, and the model that has applied this log.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_core::api::auth::AuthOp;
@@ -34,6 +35,8 @@ pub struct Verifier {
     timeline: Timeline,
     /// The last good copy of something may be lost, so a member may refuse to start.
     is_ruined: bool,
+    /// When each member that has had damage has healed; `NEVER` while the damage lasts.
+    healed: BTreeMap<usize, Moment>,
 }
 
 #[doc(hidden)]
@@ -50,6 +53,7 @@ impl Verifier {
             culprit: None,
             timeline: Timeline::default(),
             is_ruined: false,
+            healed: BTreeMap::new(),
         }
     }
 
@@ -111,6 +115,11 @@ impl Verifier {
         self.history.raise_floor(revision);
     }
 
+    /// Whether the member's files have been damaged at any time since that moment.
+    pub fn has_had_damage(&self, member: usize, since: Moment) -> bool {
+        self.healed.get(&member).is_some_and(|healed| *healed >= since)
+    }
+
     /// Adds an entry to the committed log. [`Verifier::apply`] must follow for each of its commands.
     pub fn commit(&mut self, at: Position, digest: u32, commands: usize, when: Moment) {
         let steps_before = self.model.steps().len();
@@ -152,6 +161,11 @@ impl Verifier {
     /// Shows an event to the checkers. `is_past` marks an event from before this run.
     pub fn see(&mut self, seen: &Seen<'_>, is_past: bool, now: Moment, config: &SeedConfig) {
         self.timeline.see(seen, now);
+        match seen {
+            Seen::Damaged { member } => drop(self.healed.insert(*member, Moment::NEVER)),
+            Seen::Healed { member } => drop(self.healed.insert(*member, now)),
+            _ => {}
+        }
         self.is_ruined |= matches!(seen, Seen::Ruined);
         if self.is_ruined && matches!(seen, Seen::BootFailed { .. }) {
             return;

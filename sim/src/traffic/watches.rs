@@ -23,6 +23,7 @@ const WINDOW: u32 = 4;
 /// The network state of a watching client's present stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamState {
+    opened: Moment,
     in_flight: u32,
     latest: Moment,
     /// The arrival time of the client's last request.
@@ -58,7 +59,8 @@ impl TrafficHandler<'_> {
             self.traffic.borrow_account(client);
             self.traffic.watchers[client].member =
                 self.cluster.for_watches(self.traffic.watchers[client].member);
-            self.traffic.streams[client] = StreamState::default();
+            self.traffic.streams[client] =
+                StreamState { opened: self.cx.now(), ..StreamState::default() };
             return self.watch_send(client, true, requests);
         }
         let known = KnownRevisions {
@@ -173,7 +175,8 @@ impl TrafficHandler<'_> {
             self.traffic.streams[client].last_events = Some(self.cx.now());
         }
         let member = self.traffic.watchers[client].member;
-        if is_for_damage(response) && !self.cluster[member].disk.has_had_damage() {
+        let opened = self.traffic.streams[client].opened;
+        if is_for_damage(response) && !self.cx.verifier.has_had_damage(member, opened) {
             self.cx.broke("W0", format!("member {member} ends a watcher for damage, and has none"));
         }
         let mut notices = Vec::new();

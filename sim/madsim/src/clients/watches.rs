@@ -7,6 +7,7 @@ use holdfast_core::watch::{WatchRequest, WatchResponse};
 use holdfast_sim::clients::wire::{answer, request};
 use holdfast_sim::clients::workload::watch::{Notice, WatchClient, is_for_damage};
 use holdfast_sim::config::RngPurpose;
+use holdfast_sim::hardware::clock::Moment;
 use holdfast_sim::laws::Seen;
 use madsim::time::{sleep, timeout};
 
@@ -34,6 +35,7 @@ async fn watch(
     (channel, user): (&Channel, &User),
     mut requests: Vec<WatchRequest>,
 ) -> Option<()> {
+    let opened = truth();
     let mut stream = channel.call("/etcdserverpb.Watch/Watch", &user.by).await?;
     let mut rng = RngPurpose::Ties.rng(world.config.seed).fork(truth().0);
     loop {
@@ -49,7 +51,9 @@ async fn watch(
         let end = truth().after(Duration::from_millis(rng.between(100, 1_000)));
         while let Ok(message) = timeout(end.since(truth()), stream.next()).await {
             match answer::watch(channel.origin, &message.ok()?) {
-                Ok(response) => receive(world, &mut client.borrow_mut(), channel, &response),
+                Ok(response) => {
+                    receive(world, &mut client.borrow_mut(), (channel, opened), &response)
+                }
                 Err(breach) => world.broke("V6", format!("member {}: {breach}", channel.member)),
             }
         }
@@ -64,11 +68,16 @@ async fn watch(
     }
 }
 
-fn receive(world: &World, client: &mut WatchClient, channel: &Channel, response: &WatchResponse) {
+fn receive(
+    world: &World,
+    client: &mut WatchClient,
+    (channel, opened): (&Channel, Moment),
+    response: &WatchResponse,
+) {
     let (member, events) = (channel.member, response.events.len() as u64);
     world.note(format_args!("m{member} sends {events} events at {}", response.revision));
     world.count(|counts| counts.watch_events += events);
-    if is_for_damage(response) && !world.hosts[channel.host].disk().has_had_damage() {
+    if is_for_damage(response) && !world.verifier.borrow().has_had_damage(member, opened) {
         world.broke("W0", format!("member {member} ends a watcher for damage, and has none"));
     }
     let mut notices = Vec::new();
