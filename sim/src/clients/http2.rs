@@ -102,6 +102,8 @@ pub enum Heard {
 pub enum Note {
     /// The client opens a stream.
     Opened(u32, Kind),
+    /// The call that the client has just opened has this timeout.
+    Timeout(u32, Duration),
     /// The client ends its side of a stream.
     HalfClosed(u32),
     /// The client resets a stream.
@@ -242,6 +244,10 @@ impl Caller {
             frame::put(&mut self.out, frame::HEADERS, frame::END_HEADERS, (stream, &block));
         }
         self.notes.push(Note::Opened(stream, kind));
+        let header = more.iter().find(|(name, _)| *name == "grpc-timeout");
+        let millis = header.and_then(|(_, value)| value.strip_suffix('m')?.parse().ok());
+        self.notes
+            .extend(millis.map(|millis| Note::Timeout(stream, Duration::from_millis(millis))));
         let call = Call {
             purpose,
             kind,

@@ -10,6 +10,7 @@ use crate::clients::http2::{Kind, Note};
 use crate::clients::wire::frame;
 use crate::clients::wire::frame::Frame;
 use crate::clients::wire::hpack::Field;
+use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
 /// The streams of each connection, with the parts of their answers that have arrived.
@@ -18,6 +19,8 @@ pub(in crate::laws) struct OneAnswer(BTreeMap<u64, BTreeMap<u32, Stream>>);
 
 struct Stream {
     kind: Kind,
+    /// The earliest moment at which the member's clock can show the call's deadline.
+    deadline: Moment,
     /// The client has cancelled the call.
     given_up: bool,
     head: bool,
@@ -42,6 +45,12 @@ impl Checker for OneAnswer {
             Note::Opened(stream, kind) => {
                 streams.insert(*stream, Stream::new(*kind));
             }
+            Note::Timeout(stream, timeout) => {
+                let shortest = *timeout * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
+                streams
+                    .entry(*stream)
+                    .and_modify(|stream| stream.deadline = scene.now.after(shortest));
+            }
             Note::Reset(stream) => {
                 if let Some(stream) = streams.get_mut(stream) {
                     stream.given_up = true;
@@ -56,7 +65,7 @@ impl Checker for OneAnswer {
                     return Err(format!("stream {stream} was never opened, and gets {frame:?}"));
                 };
                 let was_over = answer.over;
-                let taken = answer.take(frame);
+                let taken = answer.take(frame, scene.now);
                 taken.map_err(|what| format!("stream {stream} of {connection}: {what}"))?;
                 if answer.over && !was_over {
                     scene.compared();
@@ -70,10 +79,18 @@ impl Checker for OneAnswer {
 
 impl Stream {
     fn new(kind: Kind) -> Stream {
-        Stream { kind, given_up: false, head: false, over: false, bytes: Vec::new(), messages: 0 }
+        Stream {
+            kind,
+            deadline: Moment::NEVER,
+            given_up: false,
+            head: false,
+            over: false,
+            bytes: Vec::new(),
+            messages: 0,
+        }
     }
 
-    fn take(&mut self, frame: &Frame) -> Result<(), String> {
+    fn take(&mut self, frame: &Frame, now: Moment) -> Result<(), String> {
         match frame {
             // After the end of an answer, the server may ask the client to stop sending.
             Frame::Reset { reason: 0, .. } if self.over => Ok(()),
@@ -82,7 +99,9 @@ impl Stream {
                 self.over = true;
                 Ok(())
             }
-            Frame::Reset { reason: frame::CANCEL, .. } if !self.bytes.is_empty() => {
+            Frame::Reset { reason: frame::CANCEL, .. }
+                if !self.bytes.is_empty() && now >= self.deadline =>
+            {
                 self.over = true;
                 Ok(())
             }
@@ -151,5 +170,20 @@ impl Stream {
             return wrong(&format!("the status is OK and there are {} messages", self.messages));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancel_within_a_message_needs_a_deadline_that_has_passed() {
+        let cancel = |deadline| {
+            let mut stream =
+                Stream { deadline, head: true, bytes: vec![0], ..Stream::new(Kind::Unary) };
+            stream.take(&Frame::Reset { stream: 1, reason: frame::CANCEL }, Moment(5)).is_ok()
+        };
+        assert_eq!([Moment(5), Moment(6), Moment::NEVER].map(cancel), [true, false, false]);
     }
 }

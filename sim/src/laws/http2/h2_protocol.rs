@@ -114,7 +114,7 @@ impl Line {
                     stream.allowed += i64::from(*by);
                 }
             }
-            Note::HalfClosed(_) | Note::Heard(_) | Note::Closed => {}
+            Note::Timeout(..) | Note::HalfClosed(_) | Note::Heard(_) | Note::Closed => {}
         }
     }
 
