@@ -27,6 +27,22 @@ fn is_recoverable(case: u64) -> bool {
     (0..KEYS.len()).all(|entry| (0..MEMBERS).any(|member| !is_damaged(case, member, entry)))
 }
 
+impl Scenario {
+    /// Flips a bit wherever the member's log has this key.
+    pub(super) fn damage_entry(&self, member: usize, key: &str) {
+        let (disk, mut copies) = (&self.world.cluster[member].disk, 0);
+        for (file, _) in disk.list("wal").expect("is listed") {
+            let content = disk.content(&file);
+            let places = content.windows(key.len()).enumerate();
+            for (at, _) in places.filter(|(_, bytes)| *bytes == key.as_bytes()) {
+                disk.damage(&file, at, Damage::Bit);
+                copies += 1;
+            }
+        }
+        assert!(copies > 0, "the log of m{member} has {key}");
+    }
+}
+
 fn run(case: u64) -> Verdict {
     let mut config = SeedConfig { archives: false, ..quiet(case, MEMBERS, 0) };
     // No checkpoint may have a further copy.
@@ -42,24 +58,8 @@ fn run(case: u64) -> Verdict {
             false,
             Duration::from_millis(100 + 300 * member as u64),
         );
-        let disk = &scenario.world.cluster[member].disk;
-        for (_, key) in
-            KEYS.iter().enumerate().filter(|(entry, _)| is_damaged(case, member, *entry))
-        {
-            let mut copies = 0;
-            for (file, _) in disk.list("wal").expect("is listed") {
-                let content = disk.content(&file);
-                for (at, _) in content
-                    .windows(key.len())
-                    .enumerate()
-                    .filter(|(_, bytes)| *bytes == key.as_bytes())
-                {
-                    disk.damage(&file, at, Damage::Bit);
-                    copies += 1;
-                }
-            }
-            assert!(copies > 0, "the log of m{member} has {key}");
-        }
+        let damaged = KEYS.iter().enumerate().filter(|(entry, _)| is_damaged(case, member, *entry));
+        damaged.for_each(|(_, key)| scenario.damage_entry(member, key));
     }
     if is_recoverable(case) {
         scenario.write(0, "after")?;

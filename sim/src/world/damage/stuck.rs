@@ -96,6 +96,39 @@ fn a_forced_member_does_not_wait_for_the_peers_that_it_has_given_up() {
     assert!(scenario.world.cluster[0].process.is_none(), "a refused start names the way out");
 }
 
+/// Both ways add a learner and remove it at once. So no checkpoint shows that the member is alone again.
+#[test]
+fn a_member_that_is_alone_again_waits_for_no_peer() {
+    let waits = |is_forced: bool| {
+        let mut config = SeedConfig { archives: false, ..quiet(7, 1, 1) };
+        (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
+        (config.limits.apply_slice_keys, config.limits.apply_slice_bytes) = (4096, 1 << 20);
+        let mut scenario = Scenario::with_damage(config);
+        scenario.know_births(0..1).expect("it starts");
+        if is_forced {
+            scenario.force(0).expect("it goes on alone");
+        } else {
+            let (id, peer_urls) = (member_id(1), vec!["http://m1:2380".to_owned()]);
+            let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 1 };
+            for op in [add, MemberChange::Remove { id }].map(Op::Member) {
+                scenario.ask(Some(0), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+            }
+        }
+        scenario.run_for(SECOND * 2);
+        assert_eq!(scenario.world.cx.model().members().len(), 1);
+        for key in ["damaged entry", "after"] {
+            scenario.write(0, key).expect("is written");
+        }
+        scenario.run_for(SECOND * 2);
+
+        scenario.world.faults().crash(0, false, SECOND / 10);
+        scenario.damage_entry(0, "damaged entry");
+        scenario.run_for(SECOND);
+        scenario.world.cluster[0].process.is_some()
+    };
+    assert_eq!([true, false].map(waits), [false; 2], "only a refused start asks the archive");
+}
+
 #[test]
 fn a_damaged_leader_tries_another_heir_if_the_first_one_refuses() {
     let mut config = SeedConfig { archives: false, ..quiet(8, MEMBERS, 0) };

@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
+use holdfast_core::entry::EntryKind;
 use holdfast_core::entry::codec::decode_change;
-use holdfast_core::entry::command::Command;
-use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::history::is_marker;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
 use holdfast_core::store::Fault;
 use holdfast_storage::disk::{Disk, DiskOp, FileName, shows_damage};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
 use holdfast_storage::wal::{
     RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions, salvage,
 };
@@ -60,12 +60,13 @@ impl Opening<'_> {
             ),
         };
         check(&engine)?;
-        let checkpoint = engine.checkpoint().0;
-        let is_stranded = engine.lacks_state() && (self.is_forced || !self.has_peers(&checkpoint));
+        let (checkpoint, birth) = (engine.checkpoint().0, engine.birth());
+        let is_stranded =
+            engine.lacks_state() && (self.is_forced || !self.has_peers(&checkpoint, birth));
         if let Some(fault) = refusal.filter(|_| is_stranded) {
             return Err(fault);
         }
-        let (log, losses) = self.open_log(&checkpoint)?;
+        let (log, losses) = self.open_log(&checkpoint, birth)?;
         let losses = Losses { lacks_state: engine.lacks_state(), ..losses };
         Ok((engine, log, losses))
     }
@@ -73,6 +74,7 @@ impl Opening<'_> {
     fn open_log(
         &mut self,
         checkpoint: &SnapshotMeta,
+        birth: u64,
     ) -> Result<((Wal, RecoveredLog), Losses), Fault> {
         let (disk, after) = (&**self.disk, checkpoint.at);
         if let Some(file) = self.find(Salvage::unfinished_file()) {
@@ -87,7 +89,7 @@ impl Opening<'_> {
             Ok(opened) if !self.is_forced || self.find(Salvage::file()).is_none() => opened,
             Err(fault) if !Wal::refuses_content(&fault) => return Err(fault),
             refused => {
-                notes.extend(self.replace_log(refused.err(), checkpoint)?);
+                notes.extend(self.replace_log(refused.err(), checkpoint, birth)?);
                 self.reopen(after)?
             }
         };
@@ -126,6 +128,7 @@ impl Opening<'_> {
         &mut self,
         fault: Option<Fault>,
         checkpoint: &SnapshotMeta,
+        birth: u64,
     ) -> Result<Vec<RecoveryNote>, Fault> {
         let (disk, after) = (&**self.disk, checkpoint.at);
         let is_damage = self.may_be_damage();
@@ -136,7 +139,7 @@ impl Opening<'_> {
         }
         // The first checkpoint of a member that has joined etcd lists nobody.
         let has_joined = checkpoint.voters.is_empty();
-        let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint));
+        let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint, birth));
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
             return Err(fault.unwrap_or_else(|| {
                 Fault::new("recover the log", "wal", "it cannot be read again")
@@ -189,22 +192,29 @@ impl Opening<'_> {
             .map_or(unknown, |left| (left.tail, left.fragments)))
     }
 
-    /// Whether the checkpoint has other members, or the log may add some.
-    fn has_peers(&self, checkpoint: &SnapshotMeta) -> bool {
-        let adds = |entry: &Entry| {
-            let change = (entry.kind != EntryKind::Normal).then(|| decode_change(&entry.data));
-            matches!(change, Some(Ok(Command { op: Op::Member(MemberChange::Add { .. }), .. })))
-        };
-        let adds_members = |left: Salvage| {
-            let loose = left.fragments.from(Index(0)).map(|fragment| &fragment.entry);
-            left.entries.iter().chain(loose).any(adds)
-        };
-        checkpoint.voters.iter().chain(&checkpoint.learners).any(|id| *id != self.log.0.member)
-            || self.find(Salvage::file()).is_some()
-            || matches!(
-                salvage(&**self.disk, self.log.0, checkpoint.at).map(|left| left.map(adds_members)),
-                Ok(Some(true))
-            )
+    /// Whether another member may exist now. The checkpoint may be older than changes of the members, so
+    /// the log and `data/peers` count, too. Only `data/peers` proves a removal, because the entry in the log
+    /// may not be committed, or may have been refused. A forced start needs no proof.
+    fn has_peers(&self, checkpoint: &SnapshotMeta, birth: u64) -> bool {
+        let (disk, own) = (&**self.disk, self.log.0.member);
+        let known = KnownPeers::recall(disk, birth);
+        if !known.births.is_empty() || self.find(Salvage::file()).is_some() {
+            return true;
+        }
+        let mut members: Vec<_> =
+            checkpoint.voters.iter().chain(&checkpoint.learners).copied().collect();
+        let left = salvage(disk, self.log.0, checkpoint.at).ok().flatten().unwrap_or_default();
+        let loose = left.fragments.from(Index(0)).map(|fragment| &fragment.entry);
+        let changes =
+            left.entries.iter().chain(loose).filter(|entry| entry.kind != EntryKind::Normal);
+        for command in changes.filter_map(|entry| decode_change(&entry.data).ok()) {
+            match command.op {
+                Op::Member(MemberChange::Add { id, .. }) if !is_marker(id) => members.push(id),
+                Op::Member(MemberChange::ForceNew { id }) => members = vec![id],
+                _ => {}
+            }
+        }
+        members.iter().any(|id| *id != own && !known.removed.contains(id))
     }
 
     fn find(&self, name: FileName) -> Option<&(FileName, u64)> {
