@@ -28,7 +28,7 @@
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared |
 //! | [`repair`] | what a member with a damaged disk asks of its peers |
-//! | [`Auditor`] | when the CORRUPT alarm is raised |
+//! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
 //!
 //! Laws:

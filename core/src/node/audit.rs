@@ -1,4 +1,4 @@
-//! Compares the digests of the members' data, and raises the CORRUPT alarm if they differ.
+//! Compares the digests of the members' data, and raises and clears the CORRUPT alarm.
 //!
 //! Laws:
 //!  1. A member whose data differ from those of most voters raises the CORRUPT alarm for itself. It
@@ -8,6 +8,9 @@
 //!     can know this, each one that notices a difference publishes its own digests.
 //!  3. If neither side has a majority, or is not known to have one after an election timeout, each
 //!     side raises the alarm. Nobody can say which side is wrong, and writes have to stop.
+//!  4. The leader clears the alarm of a removed member, unless an operator has raised it. The alarms of
+//!     the other members stay, so writes remain stopped after law 3. A member whose data differ from
+//!     no voter's raises no alarm, because it may only have replayed the digests of a removed member.
 //!
 //! Worked example: n3 applies entry 4 differently from n1 and n2. It notices that when n1's digests
 //! arrive in entry 6, and publishes its own. n1 and n2 notice the difference, and n2 publishes its
@@ -20,10 +23,12 @@ use super::proposer::Proposer;
 use crate::api::alarm::AlarmOp;
 use crate::api::request::Op;
 use crate::api::response::{Alarm, AlarmKind};
+use crate::api::status::Role;
 use crate::audit::{Audit, Trail};
 use crate::id::{Index, MemberId};
 use crate::limits::Limits;
-use crate::machine::ActiveAlarm;
+use crate::machine::{self, ActiveAlarm};
+use crate::store::View;
 use crate::time::Instant;
 
 /// The digests that this member knows, and what they show.
@@ -35,7 +40,7 @@ pub(super) struct Auditor {
     /// When a difference was noticed. Set until it is known which side is wrong, and the alarm is
     /// raised if it is this one.
     differs_since: Option<Instant>,
-    /// The alarm is not proposed again before this time.
+    /// No alarm is raised or cleared before this time.
     quiet_until: Instant,
 }
 
@@ -90,7 +95,31 @@ impl Auditor {
         proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
     }
 
-    /// Whether this member's data count as wrong (laws 1 to 3). `None` while other voters can still
+    /// Clears one alarm of a removed member (law 4). Called once per heartbeat. A leader whose own data
+    /// are in question waits, so that no write passes between the two alarms.
+    pub fn clear_alarm(
+        &mut self,
+        node: &NodeContext<'_>,
+        alarms: &[ActiveAlarm],
+        view: &dyn View,
+        proposer: &mut Proposer,
+    ) {
+        if node.role != Role::Leader || node.now < self.quiet_until || self.differs_since.is_some()
+        {
+            return;
+        }
+        let mut automatic =
+            alarms.iter().filter(|active| active.is_automatic).map(|active| active.alarm);
+        let is_due = |alarm: &Alarm| {
+            alarm.kind == AlarmKind::Corrupt && machine::is_removed(view, alarm.member)
+        };
+        if let Some(Alarm { member, kind }) = automatic.find(is_due) {
+            self.quiet_until = node.now + node.limits.election_timeout;
+            proposer.push(Op::Alarm(AlarmOp::Clear { member, kind }));
+        }
+    }
+
+    /// Whether this member's data count as wrong (laws 1 to 4). `None` while other voters can still
     /// settle that.
     fn is_wrong(&self, own: MemberId, voters: &[MemberId], has_waited: bool) -> Option<bool> {
         let unlike = |id: &&MemberId| self.differs.get(id) == Some(&true);
@@ -98,7 +127,7 @@ impl Auditor {
         let (against, silent) =
             (voters.iter().filter(unlike).count(), voters.iter().filter(silent).count());
         let most = voters.len() / 2 + 1;
-        if voters.len() - against - silent >= most {
+        if against == 0 || voters.len() - against - silent >= most {
             return Some(false);
         }
         (against >= most || silent == 0 || has_waited).then_some(true)

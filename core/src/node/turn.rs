@@ -232,6 +232,7 @@ impl Node {
         self.revisit_renewals();
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
+        self.auditor.clear_alarm(&node, self.machine.alarms(), store, &mut self.proposer);
         // A renewal may wait for longer than the TTL that it has added when it arrived.
         for reader in self.reads.awaiting_apply() {
             if let IndexWaiter::Lease(work) = reader {
