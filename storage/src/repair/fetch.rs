@@ -3,7 +3,7 @@
 //! Each gap goes through rounds. A round reads the block again, because an error may have been
 //! temporary. Then it asks one peer after the other. A peer may know only a part of the range, and
 //! the next one continues there. After a round without success the gap waits, a little longer each
-//! time. Meanwhile a search finds out whether anybody can still read its records.
+//! time. Meanwhile a search finds out whether anybody can still read its lost records.
 //!
 //! Laws:
 //!  1. At most [`AT_ONCE`] gaps are being fetched.
@@ -293,7 +293,7 @@ impl Fetcher {
         }
     }
 
-    /// Begins to look for gaps whose records nobody can read, if no peer has helped.
+    /// Begins to look for gaps whose lost records nobody can read, if no peer has helped.
     fn begin_search(&mut self, context: &Context<'_>, work: &mut Work) {
         let compacted = context.state.mark().compacted;
         let kept = RevSub { main: compacted, sub: 0 };
@@ -304,8 +304,9 @@ impl Fetcher {
         if open.clone().any(|gap| gap.rounds == 0) {
             return;
         }
-        let ranges = open.filter_map(|gap| Some(gap.file.upgrade()?.revisions(gap.number)));
-        let old: Vec<_> = ranges.filter(|range| range.end <= kept).collect();
+        let blocks = open.filter_map(|gap| Some((gap.file.upgrade()?, gap.number)));
+        let old: Vec<_> =
+            blocks.filter(|(file, number)| file.revisions(*number).end <= kept).collect();
         self.search = (Some(compacted), !old.is_empty());
         if self.search.1 {
             continue_search(Box::new(Search::new(context.state.clone(), old)), work);
@@ -323,12 +324,12 @@ impl Fetcher {
             return continue_search(search, work);
         }
         self.search.1 = false;
-        let (compacted, unneeded) = search.finish();
+        let (compacted, patches) = search.finish();
         for gap in self.gaps.iter_mut().filter(|_| result.is_ok()) {
             let range = gap.file.upgrade().map(|file| file.revisions(gap.number));
-            if range.is_some_and(|range| unneeded.get(&range.start) == Some(&range.end)) {
-                let patch = Patch { records: Arc::default(), compacted };
-                gap.patch(patch, "a compaction has made its records unreadable", work);
+            if let Some(records) = range.and_then(|range| patches.get(&(range.start, range.end))) {
+                let patch = Patch { records: records[..].into(), compacted };
+                gap.patch(patch, "a compaction has made its lost records unreadable", work);
             }
         }
     }
@@ -340,7 +341,8 @@ impl Fetcher {
         let what = format!(
             "no member has sent the values of the revisions {} to {} for {}, and {} more blocks are \
              damaged. Reads of these values fail. Start all members. If none has the values, restore a \
-             backup, run `util salvage`, or write the keys again and compact",
+             backup, or run `util salvage` on a stopped member. Restore its snapshot, or write the keys \
+             that it lists as lost again and compact",
             revisions.start.main.0,
             revisions.end.main.0 - i64::from(revisions.end.sub == 0),
             gap.place,

@@ -1,43 +1,72 @@
-//! Finds the gaps whose records nobody can read any more, so that they need no repair.
+//! Finds the gaps that need no other copy, because nobody can read their lost records any more.
 //!
-//! Such a gap lies below the compacted revision. No row of the key index refers into it, and no record
-//! above the compacted revision does (rules 2 and 3 of [`crate::checkpoint::reclaim`]).
+//! Such a gap lies below the compacted revision. Only rows of the key index and records above the
+//! compacted revision can refer into it (rules 2 and 3 of [`crate::checkpoint::reclaim`]). Each record
+//! that they refer to is still in the damaged block, and passes its own checksum. A salvage keeps the
+//! same records, so it lists the keys that stand in the way.
 //!
-//! Worked example: the gap has the revisions from `r40.0` up to `r52.0`. All its keys were written
-//! again, and the store was compacted at r60. The gap gets an empty patch.
+//! Worked example: the gap has the revisions from `r40.0` up to `r52.0`, and a bit of `r45.0` has flipped.
+//! That key was written again, and the store was compacted at r60. The gap's patch gets the other records.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use holdfast_core::id::{RevSub, Revision};
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Fault, Record, View};
 
+use crate::disk::Disk;
 use crate::row::{self, KEYS, TreeKey};
 use crate::snapshot::Snapshot;
+use crate::values::sealed::Sealed;
 
 /// The rows or records, and the bytes of records, that one step examines.
 const STEP_ITEMS: usize = 20_000;
 const STEP_BYTES: usize = 4 << 20;
 
+/// The most bytes of damaged blocks that one search keeps. Further blocks count as lost as a whole.
+const REMAINS_BYTES_MAX: usize = 256 << 20;
+
 /// A search in one state, whose physical compaction is complete.
 pub(super) struct Search {
     state: Snapshot,
-    /// The ranges into which nothing has referred so far, as first revision and end.
-    unneeded: BTreeMap<RevSub, RevSub>,
+    candidates: Candidates,
     /// The next row to examine, and after the last row the next record.
     row: Option<Vec<u8>>,
     record: RevSub,
 }
 
+/// The gaps that have lost no record to which anything has referred so far.
+struct Candidates {
+    disk: Arc<dyn Disk>,
+    /// By their first revisions.
+    gaps: BTreeMap<RevSub, Candidate>,
+    remains_bytes: usize,
+}
+
+struct Candidate {
+    file: Arc<Sealed>,
+    number: usize,
+    revisions: Range<RevSub>,
+    /// The readable records. The block is read when something first refers into it.
+    remains: Option<Vec<Record>>,
+}
+
 impl Search {
-    pub(super) fn new(state: Snapshot, gaps: Vec<Range<RevSub>>) -> Search {
-        let unneeded = gaps.into_iter().map(|gap| (gap.start, gap.end)).collect();
-        Search { record: state.mark().compacted.after(), state, unneeded, row: Some(vec![KEYS]) }
+    /// Each gap is a file and the number of a block.
+    pub(super) fn new(state: Snapshot, gaps: Vec<(Arc<Sealed>, usize)>) -> Search {
+        let candidate = |(file, number): (Arc<Sealed>, usize)| {
+            let revisions = file.revisions(number);
+            (revisions.start, Candidate { file, number, revisions, remains: None })
+        };
+        let (disk, gaps) = (state.values().source.disk.clone(), gaps.into_iter().map(candidate));
+        let candidates = Candidates { disk, gaps: gaps.collect(), remains_bytes: 0 };
+        Search { record: state.mark().compacted.after(), state, candidates, row: Some(vec![KEYS]) }
     }
 
     /// Continues for some milliseconds. Returns whether the search is complete.
     pub(super) fn step(&mut self) -> Result<bool, Fault> {
-        let Search { state, unneeded, row, record } = self;
+        let Search { state, candidates, row, record } = self;
         let (mut items, mut bytes) = (0, 0);
         if let Some(from) = row.take() {
             state.root().scan(&from, Some(&TreeKey::end_of(KEYS)), &mut |key, value| {
@@ -46,10 +75,10 @@ impl Search {
                     *row = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
-                refer(unneeded, row::decode(value).modified);
+                candidates.refer(row::decode(value).modified);
                 ControlFlow::Continue(())
             });
-            return Ok(unneeded.is_empty());
+            return Ok(candidates.gaps.is_empty());
         }
         let mut is_complete = true;
         state.records(*record, &mut |next| {
@@ -58,20 +87,35 @@ impl Search {
                 (*record, is_complete) = (next.at, false);
                 return ControlFlow::Break(());
             }
-            next.prev.inspect(|prev| refer(unneeded, *prev));
+            next.prev.inspect(|prev| candidates.refer(*prev));
             ControlFlow::Continue(())
         })?;
-        Ok(is_complete || unneeded.is_empty())
+        Ok(is_complete || candidates.gaps.is_empty())
     }
 
-    /// The compacted revision, and the ranges that it has made unreadable.
-    pub(super) fn finish(self) -> (Revision, BTreeMap<RevSub, RevSub>) {
-        (self.state.mark().compacted, self.unneeded)
+    /// The compacted revision, and the records that suffice for each gap, by the ends of its revisions.
+    pub(super) fn finish(self) -> (Revision, BTreeMap<(RevSub, RevSub), Vec<Record>>) {
+        let patch = |Candidate { revisions, remains, .. }| {
+            ((revisions.start, revisions.end), remains.unwrap_or_default())
+        };
+        (self.state.mark().compacted, self.candidates.gaps.into_values().map(patch).collect())
     }
 }
 
-fn refer(unneeded: &mut BTreeMap<RevSub, RevSub>, at: RevSub) {
-    if let Some((&start, _)) = unneeded.range(..=at).next_back().filter(|(_, end)| at < **end) {
-        unneeded.remove(&start);
+impl Candidates {
+    /// Drops the gap that has lost the record at `at`, if there is one.
+    fn refer(&mut self, at: RevSub) {
+        let before = self.gaps.range_mut(..=at).next_back();
+        let Some((&start, gap)) = before.filter(|(_, gap)| at < gap.revisions.end) else { return };
+        if gap.remains.is_none() && self.remains_bytes < REMAINS_BYTES_MAX {
+            let found = gap.file.remains(&*self.disk, gap.number);
+            let records: Vec<_> = found.into_iter().flatten().collect();
+            self.remains_bytes += records.iter().map(|record| record.kv.len()).sum::<usize>();
+            gap.remains = Some(records);
+        }
+        let remains = gap.remains.as_deref().unwrap_or_default();
+        if remains.binary_search_by_key(&at, |record| record.at).is_err() {
+            self.gaps.remove(&start);
+        }
     }
 }

@@ -58,6 +58,22 @@ impl Sealed {
         gap.patch.as_ref().is_some_and(|patch| patch.is_complete(first, floor))
     }
 
+    /// The records of a damaged block that pass their own checksums and belong there, in order. `None`
+    /// stands for lost ones.
+    pub(crate) fn remains(&self, disk: &dyn Disk, number: usize) -> Vec<Option<Record>> {
+        let Some(place) = self.footer.blocks.get(number) else { return Vec::new() };
+        let (mut bytes, mut wanted) = (vec![0; place.len as usize], self.revisions(number));
+        if disk.read(&self.file.name, place.offset, &mut bytes).is_err() {
+            return vec![None];
+        }
+        let mut found = Block::remains(&bytes);
+        for record in &mut found {
+            record.take_if(|record| !wanted.contains(&record.at));
+            wanted.start = record.as_ref().map_or(wanted.start, |record| successor(record.at));
+        }
+        found
+    }
+
     /// Visits the records of a gap from `from` on.
     pub(crate) fn scan_gap(
         &self,

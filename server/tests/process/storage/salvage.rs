@@ -307,6 +307,26 @@ async fn damaged_values_cost_only_their_keys() {
     has_all(&ctl(&restored, &["user", "list"]), &["alice"]);
 }
 
+/// The steps of DISKS.md for a value of which no copy is left.
+#[tokio::test]
+async fn a_member_heals_when_its_lost_keys_are_written_again() {
+    let mut lone = Lone::with_history("salvage-rewrite").await;
+    let damage = [Damage::Bit(lone.value(".values", "bulk-2050"))];
+    let lost = lone.examine(&damage, &[]).is((3, 3), &[], &[]).clone();
+    assert!((1..10).contains(&lost.len()), "the block has further keys: {lost:?}");
+    damage[0].inflict();
+    lone.server.restart().await;
+    lone.put(lost, "again").await;
+    let read = lone.server.kv().await.range(range("bulk-2050", "")).await.expect("is read");
+    let revision = read.into_inner().header.expect("has a header").revision;
+    ctl(&lone.server, &["compaction", &revision.to_string()]);
+
+    assert!(served(&lone.server).await.expect("is read") == lone.pairs);
+    lone.server.says("repaired damage").await;
+    lone.server.stop().await;
+    assert!(lone.examine(&[], &[]).is((0, 0), &["damaged places: 0"], &[]).is_empty());
+}
+
 #[tokio::test]
 async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     let mut lone = Lone::with_history("salvage-index").await;

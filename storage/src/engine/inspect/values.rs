@@ -151,16 +151,12 @@ impl Walk<'_> {
 
     /// The readable records of a damaged block. Notes the ranges between them that are lost.
     fn remains(&mut self, file: &Sealed, number: usize) -> Vec<Record> {
-        let (place, wanted) = (file.footer.blocks[number], file.revisions(number));
-        let mut bytes = vec![0; place.len as usize];
-        let is_read = self.patch_bytes < PATCH_BYTES_MAX
-            && self.source.disk.read(&file.file.name, place.offset, &mut bytes).is_ok();
-        let found = if is_read { Block::remains(&bytes) } else { vec![None] };
+        let (wanted, has_room) = (file.revisions(number), self.patch_bytes < PATCH_BYTES_MAX);
+        let found = if has_room { file.remains(&*self.source.disk, number) } else { vec![None] };
         let (mut records, mut next) = (Vec::new(), wanted.start);
         let mut is_open = !matches!(found.first(), Some(Some(first)) if first.at == next);
         for record in found {
-            let Some(record) = record.filter(|record| (next..wanted.end).contains(&record.at))
-            else {
+            let Some(record) = record else {
                 is_open = true;
                 continue;
             };
