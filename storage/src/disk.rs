@@ -292,6 +292,14 @@ pub fn shows_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(STRUCTURE_NEEDS_CLEANING)
 }
 
+/// Whether a message quotes an error of the system that shows no damage, such as a missing permission.
+#[doc(hidden)]
+pub fn quotes_other_error(message: &str) -> bool {
+    let codes = message.split("(os error ").skip(1);
+    let mut codes = codes.filter_map(|rest| rest.split_once(')')?.0.parse().ok());
+    codes.next().is_some_and(|code| !shows_damage(&io::Error::from_raw_os_error(code)))
+}
+
 /// Whether the error of a write shows a disk that fails, or that may not be written any more.
 pub(crate) fn is_failing(error: &io::Error) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};

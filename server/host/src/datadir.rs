@@ -67,7 +67,7 @@ impl DataDir {
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => {
                 return Err(format!(
-                    "--data-dir {} is not a directory: remove it or choose another",
+                    "--data-dir {} is not a directory: move it aside or choose another",
                     path.display()
                 ));
             }
@@ -183,7 +183,7 @@ impl DataDir {
             let (member, side) = (self.layout.member.display(), self.layout.side.display());
             info!(
                 "{member} is not used any more: Holdfast has taken the data over into {side}. To \
-                 reset this member, delete both, and empty the directory of --wal-dir if that is set"
+                 reset this member, move both aside, and also the files of --wal-dir if that is set"
             );
         }
     }

@@ -478,7 +478,7 @@ fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
         return Ok(Past::Empty);
     }
     let cause = "there are data files, but neither a superblock nor a log: put them back, or \
-                 empty the data directory";
+                 move the data directory aside";
     Err(Fault::new(ONLY_DATA_LEFT, config.data_dir.display().to_string(), cause))
 }
 

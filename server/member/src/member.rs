@@ -316,8 +316,8 @@ impl<R: Runtime> Member<R> {
         match checked.await {
             Ok(Err(cause)) => {
                 let cause = format!(
-                    "{cause}; if this member is the one that is wrong, remove it from the cluster, and add \
-                     it again with an empty --data-dir. Never do that to the only member: \
+                    "{cause}; if this member is the one that is wrong, move its --data-dir aside, remove it from \
+                     the cluster, and add it again. Never do that to the only member: \
                      start it without the gate InitialCorruptCheck"
                 );
                 Err(Fault::new("comparing the data with the peers'", place.clone(), cause))

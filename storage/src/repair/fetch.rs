@@ -24,7 +24,7 @@ use holdfast_core::support::rng::Rng;
 
 use super::needed::Search;
 use super::{Context, Damage, Outcome, Work};
-use crate::disk::{Disk, FileName};
+use crate::disk::{Disk, FileName, quotes_other_error};
 use crate::state_files::checked::StateFile;
 use crate::values::gaps::Patch;
 use crate::values::sealed::Sealed;
@@ -337,7 +337,16 @@ impl Fetcher {
     fn report(&self) -> Option<Fact> {
         let mut open = self.gaps.iter().filter(|gap| gap.is_used && gap.phase != Phase::Patched);
         let gap = open.next()?;
-        let revisions = gap.file.upgrade()?.revisions(gap.number);
+        let file = gap.file.upgrade()?;
+        let (revisions, Fault { place, cause, .. }) =
+            (file.revisions(gap.number), file.gaps.get(gap.number)?.fault);
+        if quotes_other_error(&cause) {
+            let what = format!(
+                "cannot read {place}: {cause}. This error is no sign of damage. Reads of its values fail \
+                 until you remove its cause"
+            );
+            return Some(Fact::Unrepaired { what });
+        }
         let what = format!(
             "no member has sent the values of the revisions {} to {} for {}, and {} more blocks are \
              damaged. Reads of these values fail. Start all members. If none has the values, restore a \

@@ -22,8 +22,7 @@ use crate::tree::{Tree, TreeLoader};
 use crate::values::sealed::Sealed;
 
 /// The first part of the message when a member cannot use its data.
-pub(crate) const OPENING: &str = "cannot open the data of this member; restore it from a snapshot, \
-                                  or remove the member and add it again";
+pub(crate) const OPENING: &str = "cannot open the data of this member";
 
 /// Reads a manifest, and its checksum.
 pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {

@@ -168,8 +168,7 @@ impl Superblock {
             if let Some(error) = unreadable.filter(|error| !crate::disk::shows_damage(error)) {
                 return Fault::new("cannot read the state of this member", file.to_string(), error);
             }
-            let what = "cannot find the state of this member; restore it from a snapshot or remove \
-                        the member and add it again";
+            let what = "cannot find the state of this member";
             let cause = format!("no copy of the superblock is valid ({})", causes.join(", "));
             Fault::new(what, file.to_string(), cause)
         })

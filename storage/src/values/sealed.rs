@@ -227,7 +227,7 @@ impl Sealed {
     }
 }
 
-const READING: &str = "cannot read values; restore this member from a snapshot or a peer";
+const READING: &str = "cannot read values";
 
 fn damaged(file: &FileName, cause: &dyn std::fmt::Display) -> Fault {
     Fault::new(READING, file.to_string(), cause)

@@ -330,11 +330,7 @@ impl<'a> Recovery<'a> {
             Body::Broken => "was durable and is damaged now",
             Body::Absent => "was durable and is missing now",
         };
-        let cause = format!(
-            "batch {number} {what}; {lost}. Replace the disk if it reports errors, then restore \
-             this member from the others: remove its data and add it again as a new member; a \
-             member that is alone is restored from a backup"
-        );
+        let cause = format!("batch {number} {what}; {lost}. Replace the disk if it reports errors");
         Fault::new("recover the log", place, cause)
     }
 
@@ -352,9 +348,7 @@ impl<'a> Recovery<'a> {
         }
         let cause = format!(
             "it is missing or damaged, and so probably is the file after {}: acknowledged writes \
-             may be lost. Put the files back if they were moved. Otherwise restore this member \
-             from the others: remove its data and add it again as a new member; a member that is \
-             alone is restored from a backup",
+             may be lost. Put the files back if they were moved",
             scan.file
         );
         Err(Fault::new("recover the log", Witness::file().to_string(), cause))
@@ -386,9 +380,7 @@ impl<'a> Recovery<'a> {
         let what = if exists { "its content" } else { "the file" };
         let cause = format!(
             "{what} was durable and is missing now, so acknowledged writes are lost; the log went \
-             at least up to entry {last}. Put the file back if it was moved. Otherwise restore this \
-             member from the others: remove its data and add it again as a new member; a member \
-             that is alone is restored from a backup"
+             at least up to entry {last}. Put the file back if it was moved"
         );
         Some(Fault::new("recover the log", segment::file_name(sequence).to_string(), cause))
     }
@@ -399,8 +391,7 @@ impl<'a> Recovery<'a> {
         let place = self.place(number).filter(|(scan, _)| scan.len < scan.geometry.len);
         let Some((scan, _)) = place else { return Ok(()) };
         let cause = format!(
-            "it has been truncated to {} of {} bytes: what came behind batch {} is lost, if there was anything; restore \
-             this member from the others: remove its data and add it again as a new member",
+            "it has been truncated to {} of {} bytes: what came behind batch {} is lost, if there was anything",
             scan.len,
             scan.geometry.len,
             number - 1
@@ -550,8 +541,7 @@ impl<'a> Recovery<'a> {
         let headers: Vec<Header> = found.map(|(_, found)| found.header.clone()).collect();
         let (Some(first), Some(newest)) = (headers.first(), headers.last().cloned()) else {
             let cause = "the log is missing or holds no batch, and there is a checkpoint: put the \
-                         files back, or remove this member's data and add it again as a new \
-                         member; a member that is alone is restored from a backup";
+                         files back if they were moved";
             return Err(Fault::new("recover the log", segment::FOLDER, cause));
         };
         let undone: Vec<bool> =
@@ -610,10 +600,7 @@ impl<'a> Recovery<'a> {
         } else {
             return Ok(());
         };
-        let cause = format!(
-            "the checkpoint is at {after}; the log does not meet it: {cause}. Restore this member \
-             from the others: remove its data and add it again as a new member"
-        );
+        let cause = format!("the checkpoint is at {after}; the log does not meet it: {cause}");
         Err(Fault::new("recover the log", segment::FOLDER, cause))
     }
 

@@ -101,7 +101,7 @@ impl Layout {
         if exists(&self.member)? && !self.member.is_dir() {
             return Err(format!(
                 "{member} is no directory, and no link to one: mount the disk that it leads to, \
-                 or remove it"
+                 or move it aside"
             ));
         }
         if exists(&self.member.join(MIGRATED))? {

@@ -63,7 +63,7 @@ fn what_is_no_directory_is_refused() {
     scratch.write("data", "x");
     let path = scratch.path().join("data");
     let error = DataDir::prepare(&path).expect_err("is a file");
-    assert!(error.ends_with("data is not a directory: remove it or choose another"), "{error}");
+    assert!(error.ends_with("data is not a directory: move it aside or choose another"), "{error}");
     let error = DataDir::prepare(&path.join("below")).expect_err("is below a file");
     assert!(error.starts_with("cannot look at --data-dir"), "{error}");
     // These cases fail for root, too, who may ignore permissions.

@@ -193,7 +193,9 @@ impl Advice<'_> {
             return "start the member. Replace its disk if damage appears again".to_owned();
         }
         let in_cluster = match start {
-            Start::Refused(_) => format!("run `holdfast ctl member replace {}`", self.name),
+            Start::Refused(_) => {
+                format!("move its files aside, and run `holdfast ctl member replace {}`", self.name)
+            }
             _ => "start the member, and it repairs itself from its peers".to_owned(),
         };
         let alone = format!(

@@ -66,8 +66,9 @@ impl Stopped {
         let _locks = locks(&folder)?;
         let state = read(&folder, may_skip_log);
         let advice = "`holdfast util salvage` saves all that can be read";
+        let damaged = |why| format!("{}: {why}. {advice}", folder.display());
         let (state, time) =
-            state.map_err(|why| format!("{}: {why}. {advice}", folder.display()))?;
+            state.map_err(|why| check_access(&folder).err().unwrap_or_else(|| damaged(why)))?;
         Ok(Some(Stopped { state, time, _locks }))
     }
 
@@ -114,16 +115,7 @@ impl MemberFiles {
     pub fn open(path: &Path) -> Result<MemberFiles, String> {
         let folder = folder_of(path, has_any_file)?.ok_or_else(|| no_member(path))?;
         let files = MemberFiles { _locks: locks(&folder)?, folder };
-        let disk = files.disk();
-        for folder in ["data", "wal"] {
-            let unreadable = |name: &dyn std::fmt::Display, error| {
-                format!("cannot read {}/{name}: {error}", files.folder.display())
-            };
-            for (file, _) in disk.list(folder).map_err(|error| unreadable(&folder, error))? {
-                let refused = disk.read(&file, 0, &mut [0]).err().filter(|one| !shows_damage(one));
-                refused.map_or(Ok(()), |error| Err(unreadable(&file, error)))?;
-            }
-        }
+        check_access(&files.folder)?;
         Ok(files)
     }
 
@@ -142,6 +134,21 @@ impl MemberFiles {
         let state = Inspection::new(disk, &engine_options());
         Ok((state.map_err(|fault| format!("{}: {fault}", self.folder.display()))?, owner))
     }
+}
+
+/// Fails if a file of the member cannot be read for another reason than damage.
+fn check_access(member: &Path) -> Result<(), String> {
+    let disk = Overlay::new(member);
+    let unreadable = |name: &dyn std::fmt::Display, error| {
+        format!("cannot read {}/{name}: {error}", member.display())
+    };
+    for folder in ["data", "wal"] {
+        for (file, _) in disk.list(folder).map_err(|error| unreadable(&folder, error))? {
+            let refused = disk.read(&file, 0, &mut [0]).err().filter(|one| !shows_damage(one));
+            refused.map_or(Ok(()), |error| Err(unreadable(&file, error)))?;
+        }
+    }
+    Ok(())
 }
 
 /// Says what a path is that has no member's files.

@@ -3,6 +3,8 @@
 //!
 //! The archive is asked only after a refusal. So it never delays a start that succeeds.
 //!
+//! Law: no advice deletes data, and only damage brings the advice to replace, salvage or restore.
+//!
 //! Worked example: a lone member has lost entry 93, and its start is refused. The archive has the
 //! entry, so the log is made anew, and a second start succeeds.
 
@@ -11,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_core::node;
 use holdfast_core::store::Fault;
+use holdfast_storage::disk::quotes_other_error;
 use holdfast_storage::wal::Wal;
 use tracing::{error, info};
 
@@ -31,6 +34,7 @@ pub(super) async fn run_with_help(
 ) -> Result<(), Failure> {
     let mut ended = member().await;
     if let Err(Failure::Refused(fault)) = &mut ended
+        && !quotes_other_error(&fault.cause)
         && let Some(flags) = config.archive.clone().filter(|_| Wal::refuses_content(fault))
     {
         let own = config.clone();
@@ -74,18 +78,26 @@ pub(super) async fn run_with_help(
 fn advice(fault: &Fault, config: &Config) -> Option<String> {
     let (name, dir) = (&config.name, config.data_dir.display());
     let says = |words: &[&str]| words.iter().any(|words| fault.cause.contains(words));
-    let replace =
-        format!("`holdfast ctl member replace {name}` replaces this member while a majority runs");
+    let replace = format!(
+        "`holdfast ctl member replace {name}` replaces this member while a majority runs: move its files aside first"
+    );
     let folder = fault.place.split(['/', ' ']).next();
+    let is_about_files =
+        matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]);
     if node::is_removal(fault) {
         Some(format!("`holdfast ctl member add {name} --peer-urls URL` adds the new member"))
     } else if says(&["this program reads"]) {
         None
-    } else if says(&["No space left on device"]) {
+    } else if says(&["No space left on device", "Disk quota exceeded"]) {
         Some(format!("Free some space on the disk of {dir}, and start the member again"))
+    } else if is_about_files && quotes_other_error(&fault.cause) {
+        Some(format!(
+            "This error is no sign of damage. Check the owner, the permissions and the mount of {dir}, and \
+             the limits of the process. Then start the member again"
+        ))
     } else if node::is_old_copy(fault) || says(&["may not be used again"]) {
         Some(replace)
-    } else if matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]) {
+    } else if is_about_files {
         Some(format!(
             "`holdfast util check {dir}` lists all damage. In a cluster, {replace}. For a lone member, \
              `holdfast util salvage {dir}` saves what can be read, and `holdfast util snapshot restore` \

@@ -157,8 +157,7 @@ fn first_log(
         return Err(Fault::new(
             "starting a new member",
             file.to_string(),
-            "there is a log, but data/superblock is missing; restore it, or save what the log has \
-             with `holdfast util salvage`. Removing the data directory lets the member start over",
+            "there is a log, but data/superblock is missing; put that file back if it was moved",
         ));
     }
     Wal::recover(disk, identity, options, Position::default())

@@ -105,7 +105,7 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
         let mut bytes = whole.clone();
         bytes[kept..].fill(0);
         fs::write(&segment, bytes).expect("is written");
-        has_all(&server.refuses(), &[&place, "is missing now", "lost", "from a backup"]);
+        has_all(&server.refuses(), &[&place, "is missing now", "lost", "a backup"]);
     }
     let folder = segment.parent().expect("it is in a folder");
     fs::remove_file(&segment).expect("is removed");

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use holdfast_etcdfile::Database;
+use holdfast_storage::disk::rename_file;
 
 use super::member_folder::{files, text, unpack};
 use crate::proto::etcdserverpb as pb;
@@ -412,6 +413,31 @@ async fn a_log_with_all_entries_makes_up_for_the_whole_checkpoint() {
     let all: Vec<_> = kinds.iter().flat_map(|kind| lone.files(kind)).map(Damage::Deleted).collect();
     let outcome = lone.examine(&all, &[]);
     assert!(outcome.is((3, 0), &["data/superblock"], &["revision 12, 9 keys"]).is_empty());
+}
+
+/// A file in place of a folder causes such an error for root, too.
+#[tokio::test]
+async fn an_error_that_is_no_damage_brings_no_advice_for_damage() {
+    let mut lone = Lone::start("salvage-obstacle", &[]).await;
+    lone.put(keys("key", 0..1), "kept").await;
+    lone.server.stop().await;
+    let (data, aside) =
+        (lone.server.layout.member_dir(0).join("data"), lone.server.layout.dir.join("data"));
+    rename_file(&data, &aside).expect("is moved");
+    fs::write(&data, "").expect("is written");
+
+    let (refusal, status) =
+        (lone.server.refuses(), run_util(&["snapshot", "status", &lone.data_dir()]).1);
+    has_all(&refusal, &["Not a directory", "no sign of damage"]);
+    for said in [refusal, status] {
+        assert!(
+            !["restore", "util salvage", "replace"].iter().any(|word| said.contains(word)),
+            "{said}"
+        );
+    }
+    fs::remove_file(&data).and_then(|()| rename_file(&aside, &data)).expect("is moved back");
+    lone.server.restart().await;
+    assert!(served(&lone.server).await.expect("is read") == lone.pairs);
 }
 
 #[tokio::test]

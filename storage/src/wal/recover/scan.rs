@@ -101,8 +101,7 @@ pub fn scan(
 ) -> Result<Scan, Fault> {
     let geometry = Geometry::of(len - len % BLOCK_BYTES).ok_or_else(|| {
         let cause = format!(
-            "it has been truncated to {len} bytes, and with its header everything in it is lost. \
-             Restore this member from the others: remove its data and add it again as a new member"
+            "it has been truncated to {len} bytes, and with its header everything in it is lost"
         );
         Fault::new("read the log", file.to_string(), cause)
     })?;

@@ -116,7 +116,7 @@ fn a_fault_says_what_is_lost() {
     let fault = Wal::recover(&disk, identity(99), world.options, world.after).err().expect("rot");
     assert_eq!(fault.place, format!("{file} at {}", at / 4096 * 4096));
     assert!(fault.cause.contains("entries 70 to 70 are lost"), "{fault}");
-    assert!(fault.cause.contains("restore this member from the others"), "{fault}");
+    assert!(fault.cause.contains("was durable and is damaged now"), "{fault}");
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn the_fault_names_the_lost_file_and_says_what_to_do() {
     image.remove(&file_name(2));
     let fault = reopen(&world, image).expect_err("the newest file is gone");
     assert_eq!(fault.place, file_name(2).to_string());
-    for part in ["the file was durable and is missing now", "Put the file back", "from a backup"] {
+    for part in ["the file was durable and is missing now", "Put the file back"] {
         assert!(fault.cause.contains(part), "{fault}");
     }
 }

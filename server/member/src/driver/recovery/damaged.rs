@@ -78,8 +78,7 @@ impl Opening<'_> {
     ) -> Result<((Wal, RecoveredLog), Losses), Fault> {
         let (disk, after) = (&**self.disk, checkpoint.at);
         if let Some(file) = self.find(Salvage::unfinished_file()) {
-            let cause = "it is damaged, and the log was being made anew from it: remove this member's \
-                         data, and add it again as a new member";
+            let cause = "it is damaged, and the log was being made anew from it";
             let cause = format!("{cause}. {VOTE_IS_LOST}");
             let unreadable = || Fault::new("recover the log", file.0.to_string(), cause);
             self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
