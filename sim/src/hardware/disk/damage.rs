@@ -158,7 +158,12 @@ impl SimDisk {
     /// Whether a file with log entries has ever been damaged.
     #[doc(hidden)]
     pub fn has_had_damaged_log(&self) -> bool {
-        self.lock().damaged.iter().any(|name| name.name().ends_with(".seg"))
+        self.log_damages() > 0
+    }
+
+    /// How often a file with log entries has been damaged.
+    pub(crate) fn log_damages(&self) -> usize {
+        self.lock().damaged.iter().filter(|name| name.name().ends_with(".seg")).count()
     }
 
     /// Whether a file with log entries has a damaged sector now.

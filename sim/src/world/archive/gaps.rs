@@ -4,7 +4,7 @@
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
 //!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log,
-//!    or by the small limit that some seeds set.
+//!    or by the small limit that some seeds set. It owes the entries after the repair of its log.
 //!    A snapshot is *late* if the archive already had one of a higher index. The gap after a late
 //!    snapshot counts as part of the gap before it.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
@@ -45,6 +45,8 @@ pub(super) struct Losses {
     kept_after: BTreeMap<usize, Index>,
     /// The members that could lose entries in their last turn.
     losing: BTreeSet<usize>,
+    /// How often the log of each member had been damaged before its last turn.
+    log_damages: BTreeMap<usize, usize>,
     emptying: Emptying,
     /// The gaps that each member had counted in its last turn.
     gaps: BTreeMap<usize, u64>,
@@ -70,6 +72,7 @@ impl Losses {
             waiting_bytes: if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes },
             kept_after: BTreeMap::new(),
             losing: BTreeSet::new(),
+            log_damages: BTreeMap::new(),
             gaps: BTreeMap::new(),
             emptying: if rng.chance(12) {
                 Emptying::Planned(Moment::NEVER)
@@ -92,8 +95,14 @@ impl SimArchive {
         let (driver, losses) = (&process.driver, &mut self.losses);
         let is_small = cluster[member].disk.capacity() < cx.config.storage.capacity
             || losses.waiting_bytes < PACE.waiting_bytes;
+        let disk = &cluster[member].disk;
+        // A start replaces a damaged log before the first turn.
+        let damages = disk.log_damages();
+        let was_damaged = losses.log_damages.insert(member, damages).unwrap_or(0) != damages;
         let is_losing = is_small
-            || cluster[member].disk.has_had_damaged_log()
+            || was_damaged
+            || disk.has_damaged_log()
+            || disk.has_lost_log_file()
             || driver.wal().is_full()
             || driver.node().is_installing()
             // A snapshot that replaces a damaged state skips entries, although the log stays.
