@@ -188,6 +188,7 @@ impl ObjectStore for Bucket {
             all.common_prefixes.extend(page.common_prefixes);
             all.objects.extend(page.objects);
         }
+        all.common_prefixes.sort();
         all.common_prefixes.dedup();
         Ok(all)
     }

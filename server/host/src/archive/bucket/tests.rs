@@ -196,3 +196,29 @@ async fn the_token_of_a_pod_loses_its_line_end_and_avoids_the_proxy() {
     let answer = Client { network: Arc::new(network), service }.call(request).await;
     assert_eq!(answer.expect("it answers").into_body().bytes().await.expect("whole"), "t0ken");
 }
+
+#[tokio::test]
+async fn each_upload_has_a_checksum_as_object_lock_requires() {
+    let address = serve(|head, stream| {
+        let (status, body) = match head.split_once(' ') {
+            Some(("PUT", _)) if header(head, "x-amz-checksum-sha256").is_none() => (400, ""),
+            Some(("PUT", _)) => (200, ""),
+            _ if header(head, "x-amz-checksum-algorithm") == Some("SHA256") => {
+                (200, "<Result><UploadId>1</UploadId></Result>")
+            }
+            _ => (400, ""),
+        };
+        answer(head, stream, status, body)
+    });
+    let (bucket, path) = (open(&address, STALL), Path::from("a"));
+    for content in ["", "content"] {
+        bucket.put(&path, content.into()).await.expect("it has a checksum");
+    }
+    let mut upload = bucket.put_multipart(&path).await.expect("it names the algorithm");
+    upload.put_part("part".into()).await.expect("it has a checksum");
+
+    let changes = [("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required")];
+    let variables = mock_s3::variables(&format!("http://{address}"), &changes);
+    let plain = Bucket::open("bucket", &Settings::new(variables.into_iter()), STALL);
+    assert!(plain.expect("they are valid").put(&path, "content".into()).await.is_err());
+}

@@ -6,7 +6,6 @@
 //! Worked example: an archive has one timeline. One request shows that there is no other. Four more
 //! list its owners, its snapshots, its completion records, and the log after the newest snapshot.
 
-use futures_util::StreamExt;
 use holdfast_archive::catalog::Listing;
 use holdfast_archive::name::{BASES, COMPLETE, Content, OWNERS, Timeline};
 use holdfast_core::id::Index;
@@ -49,29 +48,10 @@ impl Folder {
             let timeline = Timeline(folder.parse().ok()?);
             (timeline.folder() == format!("{folder}/")).then_some(timeline)
         };
-        if self.is_directory() {
-            let listed = store.list_with_delimiter(Some(&self.path)).await;
-            let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
-            return Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect());
-        }
-        // Some stores walk through all objects to list folders. But digits sort before the letters
-        // of the first timeline's folders, so the first object of each timeline is enough.
-        let (mut timelines, mut listed) = (Vec::new(), store.list(Some(&self.path)));
-        while let Some(meta) = listed.next().await {
-            let meta = meta.map_err(|error| self.place.failed(&error))?;
-            let name = self.name_of(&meta.location);
-            if name.bytes().next() > Some(b'9') {
-                break;
-            }
-            let found = name.split_once('/').and_then(|(folder, _)| timeline(folder));
-            if let Some(found) = found.filter(|found| !timelines.contains(found)) {
-                timelines.push(found);
-                // `0` is the character after the slash.
-                listed =
-                    store.list_with_offset(Some(&self.path), &self.at(&format!("{}0", found.0)));
-            }
-        }
-        Ok(timelines)
+        // Some stores list in no order, so only a listing of folders finds all without all objects.
+        let listed = store.list_with_delimiter(Some(&self.path)).await;
+        let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
+        Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect())
     }
 }
 
@@ -82,10 +62,12 @@ mod tests {
     use bytes::Bytes;
     use holdfast_archive::name::{Moment, Name, Owner};
     use holdfast_core::id::{ClusterId, Position};
+    use holdfast_jepsen::harness::mock_s3;
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
 
     use super::*;
+    use crate::archive::bucket::{Bucket, STALL, Settings};
     use crate::archive::location::ArchiveLocation;
 
     fn names(listing: Listing) -> Vec<String> {
@@ -94,6 +76,26 @@ mod tests {
             objects.chain(listing.owners.iter().map(Owner::to_string)).collect();
         names.sort();
         names
+    }
+
+    #[tokio::test]
+    async fn all_timelines_are_found_in_a_bucket_that_lists_in_no_order() {
+        let address = mock_s3::serve(|head, stream| {
+            let date = "<Size>0</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+            let rows =
+                ["member/", "3/", "2/", "3/"].map(|folder| match head.contains("delimiter=") {
+                    true => format!("<CommonPrefixes><Prefix>a/{folder}</Prefix></CommonPrefixes>"),
+                    false => format!("<Contents><Key>a/{folder}x</Key>{date}</Contents>"),
+                });
+            let body = format!("<ListBucketResult>{}</ListBucketResult>", rows.concat());
+            mock_s3::answer(head, stream, 200, &body)
+        });
+        let variables = mock_s3::variables(&format!("http://{address}"), &[]);
+        let bucket = Bucket::open("bucket", &Settings::new(variables.into_iter()), STALL);
+        let store = Arc::new(bucket.expect("they are valid"));
+        let place = ArchiveLocation { store, folder: "".into(), url: "s3://bucket".into() };
+        let found = place.folder_at("a".into()).later_timelines().await;
+        assert_eq!(found, Ok(vec![Timeline(2), Timeline(3)]));
     }
 
     #[tokio::test]
