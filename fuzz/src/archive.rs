@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_archive::name::{Name, Owner};
-use holdfast_archive::piece::{Dated, Piece, fuzz_piece};
+use holdfast_archive::piece::{Dated, Link, Piece, fuzz_piece};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{ClusterId, Position};
@@ -31,5 +31,5 @@ fn piece() -> Vec<u8> {
         Dated { entry, time: Time(index) }
     });
     let (cluster, before) = (ClusterId(1), Position::new(4, 2));
-    Piece { cluster, before, entries: entries.collect() }.encode().to_vec()
+    Piece { cluster, before, link: Link::Unknown, entries: entries.collect() }.encode().to_vec()
 }

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use holdfast_archive::archiver::{Archiver, Counts, Done, Gap, Order, Pace, Question, Seen};
+use holdfast_archive::archiver::{Archiver, Counts, Done, Fork, Gap, Order, Pace, Question, Seen};
 use holdfast_archive::history::Retention;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
@@ -112,6 +112,27 @@ impl Archive {
         }
     }
 
+    fn warn_of_fork(&mut self) {
+        let timeline = self.archiver.timeline().map(|timeline| timeline.0);
+        match self.archiver.take_fork() {
+            Some(Fork::Diverged(Timeline(earlier))) => warn!(
+                timeline,
+                earlier,
+                "this member's log does not continue the archive, as after a rollback of its disk: \
+                 it begins a new timeline. The earlier timeline has writes that this cluster lacks. \
+                 To get them back, run `snapshot restore --from URL --timeline {earlier}`"
+            ),
+            Some(Fork::Stranger(Timeline(earlier))) => warn!(
+                timeline,
+                earlier,
+                "the archive has the data of other members, and this cluster was not restored from \
+                 it: it begins a new timeline. If the cluster has started empty by mistake, stop it \
+                 and run `snapshot restore --from URL --timeline {earlier}`"
+            ),
+            None => {}
+        }
+    }
+
     /// A step of [`Archive::tend`]: takes the applied entries out of `entries`. Each comes with the
     /// newest revision after it.
     pub fn applied(&mut self, now: Instant, entries: &mut Vec<(Entry, Revision)>) {
@@ -137,6 +158,7 @@ impl Archive {
     ) {
         self.start_orders(now, (status, durable), state);
         self.warn_of_gap();
+        self.warn_of_fork();
     }
 
     fn start_orders(
@@ -154,6 +176,7 @@ impl Archive {
         let mark = state().mark();
         let history = History::of(&machine::membership(&state()));
         self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
+        self.archiver.restored(Some(history.restored).filter(|id| *id != 0));
         let seen = Seen {
             now,
             time: self.store.time(),
@@ -197,6 +220,19 @@ impl Archive {
     /// Whether the member should wait for the archive before it ends.
     pub fn delays_stop(&self) -> bool {
         self.archiver.delays_stop()
+    }
+
+    /// Warns if the member ends, and the archive may lack some of its entries.
+    #[doc(hidden)]
+    pub fn warn_of_rest(&self) {
+        let entries = self.archiver.entries_left();
+        if entries > 0 {
+            warn!(
+                entries,
+                "this member stops, and the archive may lack its last changes: keep its data \
+                 directory until it has run again, or until `snapshot list` shows them"
+            );
+        }
     }
 
     /// Whether the archive has all data that this member must write.

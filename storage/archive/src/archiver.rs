@@ -21,6 +21,8 @@
 //!     snapshots and for removals it grows up to [`Pace::clean`].
 //!  4. No write waits for a listing of the whole archive.
 //!  5. The member that writes the archive checks every [`Pace::look`] that it is still there.
+//!  6. A member continues a timeline only if its log has the timeline's last entry with the same
+//!     content, as far as the log reaches back. Otherwise it never writes there again.
 //!
 //! Worked example: the bucket is away for an hour, and the member restarts meanwhile. Its log keeps
 //! the entries of that hour, although checkpoints contain them. Then a listing shows where the
@@ -36,11 +38,13 @@ use holdfast_core::store::Mark;
 use holdfast_core::time::Instant;
 
 use crate::backlog::{Backlog, Note};
+use crate::catalog::Catalog;
 use crate::history::{History, Retention};
 use crate::name::{Content, Moment, Name, Owner, Timeline};
-use crate::piece::{Dated, ENTRY_HEAD};
+use crate::piece::{Anchor, Dated, ENTRY_HEAD};
 use crate::time::Time;
 
+mod anchors;
 mod cleaning;
 mod completion;
 mod copies;
@@ -54,6 +58,8 @@ use completion::Completion;
 use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
 use pieces::OpenPiece;
+#[doc(hidden)]
+pub use timelines::Fork;
 use timelines::Timelines;
 
 /// The archive's state, as the member that writes it knows it.
@@ -94,6 +100,8 @@ enum UnderWay {
     Look(Timeline, Index),
     /// Reads the log up to this entry.
     Read(Index),
+    /// Reads this entry to find an anchor.
+    Anchor(Index, Option<anchors::Surveyed>),
     Write(Name),
     Complete(Name),
     Sign(Vec<Owner>),
@@ -229,6 +237,19 @@ impl Archiver {
         self.unreported_gap.take()
     }
 
+    /// Takes the reason for a timeline that this member has begun since the last call, unless the
+    /// operator has asked for a new history.
+    #[doc(hidden)]
+    pub fn take_fork(&mut self) -> Option<Fork> {
+        self.timelines.take_fork()
+    }
+
+    /// The number of entries that a stopping member has not seen in the archive.
+    #[doc(hidden)]
+    pub fn entries_left(&self) -> u64 {
+        self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.kept_after().0))
+    }
+
     /// Takes a question that [`Archiver::next`] has left.
     pub fn take_question(&mut self) -> Option<Question> {
         self.questions.pop()
@@ -262,10 +283,12 @@ impl Archiver {
         let before = self.fresh_bytes;
         self.fresh_bytes += (entry.data.len() + ENTRY_HEAD) as u64;
         let has_own_time = codec::time_of(&entry.data).is_some();
-        let time_before = self.backlog.note_upto(last).and_then(|note| note.time);
+        let previous = self.backlog.note_upto(last);
+        let time_before = previous.and_then(|note| note.time);
+        let anchor = Anchor::of(&entry).or(previous.and_then(|note| note.anchor));
         let Dated { entry, time } = Dated::new(entry, time_before, time);
-        let time = Some(time);
-        self.backlog.push(at, Note { index: at.index, revision, time, has_own_time, since: now });
+        let (index, time) = (at.index, Some(time));
+        self.backlog.push(at, Note { index, revision, time, has_own_time, anchor, since: now });
         self.keep_copy(now, entry);
         // A member that does not write looks early, so that its log need not keep a whole burst.
         let enough = if self.leads { self.pace.piece_bytes } else { self.pace.base_bytes };
@@ -305,6 +328,12 @@ impl Archiver {
             self.oldest_base = None;
             self.forget_archive();
         }
+    }
+
+    /// Records the id that a restore has given the history, if the cluster began with one.
+    #[doc(hidden)]
+    pub fn restored(&mut self, history: Option<u64>) {
+        self.timelines.set_restored(history);
     }
 
     /// The time at which [`Archiver::next`] may have an order even if no turn happens.
@@ -370,7 +399,7 @@ impl Archiver {
                     (UnderWay::Sign(owners), _) => self.timelines.signed(owners),
                     // Listings may work while writes fail, so they do not reset `failures`.
                     (survey, Done::Surveyed(Ok(listing))) => {
-                        return self.surveyed(now, &survey, listing);
+                        return self.surveyed(now, survey, Catalog::new(listing));
                     }
                     (order, done) => unreachable!("{done:?} is no result of {order:?}"),
                 }
@@ -438,7 +467,9 @@ impl Archiver {
             return Some(Order::Sign(unsigned));
         }
         if self.wants_base(seen) {
-            return Some(self.save(seen));
+            let Some(index) = self.unread(seen.applied.index) else { return Some(self.save(seen)) };
+            self.read_anchor(index, None);
+            return None;
         }
         if let Some(order) = self.clean(seen.now) {
             return Some(order);
@@ -453,7 +484,10 @@ impl Archiver {
     fn wants_base(&self, seen: &Seen) -> bool {
         let is_possible = self.saving.is_none() && seen.applied.index <= seen.durable;
         // A follower may be far behind, so its own clock must not date its state.
-        let is_dated = || self.leads || self.backlog.is_dated(seen.applied.index);
+        let is_dated = || match self.leads {
+            true => !self.awaits_anchor(seen),
+            false => self.backlog.is_dated(seen.applied.index),
+        };
         let is_allowed =
             is_possible && seen.now >= self.next_save && self.may_begin(seen.now) && is_dated();
         let Some(charge) = self.charge.as_ref().filter(|_| is_allowed) else { return false };
@@ -463,9 +497,19 @@ impl Archiver {
         })
     }
 
+    /// Whether a snapshot should wait for an entry with commands. Without an anchor, other members
+    /// could not recognise the snapshot by its name.
+    fn awaits_anchor(&self, seen: &Seen) -> bool {
+        let applied = self.backlog.note_upto(seen.applied.index).filter(|note| note.time.is_some());
+        self.backlog.anchor(seen.applied.index) == Ok(None)
+            && applied.is_some_and(|note| seen.now.since(note.since) < self.pace.pause * 2)
+    }
+
     fn save(&mut self, seen: &Seen) -> Order {
         let note = self.backlog.note_upto(seen.applied.index);
-        let time = note.and_then(|note| note.time).unwrap_or(seen.time);
+        let anchor = self.backlog.anchor(seen.applied.index).ok().flatten();
+        let time = anchor.and_then(|anchor| anchor.time).or(note.and_then(|note| note.time));
+        let time = time.unwrap_or(seen.time);
         let end = Moment { at: seen.applied, revision: seen.revision, time };
         if let Some(charge) = self.charge.as_mut().filter(|charge| charge.base.is_none()) {
             // The snapshot contains all entries up to `end`, and the log continues after it.

@@ -11,16 +11,33 @@
 //! Worked example: the log has the entries 5 to 90, and the checkpoint ends with entry 80. After a
 //! start, the backlog has the terms of 4 to 80, and a note for 80. The replay adds 81 to 90.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::time::Instant;
 
+use crate::history::History;
 use crate::name::Moment;
+use crate::piece::Anchor;
 use crate::time::Time;
 
-/// With more notes, every second one is dropped. They take 3 MiB.
+/// With more notes, every second one is dropped. They take 5 MiB.
 const NOTES_MAX: usize = 1 << 16;
+
+/// The most entries without commands that the search for an anchor passes.
+const EMPTY_MAX: u64 = 64;
+
+/// The most results of reads that are kept.
+const READ_MAX: usize = 1 << 14;
+
+/// What reading an entry from the log has shown.
+#[derive(Clone, Copy, Debug)]
+enum Read {
+    NoCommands,
+    /// The anchor of the state after the entry. `None` if the entry cannot be read.
+    Anchor(Option<Anchor>),
+}
 
 /// What applying an entry has shown.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +49,8 @@ pub(crate) struct Note {
     pub(crate) time: Option<Time>,
     /// Whether the entry itself contains that time, so that all members agree on it.
     pub(crate) has_own_time: bool,
+    /// The anchor of the state after the entry, if the anchor was applied in this run.
+    pub(crate) anchor: Option<Anchor>,
     /// When the entry began to wait for the archive.
     pub(crate) since: Instant,
 }
@@ -42,14 +61,15 @@ pub(crate) struct Backlog {
     /// The entry before the first one, then the first entry of each later term.
     terms: VecDeque<Position>,
     notes: VecDeque<Note>,
+    read: BTreeMap<Index, Read>,
 }
 
 impl Backlog {
     /// An empty backlog after the state with the last entry `before` and this revision.
     pub(crate) fn new(before: Position, revision: Revision) -> Backlog {
-        let since = Instant::default();
-        let note = Note { index: before.index, revision, time: None, has_own_time: false, since };
-        Backlog { terms: [before].into(), notes: [note].into() }
+        let (index, since) = (before.index, Instant::default());
+        let note = Note { index, revision, time: None, has_own_time: false, anchor: None, since };
+        Backlog { terms: [before].into(), notes: [note].into(), read: BTreeMap::new() }
     }
 
     /// Adds older entries, which wait from `now` on. `terms` has the entry before the first one of
@@ -106,6 +126,61 @@ impl Backlog {
         dated.is_some_and(|note| note.time == time)
     }
 
+    fn note_at(&self, index: Index) -> Option<&Note> {
+        self.note_from(index).filter(|note| note.index == index)
+    }
+
+    /// The anchor of the state after an entry. `None` if the log cannot tell.
+    ///
+    /// # Errors
+    /// The returned entry must be read first.
+    pub(crate) fn anchor(&self, index: Index) -> Result<Option<Anchor>, Index> {
+        for index in (index.0.saturating_sub(EMPTY_MAX)..=index.0).rev().map(Index) {
+            let applied = self.note_at(index).filter(|note| note.time.is_some());
+            match (applied.map(|note| note.anchor), self.read.get(&index)) {
+                (Some(Some(anchor)), _) => return Ok(Some(anchor)),
+                (_, Some(Read::Anchor(anchor))) => return Ok(*anchor),
+                (Some(None), _) | (_, Some(Read::NoCommands)) => {}
+                _ if self.before().index < index && index <= self.last().index => {
+                    return Err(index);
+                }
+                _ => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes consecutive entries from the log, to find the anchor after the last one.
+    pub(crate) fn learn(&mut self, entries: &[Entry]) {
+        match (entries.iter().rev().find_map(Anchor::of), entries.last()) {
+            (Some(anchor), Some(last)) => self.remember(last.at.index, Read::Anchor(Some(anchor))),
+            _ => entries.iter().for_each(|entry| self.remember(entry.at.index, Read::NoCommands)),
+        }
+    }
+
+    /// Records that an entry cannot be read.
+    pub(crate) fn give_up(&mut self, index: Index) {
+        self.remember(index, Read::Anchor(None));
+    }
+
+    fn remember(&mut self, index: Index, read: Read) {
+        if self.read.len() >= READ_MAX {
+            self.read.clear();
+        }
+        self.read.insert(index, read);
+    }
+
+    /// Whether an object of a timeline ends with another entry than this member has applied at that
+    /// index. Of the objects before the last one, only those with a note are compared.
+    pub(crate) fn contradicts(&self, history: &History) -> bool {
+        let differs = |end: Moment| self.at(end.at.index).is_some() && !self.follows(&end);
+        let is_other = |end: Moment| {
+            let note = self.note_at(end.at.index);
+            note.is_some_and(|note| note.has_own_time && note.time != Some(end.time))
+        };
+        history.last().is_some_and(differs) || history.objects().any(|one| is_other(one.name.end()))
+    }
+
     /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
         let agrees = |note: &Note| {
@@ -113,8 +188,12 @@ impl Backlog {
             let is_same_time = !note.has_own_time || note.time == Some(moment.time);
             moment.revision == note.revision || (moment.revision < note.revision && is_same_time)
         };
-        let note = self.note_from(moment.at.index).filter(|note| note.index == moment.at.index);
-        self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees)
+        let note = self.note_at(moment.at.index);
+        let anchored = self.anchor(moment.at.index).ok().flatten().and_then(|anchor| anchor.time);
+        // Before the anchor was read, this member may have named a snapshot by its own clock.
+        let has_anchor = anchored.is_none_or(|time| time == moment.time)
+            || note.is_some_and(|note| note.time == Some(moment.time));
+        self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
     }
 
     /// When the first entry after `index` began to wait.
@@ -129,6 +208,7 @@ impl Backlog {
             self.terms.pop_front();
         }
         self.terms[0] = before;
+        self.read = self.read.split_off(&Index(before.index.0.saturating_sub(EMPTY_MAX)));
         self.notes.drain(..self.notes.partition_point(|note| note.index < before.index));
     }
 }

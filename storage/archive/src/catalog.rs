@@ -13,12 +13,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::id::{Index, Revision};
+use holdfast_core::history::is_marker;
+use holdfast_core::id::{Index, MemberId, Revision};
 
 use crate::history::dates::FAR_MS;
 use crate::history::{History, Object, Plan, Retention, Target};
-use crate::name::{Content, Owner, Timeline};
+use crate::name::{Content, Moment, Owner, Timeline};
 use crate::time::Time;
+
+/// A timeline that begins this many revisions after another one was restored from it.
+const RAISED_MIN: i64 = 100_000_000;
 
 /// The archive's objects in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,6 +127,34 @@ impl Catalog {
         found.unwrap_or(newest).plan(target)
     }
 
+    /// Whether the cluster of `timeline` was not restored, and has no member of the cluster of an
+    /// `earlier` timeline. It has probably started empty.
+    fn is_stranger(&self, timeline: Timeline, earlier: Timeline) -> bool {
+        let is_heir = |birth| {
+            is_marker(MemberId(birth)) || self.owners.contains(&Owner { timeline: earlier, birth })
+        };
+        let mut owners = self.owners_of(timeline).peekable();
+        earlier < timeline && owners.peek().is_some() && !owners.any(is_heir)
+    }
+
+    /// An earlier timeline that has the moment, too, and whose data `timeline` has begun without.
+    #[doc(hidden)]
+    pub fn hidden_by(&self, timeline: Timeline, target: Target) -> Option<Timeline> {
+        let first = self.history(timeline)?.bases().first()?.name.end();
+        let is_lost = |end: Moment| {
+            // Members may have been replaced one by one. Earlier releases do not sign a restore.
+            let rise = first.revision.0.saturating_sub(end.revision.0);
+            let goes_on = rise >= RAISED_MIN || (rise >= 0 && first.at.term > end.at.term);
+            end.revision > Revision(1) && !goes_on
+        };
+        let hidden = self.timelines().filter(|(earlier, history)| {
+            self.is_stranger(timeline, *earlier)
+                && history.spans(target)
+                && history.last().is_some_and(is_lost)
+        });
+        hidden.map(|(earlier, _)| earlier).next_back()
+    }
+
     /// The timeline that was written last.
     pub fn newest(&self) -> Option<(Timeline, &History)> {
         last_written(self.timelines())
@@ -143,8 +175,8 @@ impl Catalog {
     ///
     /// Another timeline is removed as a whole, once `own` covers the time that is kept. Until then
     /// it may be needed to restore a moment before `own` began. It also stays while another cluster
-    /// writes it. The size limit applies to each timeline separately: a cluster that was founded by
-    /// mistake must not push out the data that is needed.
+    /// writes it. A cluster that was founded by mistake must not push out the data that is needed.
+    /// So it removes no earlier timeline, and the size limit applies to each timeline separately.
     pub fn expired(&self, own: Timeline, retention: Retention, time: Time) -> Vec<Object> {
         let Some(history) = self.histories.get(&own) else { return Vec::new() };
         let last_write = |history: &History| history.objects().map(|object| object.written).max();
@@ -155,7 +187,8 @@ impl Catalog {
         let covered = history.bases().first().map_or(0, |first| now.since(first.written));
         let is_old =
             |last: Time| retention.age.is_some_and(|age| covered.min(now.since(last)) >= age);
-        let others = self.timelines().filter(|(timeline, _)| *timeline != own);
+        let others =
+            self.timelines().filter(|(one, _)| *one != own && !self.is_stranger(own, *one));
         let old = others.filter(|(_, other)| last_write(other).is_some_and(is_old));
         let old = old.flat_map(|(_, other)| other.objects().chain(other.completions()).copied());
         history.expired(retention, now).into_iter().chain(old).collect()
@@ -186,7 +219,7 @@ mod tests {
     use holdfast_core::id::Position;
 
     use super::*;
-    use crate::name::{Moment, Name};
+    use crate::name::Name;
 
     fn objects(timeline: u32, index: u64, revisions: (i64, i64), times: (u64, u64)) -> [Object; 2] {
         let object = |content| {
@@ -230,6 +263,26 @@ mod tests {
             catalog.newest_at(Time(50)).map(|timeline| timeline.0)
         };
         assert_eq!([10, 40, Time::DAY].map(newest), [2, 1, 2].map(Some));
+    }
+
+    #[test]
+    fn a_cluster_that_has_started_empty_neither_hides_nor_removes_the_timeline_before() {
+        let judge = |revision, births: &[u64]| {
+            let second = objects(2, 2, (revision, revision + 5), (Time::DAY, 2 * Time::DAY));
+            let owners = births.iter().map(|birth| Owner { timeline: Timeline(2), birth: *birth });
+            let owners = owners.chain([Owner { timeline: Timeline(1), birth: 1 }]).collect();
+            let objects = [objects(1, 50, (1, 9), (0, 9)), second].concat();
+            let catalog = Catalog::new(Listing { objects, owners });
+            let retention = Retention { age: Some(1), bytes: None };
+            let expired = catalog.expired(Timeline(2), retention, Time(3 * Time::DAY));
+            (catalog.hidden_by(Timeline(2), Target::Newest), expired.len())
+        };
+        for revision in [1, 4, 50] {
+            assert_eq!(judge(revision, &[2]), (Some(Timeline(1)), 0), "it begins with r{revision}");
+        }
+        assert_eq!(judge(4, &[1, 2]), (None, 2), "a member was rolled back");
+        assert_eq!(judge(4, &[2, 0xffff_ff01_0000_0004]), (None, 2), "it was restored");
+        assert_eq!(judge(1_000_000_004, &[2]), (None, 0), "an earlier release has restored it");
     }
 
     #[test]

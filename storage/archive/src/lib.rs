@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`name`] | the names of the objects |
 //! | [`piece`] | the format of a piece of the log |
+//! | `chain` | whether objects continue each other |
 //! | [`history`] | which objects of a timeline restore a moment, and which are no longer needed |
 //! | [`catalog`] | all timelines, and which one has a moment |
 //! | [`archiver`] | when a member writes which object |
@@ -14,6 +15,8 @@
 pub mod archiver;
 mod backlog;
 pub mod catalog;
+#[doc(hidden)]
+pub mod chain;
 pub mod history;
 pub mod name;
 pub mod piece;

@@ -12,8 +12,10 @@ use crate::name::{Content, Name};
 use crate::time::Time;
 
 const MAGIC: &[u8; 8] = b"HFARCLOG";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// Bytes of the head without the link, which format 1 lacks.
 const HEAD: usize = 40;
+const LINK: usize = 20;
 const SUM: usize = 32;
 
 /// Bytes of an entry in an object besides its data.
@@ -32,9 +34,70 @@ impl Dated {
     /// Dates an entry by the time that its leader gave it. An entry without commands has none, and
     /// takes the time of the entry `before` it, if that is known. All others take `now`.
     pub fn new(entry: Entry, before: Option<Time>, now: Time) -> Dated {
-        let has_commands = entry.kind == EntryKind::Normal && !entry.data.is_empty();
         let own = codec::time_of(&entry.data).map(Time);
-        Dated { time: own.or(before.filter(|_| !has_commands)).unwrap_or(now), entry }
+        Dated { time: own.or(before.filter(|_| !has_commands(&entry))).unwrap_or(now), entry }
+    }
+}
+
+fn has_commands(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal && !entry.data.is_empty()
+}
+
+/// Identifies an entry with commands by its content. The last one of a state identifies the history
+/// of that state.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Anchor {
+    pub index: Index,
+    /// The time that the leader has put into the entry.
+    pub time: Option<Time>,
+    /// The CRC-32 of the entry's data.
+    pub sum: u32,
+}
+
+impl Anchor {
+    /// `None` for an entry without commands.
+    pub(crate) fn of(entry: &Entry) -> Option<Anchor> {
+        has_commands(entry).then(|| Anchor {
+            index: entry.at.index,
+            time: codec::time_of(&entry.data).filter(|time| *time > 0).map(Time),
+            sum: crc32fast::hash(&entry.data),
+        })
+    }
+}
+
+/// What a piece says about the content of the log before it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// The piece has format 1.
+    Absent,
+    /// The writer's log began after the anchor.
+    Unknown,
+    To(Anchor),
+}
+
+impl Link {
+    fn encode(self, to: &mut BytesMut) {
+        match self {
+            Link::Absent => {}
+            Link::Unknown => to.put_bytes(0, LINK),
+            Link::To(Anchor { index, time, sum }) => {
+                to.put_u64_le(index.0);
+                to.put_u64_le(time.unwrap_or_default().0);
+                to.put_u32_le(sum);
+            }
+        }
+    }
+
+    /// `bytes` is empty in format 1.
+    fn decode(bytes: &[u8]) -> Link {
+        if bytes.iter().all(|byte| *byte == 0) {
+            return if bytes.is_empty() { Link::Absent } else { Link::Unknown };
+        }
+        let [index, time] = [0, 8].map(|at| u64::from_le_bytes(array(bytes, at)));
+        let sum = u32::from_le_bytes(array(bytes, 16));
+        Link::To(Anchor { index: Index(index), time: (time > 0).then_some(Time(time)), sum })
     }
 }
 
@@ -45,6 +108,9 @@ pub struct Piece {
     pub cluster: ClusterId,
     /// The entry before the first one.
     pub before: Position,
+    /// The last entry with commands before the first one.
+    #[doc(hidden)]
+    pub link: Link,
     /// The entries, at least one.
     pub entries: Vec<Dated>,
 }
@@ -60,13 +126,14 @@ impl Piece {
     pub fn encode(&self) -> Bytes {
         let data: usize =
             self.entries.iter().map(|dated| dated.entry.data.len() + ENTRY_HEAD).sum();
-        let mut to = BytesMut::with_capacity(HEAD + data + SUM);
+        let mut to = BytesMut::with_capacity(HEAD + LINK + data + SUM);
         to.put_slice(MAGIC);
-        to.put_u32_le(FORMAT);
+        to.put_u32_le(if self.link == Link::Absent { 1 } else { FORMAT });
         to.put_u32_le(u32::try_from(self.entries.len()).expect("a piece has few entries"));
         to.put_u64_le(self.cluster.0);
         to.put_u64_le(self.before.index.0);
         to.put_u64_le(self.before.term.0);
+        self.link.encode(&mut to);
         for Dated { entry, time } in &self.entries {
             to.put_u64_le(entry.at.term.0);
             to.put_u64_le(time.0);
@@ -89,9 +156,10 @@ impl Piece {
             return damaged("it does not begin as a piece of a log");
         }
         let format = u32::from_le_bytes(array(bytes, 8));
-        if format != FORMAT {
-            return Err(format!("its format is {format}, and this program reads format {FORMAT}"));
+        if !(1..=FORMAT).contains(&format) {
+            return Err(format!("its format is {format}, and this program reads 1 to {FORMAT}"));
         }
+        let head = if format == 1 { HEAD } else { HEAD + LINK };
         let end = bytes.len() - SUM;
         if Sha256::digest(&bytes[..end])[..] != bytes[end..] {
             return damaged("its checksum is wrong");
@@ -99,11 +167,11 @@ impl Piece {
         let count = u32::from_le_bytes(array(bytes, 12)) as usize;
         let number = |at| u64::from_le_bytes(array(bytes, at));
         let (cluster, before) = (ClusterId(number(16)), Position::new(number(24), number(32)));
-        if count == 0 || count > (end - HEAD) / ENTRY_HEAD {
+        if count == 0 || count > end.saturating_sub(head) / ENTRY_HEAD {
             return damaged("its number of entries is impossible");
         }
         let mut entries = Vec::with_capacity(count);
-        let (mut at, mut index) = (HEAD, before.index.0);
+        let (mut at, mut index) = (head, before.index.0);
         for _ in 0..count {
             if end - at < ENTRY_HEAD {
                 return damaged("an entry is cut off");
@@ -131,7 +199,7 @@ impl Piece {
         if at != end {
             return damaged("something follows its last entry");
         }
-        Ok(Piece { cluster, before, entries })
+        Ok(Piece { cluster, before, link: Link::decode(&bytes[HEAD..head]), entries })
     }
 }
 
@@ -172,8 +240,10 @@ mod tests {
                     time: Time(time),
                 }
             });
+            let anchor = Anchor { index: Index(before), time: Some(Time(9)), sum: 5 };
             Piece {
                 cluster: ClusterId(7),
+                link: [Link::Absent, Link::Unknown, Link::To(anchor)][before as usize % 3],
                 before: Position::new(before, 1),
                 entries: entries.collect(),
             }
@@ -221,7 +291,8 @@ mod tests {
         let at = Position::new(3, 2);
         let entry = Entry { at, kind: EntryKind::Normal, data: Bytes::from_static(b"ab") };
         let entries = vec![Dated { entry, time: Time(5) }];
-        let piece = Piece { cluster: ClusterId(9), before: Position::new(2, 1), entries };
+        let (before, link) = (Position::new(2, 1), Link::Absent);
+        let piece = Piece { cluster: ClusterId(9), before, link, entries };
         let object = Bytes::from(bytes.expect("it is hexadecimal"));
         assert_eq!(Piece::decode(&object), Ok(piece));
     }

@@ -170,7 +170,7 @@ pub struct Restore {
     /// The name of this member
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Takes a file without a checksum, such as a copy of member/snap/db, or the checkpoint of a Holdfast whose log is damaged
+    /// Takes a file without a checksum, such as a copy of member/snap/db, the checkpoint of a Holdfast whose log is damaged, or an archive that mixes two histories
     #[arg(long)]
     pub skip_hash_check: bool,
     /// Has no effect: files are not mapped into memory

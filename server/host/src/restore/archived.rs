@@ -96,8 +96,16 @@ impl Archived {
     /// The archive cannot restore the moment. The text says which moments it has.
     pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
         let newest = self.catalog.newest_at(holdfast_member::archive::wall_clock());
-        let timeline = timeline.or(newest.filter(|_| target == Target::Newest));
-        self.catalog.plan(target, timeline).map_err(|why| self.refusal(&why))
+        let chosen = timeline.or(newest.filter(|_| target == Target::Newest));
+        let plan = self.catalog.plan(target, chosen).map_err(|why| self.refusal(&why))?;
+        let found = plan.base.name.timeline;
+        let hidden = self.catalog.hidden_by(found, target).filter(|_| timeline.is_none());
+        let Some(Timeline(hidden)) = hidden else { return Ok(plan) };
+        Err(self.refusal(&format!(
+            "timeline {found} began without the data of timeline {hidden}, as when a member starts \
+             empty: choose --timeline {hidden} or --timeline {found}",
+            found = found.0
+        )))
     }
 
     /// Says why a moment cannot be restored, and which moments the archive has.
@@ -330,7 +338,7 @@ impl RestoredState {
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<Position, String> {
-        let replayed = self.replay(archived, plan, until, (limits, progress));
+        let replayed = self.replay(archived, plan, (until, true), (limits, progress));
         replayed.map(|(last, _)| last).map_err(|error| error.to_string())
     }
 
@@ -339,11 +347,11 @@ impl RestoredState {
         &mut self,
         archived: &Archived,
         plan: &Plan,
-        until: Until,
+        (until, is_checked): (Until, bool),
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<(Position, Time), ReplayError> {
         let logs = Logs { segment: &|log| archived.piece(log), plan, until };
-        logs.replay((limits, RESTORED_AT), &self.state, &mut self.store, progress)
+        logs.replay((limits, RESTORED_AT, is_checked), &self.state, &mut self.store, progress)
     }
 }
 

@@ -91,10 +91,11 @@ impl Importer<'_> {
         directory: &DataDir,
     ) -> Result<Imported, String> {
         let Importer { config, mut new_state, store, progress } = self;
-        let ArchiveMoment { ref archived, ref plan, until, is_next_undated } = *moment;
+        let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_checked } = *moment;
         let folder = directory.holdfast().join("past");
         let mut restored = archived.restore(&plan.base, &folder, progress)?;
-        let replayed = restored.replay(archived, plan, until, (&config.limits, progress));
+        let replayed =
+            restored.replay(archived, plan, (until, is_checked), (&config.limits, progress));
         let (_, time) = replayed.map_err(|error| match error {
             ReplayError::EndsEarly { .. } => archived.refusal(&error.to_string()),
             ReplayError::Other(why) => why,

@@ -72,6 +72,8 @@ pub(super) struct ArchiveMoment {
     pub until: Until,
     /// See [`super::Restored::is_next_undated`].
     pub is_next_undated: bool,
+    /// Whether pieces must prove that they continue each other.
+    pub is_checked: bool,
 }
 
 impl ArchiveMoment {
@@ -94,7 +96,13 @@ impl ArchiveMoment {
                 (found.plan, Until::Entry(found.last.index), found.is_next_undated)
             }
         };
-        Ok(ArchiveMoment { archived, plan, until, is_next_undated })
+        Ok(ArchiveMoment {
+            archived,
+            plan,
+            until,
+            is_next_undated,
+            is_checked: !order.skip_hash_check,
+        })
     }
 }
 

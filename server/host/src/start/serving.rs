@@ -141,6 +141,7 @@ async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     // All members may be stopping, so each one writes the entries that the archive lacks. What is
     // left stays in the log until the next start.
     wait_until(SAVE, &|| archive.is_none_or(|one| !one.borrow().delays_stop())).await;
+    archive.inspect(|archive| archive.borrow().warn_of_rest());
     member.log_end.set(LogEnd::Wanted);
     member.wake.notify_one();
     wait_until(NOTE_LOG_END, &|| member.log_end.get() == LogEnd::Noted).await;

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use holdfast_archive::chain::Chain;
 use holdfast_archive::history::{Object, Plan};
 use holdfast_archive::piece::{Dated, Piece};
 use holdfast_archive::time::Time;
@@ -52,15 +53,16 @@ impl Logs<'_> {
         store: &mut impl Store,
         progress: &mut Progress<'_>,
     ) -> Result<Position, String> {
-        let replayed = self.replay((limits, at), state, store, progress);
+        let replayed = self.replay((limits, at, true), state, store, progress);
         replayed.map(|(last, _)| last).map_err(|error| error.to_string())
     }
 
-    /// Like [`Logs::apply`], and also returns the time of the last entry.
+    /// Like [`Logs::apply`], and also returns the time of the last entry. Unless `is_checked`,
+    /// indexes and terms alone decide whether a piece continues the log.
     #[doc(hidden)]
     pub fn replay(
         &self,
-        (limits, at): (&Limits, Position),
+        (limits, at, is_checked): (&Limits, Position, bool),
         state: &State,
         store: &mut impl Store,
         progress: &mut Progress<'_>,
@@ -73,7 +75,8 @@ impl Logs<'_> {
         }
         let mut applier = Applier::new(limits, at, store);
         applier.raise_alarms(state)?;
-        let mut replay = LogReplay::new(base.at, until);
+        let chain = is_checked.then(|| Chain::new(base));
+        let mut replay = LogReplay { chain, ..LogReplay::new(base.at, until) };
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
             let is_reached = replay.apply(&read_piece(log)?, &mut applier);
@@ -145,12 +148,13 @@ pub struct LogReplay {
     time: Option<Time>,
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
+    chain: Option<Chain>,
 }
 
 impl LogReplay {
     /// Begins after a snapshot that ends with the entry `last`.
     pub fn new(last: Position, until: Until) -> LogReplay {
-        LogReplay { until, last, time: None, granted: BTreeMap::new() }
+        LogReplay { until, last, time: None, granted: BTreeMap::new(), chain: None }
     }
 
     /// The last entry that was applied, at least in part.
@@ -167,7 +171,7 @@ impl LogReplay {
         piece: &Piece,
         applier: &mut Applier<'_, impl Store>,
     ) -> Result<bool, String> {
-        let mut before = piece.before;
+        let (mut before, joint) = (piece.before, self.last);
         for dated in &piece.entries {
             let at = dated.entry.at;
             if at.index > self.last.index {
@@ -179,6 +183,11 @@ impl LogReplay {
                 }
                 if self.is_reached(dated, applier.store()) {
                     return Ok(true);
+                }
+                if before == joint
+                    && self.chain.as_mut().is_some_and(|chain| !chain.joins(piece, joint.index))
+                {
+                    return Err(mixed(applier.store()));
                 }
                 self.last = at;
                 // Earlier releases have archived an entry with the time at which they applied it.
@@ -214,11 +223,15 @@ impl LogReplay {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return Ok(false);
         }
+        self.chain.iter_mut().for_each(|chain| chain.push(entry));
         for command in codec::decode_entry(&entry.data).map_err(|error| error.to_string())? {
             if let Until::Revision(revision) = self.until
                 && applier.store().mark().revision >= revision
             {
                 return Ok(true);
+            }
+            if self.chain.as_mut().is_some_and(|chain| !chain.admits(&command)) {
+                return Err(mixed(applier.store()));
             }
             let Some(op) = self.translated(command.op, applier.store()) else { continue };
             let lease = match op {
@@ -264,4 +277,14 @@ impl LogReplay {
         let is_same = self.granted.get(&id).is_none_or(|known| *known == granted);
         machine::lease_granted(store, id).filter(|_| is_same)
     }
+}
+
+/// The error for entries that do not continue the state in `store`.
+fn mixed(store: &impl Store) -> String {
+    format!(
+        "it belongs to another history than the entries before it, as after a rollback of a disk. \
+         Restore with --to-revision {} or an earlier one. With --skip-hash-check, a restore mixes \
+         both histories",
+        store.mark().revision.0
+    )
 }

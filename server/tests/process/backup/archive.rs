@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
 
+mod mistakes;
 mod queue;
 
 /// All keys with their revisions, versions and leases.

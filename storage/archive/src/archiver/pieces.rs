@@ -17,10 +17,10 @@ use holdfast_core::time::Instant;
 
 use super::{Archiver, Order, Question, UnderWay};
 use crate::name::{Content, Moment, Name};
-use crate::piece::{Dated, ENTRY_HEAD, Piece};
+use crate::piece::{Dated, ENTRY_HEAD, Link, Piece};
 
 /// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
-const READS_MAX: u32 = 6;
+pub(super) const READS_MAX: u32 = 6;
 
 /// The last piece of the log, which can still grow.
 #[derive(Debug)]
@@ -55,7 +55,11 @@ impl Archiver {
             return Some(Order::Write { name, segment: content, replaces });
         }
         let (from, upto) = (self.archived().next(), durable.min(self.backlog.last().index));
-        if from <= upto {
+        if let Some(index) =
+            self.unread(self.archived()).filter(|_| from <= upto && piece.is_none())
+        {
+            self.read_anchor(index, None);
+        } else if from <= upto {
             let bytes_max = self.pace.piece_bytes.saturating_sub(piece.map_or(0, |one| one.bytes));
             self.questions.push(Question::Entries { from, below: upto.next(), bytes_max });
             (self.under_way, self.fresh_bytes) = (Some(UnderWay::Read(upto)), 0);
@@ -66,8 +70,12 @@ impl Archiver {
     /// Takes the answer to [`Question::Entries`]: no entries if the log has dropped the first one
     /// meanwhile, and `Err` if the read has failed.
     pub fn read(&mut self, now: Instant, entries: Result<Vec<Entry>, ()>) {
-        let Some(UnderWay::Read(upto)) = self.under_way.take() else {
-            unreachable!("the entries were asked for")
+        let upto = match self.under_way.take() {
+            Some(UnderWay::Read(upto)) => upto,
+            Some(UnderWay::Anchor(index, waits)) => {
+                return self.anchor_read(now, (index, waits), entries);
+            }
+            _ => unreachable!("the entries were asked for"),
         };
         let Ok(mut entries) = entries else {
             self.read_failures = (self.read_failures + 1) % READS_MAX;
@@ -88,10 +96,12 @@ impl Archiver {
         entries.retain(|entry| note.is_none_or(|note| entry.at.index <= note.index));
         let revision = note.map_or(self.archived.revision, |note| note.revision);
         let bytes: u64 = entries.iter().map(|entry| (entry.data.len() + ENTRY_HEAD) as u64).sum();
+        let link = self.backlog.anchor(before.index).ok().flatten().map_or(Link::Unknown, Link::To);
+        self.backlog.learn(&entries);
         let mut entries = self.dated(entries);
         let last = entries.last().expect("the note is among them");
         let end = Moment { at: last.entry.at, revision, time: last.time };
-        let content = Piece { cluster: self.cluster, before, entries: Vec::new() };
+        let content = Piece { cluster: self.cluster, before, link, entries: Vec::new() };
         let new = OpenPiece { content, end, bytes: 0, is_full: false, stored: None, versions: 0 };
         let piece = self.charge.as_mut().expect("it was checked").piece.get_or_insert(new);
         piece.content.entries.append(&mut entries);

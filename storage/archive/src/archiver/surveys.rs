@@ -19,7 +19,7 @@ use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 
 use super::{Archiver, Base, Charge, Gap, Order, UnderWay};
-use crate::catalog::{Catalog, Listing};
+use crate::catalog::Catalog;
 use crate::history::{History, Object};
 use crate::name::{Content, Moment, Name, Timeline};
 
@@ -59,12 +59,15 @@ impl Archiver {
         Order::Survey(self.timeline().map(|timeline| (timeline, after)))
     }
 
-    pub(super) fn surveyed(&mut self, now: Instant, survey: &UnderWay, listing: Listing) {
-        let catalog = Catalog::new(listing);
+    pub(super) fn surveyed(&mut self, now: Instant, survey: UnderWay, catalog: Catalog) {
+        let ends = catalog.timelines().filter_map(|(_, history)| history.last());
+        if let Some(index) = ends.filter_map(|end| self.unread(end.at.index)).max() {
+            return self.read_anchor(index, Some(Box::new((survey, catalog))));
+        }
         if self.is_emptied(&catalog) && self.may_begin(now) {
             self.report(Gap::Emptied);
         }
-        match *survey {
+        match survey {
             UnderWay::Search { may_begin } => self.searched(now, &catalog, may_begin),
             // `--force-new-cluster` was applied meanwhile.
             _ if self.timeline().is_none() => {}
@@ -144,6 +147,8 @@ impl Archiver {
 
     fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
         let history = catalog.history(timeline).filter(|_| self.timelines.still_owns(catalog));
+        // A machine that is rolled back with its memory goes on without a new start.
+        let history = history.filter(|history| !self.timelines.is_foreign(history, &self.backlog));
         if history.is_none() && self.charge.is_none() {
             self.timelines.forget_own();
         }
@@ -165,7 +170,7 @@ impl Archiver {
             Some(history) if with_entry(history, self.archived()).is_some() => {
                 self.completion.set_stored(history.completions());
             }
-            // Objects have disappeared. A search shows which.
+            // Objects have disappeared, or are of another history. A search shows which.
             _ => self.forget_archive(),
         }
     }

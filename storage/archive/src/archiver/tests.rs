@@ -12,6 +12,7 @@ use crate::history::{Object, Target};
 use crate::piece::Piece;
 
 mod queue;
+mod rollback;
 mod without_log;
 
 const PACE: Pace = Pace {

@@ -9,7 +9,9 @@
 //!  3. A leader also begins a new timeline if its own has entries that its log lacks. But a leader
 //!     that was replaced and has not noticed it lacks entries, too. So a leader first waits until it
 //!     commits an entry that it appended after the listing, or until it has seen [`LISTINGS_MIN`]
-//!     listings.
+//!     listings. It does not wait if it has applied another entry than the timeline has.
+//!  4. A restored cluster signs its timeline with the id of its history, too. That tells it from a
+//!     cluster that has started empty.
 //!
 //! Worked example: timeline 1 ends with entry 600. A member that has the entries up to 500 is forced
 //! to continue alone, with entry 501. However late it reaches the archive, it begins timeline 2.
@@ -30,6 +32,15 @@ use crate::name::{Owner, Timeline};
 /// because its cluster may be idle. A leader without a majority steps down long before.
 pub(super) const LISTINGS_MIN: u32 = 20;
 
+/// Why a member has begun a timeline beside this one, although nobody has asked for a new history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fork {
+    /// The timeline is of this cluster, and has entries that the member's log lacks.
+    Diverged(Timeline),
+    /// The timeline names no member of this cluster.
+    Stranger(Timeline),
+}
+
 /// What a member knows about its timeline.
 #[derive(Debug, Default)]
 pub(super) struct Timelines {
@@ -45,6 +56,9 @@ pub(super) struct Timelines {
     forced: Option<u64>,
     /// The last entry before that start, if this run has applied it. Otherwise 0.
     before_forced: Index,
+    /// The id that a restore has given the history.
+    restored: Option<u64>,
+    unreported_fork: Option<Fork>,
     /// The end of the member's log, whether it is committed or not, while the member leads.
     leader_last: Option<Index>,
 }
@@ -72,6 +86,20 @@ impl Timelines {
         let is_new = std::mem::replace(&mut self.forced, forced) != forced;
         self.own.take_if(|_| is_new);
         is_new
+    }
+
+    pub(super) fn set_restored(&mut self, restored: Option<u64>) {
+        self.restored = restored;
+    }
+
+    pub(super) fn take_fork(&mut self) -> Option<Fork> {
+        self.unreported_fork.take()
+    }
+
+    /// Whether a timeline has entries that this member has applied otherwise, or lacks as leader.
+    pub(super) fn is_foreign(&self, history: &History, backlog: &Backlog) -> bool {
+        let ends = history.last().zip(self.leader_last);
+        backlog.contradicts(history) || ends.is_some_and(|(end, own)| end.at.index > own)
     }
 
     /// The next look searches the member's timeline again.
@@ -102,7 +130,7 @@ impl Timelines {
     /// The owners that the member's timeline lacks.
     pub(super) fn unsigned(&self) -> Option<Vec<Owner>> {
         let timeline = self.own?;
-        let births = self.births.iter().copied().chain(self.forced);
+        let births = self.births.iter().copied().chain(self.forced).chain(self.restored);
         let unsigned = births.filter(|birth| !self.signed.contains(birth));
         let unsigned: Vec<Owner> = unsigned.map(|birth| Owner { timeline, birth }).collect();
         (!unsigned.is_empty()).then_some(unsigned)
@@ -170,13 +198,15 @@ impl Timelines {
             let is_known = self.own == Some(timeline);
             let is_owned = catalog.owners_of(timeline).next().is_some();
             let rank = match history.last() {
+                Some(_) if backlog.contradicts(history) => 0,
                 Some(end) if backlog.follows(&end) => 4,
                 // The member no longer has the timeline's last entry, and cannot compare it.
                 Some(end) if end.at.index < before.index && end.at.term <= before.term => {
                     if is_known {
                         3
                     } else {
-                        u32::from(is_owned)
+                        // The cluster has left an older timeline.
+                        u32::from(is_owned && newest == Some(timeline))
                     }
                 }
                 // The owners of the newest timeline were written, and nothing else yet. An older
@@ -195,14 +225,20 @@ impl Timelines {
         let new = newest.map_or(Timeline::FIRST, |(newest, _)| newest.next());
         // In an archive that was emptied, the other members look for the same timeline as before.
         let new = new.max(self.own.unwrap_or(new));
-        let mut newest_first = catalog.timelines().rev().map(|(timeline, _)| timeline);
-        let Some(timeline) = newest_first.find(|timeline| self.may_own(catalog, *timeline)) else {
+        let mut newest_first = catalog.timelines().rev();
+        let Some((timeline, history)) = newest_first.find(|one| self.may_own(catalog, one.0))
+        else {
+            let other = catalog.newest().filter(|_| self.forced.or(self.restored).is_none());
+            self.unreported_fork = other.map(|(other, _)| Fork::Stranger(other));
             return Some(new);
         };
         let first = Suspect { timeline, log_last: self.leader_last?, listings: 0 };
         let known = self.suspect.filter(|known| known.timeline == timeline).unwrap_or(first);
         let listings = known.listings + 1;
         self.suspect = Some(Suspect { listings, ..known });
-        (backlog.last().index > known.log_last || listings >= LISTINGS_MIN).then_some(new)
+        let is_proven = backlog.last().index > known.log_last || backlog.contradicts(history);
+        let is_needed = is_proven || listings >= LISTINGS_MIN;
+        self.unreported_fork = is_needed.then_some(Fork::Diverged(timeline));
+        is_needed.then_some(new)
     }
 }

@@ -14,26 +14,26 @@ use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, run, scratch, util};
 
 /// The directory of an archive.
-struct Place {
-    url: String,
-    scratch: Folder,
+pub(super) struct Place {
+    pub url: String,
+    pub scratch: Folder,
 }
 
 impl Place {
-    fn new(name: &str) -> Place {
+    pub fn new(name: &str) -> Place {
         let scratch = scratch(name);
         Place { url: scratch.path().join("objects").to_string_lossy().into_owned(), scratch }
     }
 
     /// Starts a member, and waits for its first snapshot.
-    async fn member(&self, name: &str) -> Server {
+    pub async fn member(&self, name: &str) -> Server {
         let flags = ["--experimental-archive-url", &self.url, "--snapshot-count", "10"];
         let server = Server::start(name, &flags).await;
         self.awaits(1);
         server
     }
 
-    fn awaits(&self, revision: u32) {
+    pub fn awaits(&self, revision: u32) {
         await_revision(&["--from", &self.url], revision);
     }
 
@@ -52,17 +52,17 @@ impl Place {
         }
     }
 
-    fn list(&self) -> String {
+    pub fn list(&self) -> String {
         util(&["snapshot", "list", "--from", &self.url])
     }
 
     /// Puts a file in the place of the directory.
-    fn leave(&self) {
+    pub fn leave(&self) {
         rename_file(self.url.as_ref(), &self.scratch.path().join("away")).expect("it is ours");
         fs::write(&self.url, "no directory").expect("is written");
     }
 
-    fn come_back(&self) {
+    pub fn come_back(&self) {
         fs::remove_file(&self.url).expect("it is ours");
         rename_file(&self.scratch.path().join("away"), self.url.as_ref()).expect("it is ours");
     }

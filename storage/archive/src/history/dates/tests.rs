@@ -63,7 +63,12 @@ impl Example {
         });
         let entries: Vec<Dated> = entries.collect();
         let end = self.moment(entries.last().expect("there is one").time);
-        self.pieces.push(Piece { cluster: ClusterId(1), before, entries });
+        self.pieces.push(Piece {
+            cluster: ClusterId(1),
+            before,
+            link: crate::piece::Link::Absent,
+            entries,
+        });
         self.add(Content::Log { first: Index(before.index.0 + 1), end })
     }
 

@@ -1,0 +1,106 @@
+//! Tests that a rolled-back or an empty member spoils no restore from its archive.
+
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::process::Command;
+
+use super::queue::Place;
+use super::restored;
+use crate::rig::{Server, ctl, has_all, run, util};
+
+fn keys(server: &Server) -> String {
+    let keys = ctl(server, &["get", "", "--prefix", "--keys-only"]);
+    keys.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Runs a restore that must fail, and returns its error.
+fn refusal(place: &Place) -> String {
+    let unused = format!("--data-dir={}", place.scratch.path().join("unused").display());
+    let (succeeded, said) = run("util", &["snapshot", "restore", "--from", &place.url, &unused]);
+    assert!(!succeeded, "{said}");
+    said
+}
+
+fn copy(from: &Path, to: &Path) {
+    let status = Command::new("cp").arg("-R").args([from, to]).status();
+    assert!(status.expect("cp runs").success());
+}
+
+#[tokio::test]
+async fn a_member_that_was_rolled_back_begins_a_timeline() {
+    let place = Place::new("archive-rollback");
+    let mut server = place.member("archive-rolled-back").await;
+    let (data_dir, saved) = (server.layout.data_dir(0), place.scratch.path().join("saved"));
+    server.stop().await;
+    copy(&data_dir, &saved);
+    server.restart().await;
+    ctl(&server, &["put", "undone", "1"]);
+    server.stop().await;
+    assert!(!server.said().contains("may lack its last changes"), "{}", server.said());
+    fs::remove_dir_all(&data_dir).expect("it is ours");
+    copy(&saved, &data_dir);
+    place.leave();
+    server.restart().await;
+    ctl(&server, &["put", "a", "1"]);
+    ctl(&server, &["put", "b", "1"]);
+    server.kill();
+    place.come_back();
+    server.restart().await;
+    server.says("does not continue the archive").await;
+    place.awaits(3);
+    for (timeline, wanted) in [(&[][..], "a b"), (&["--timeline", "1"], "undone")] {
+        let new = restored("archive-unmixed", &["--from", &place.url], timeline).await;
+        assert_eq!(keys(&new), wanted);
+    }
+    place.leave();
+    ctl(&server, &["put", "c", "1"]);
+    server.stop().await;
+    server.says("the archive may lack its last changes").await;
+}
+
+#[tokio::test]
+async fn a_member_that_starts_empty_does_not_hide_the_data() {
+    let place = Place::new("archive-empty");
+    let mut server = place.member("archive-emptied-member").await;
+    ctl(&server, &["put", "a", "1"]);
+    ctl(&server, &["put", "b", "1"]);
+    server.stop().await;
+    fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
+    server.restart().await;
+    ctl(&server, &["put", "new", "1"]);
+    server.says("If the cluster has started empty by mistake").await;
+    server.stop().await;
+    has_all(&refusal(&place), &["choose --timeline 1 or --timeline 2", "revisions 1 to 3"]);
+    for (timeline, wanted) in [("1", "a b"), ("2", "new")] {
+        let new =
+            restored("archive-chosen", &["--from", &place.url], &["--timeline", timeline]).await;
+        assert_eq!(keys(&new), wanted);
+    }
+}
+
+/// The fixture has format 1. Its member wrote `first`, restarted, wrote `undone`, was rolled back to
+/// the restart, and wrote `kept/1` and `kept/2`. The archive lacks `kept/1`.
+#[tokio::test]
+async fn an_archive_of_format_1_is_restored_up_to_the_other_history() {
+    let place = Place::new("archive-format-1");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/mixed-archive");
+    let cluster = Path::new(&place.url).join("6739cc590b19eb6e");
+    fs::create_dir_all(cluster.join("base")).expect("is made");
+    copy(&fixture.join("log"), &cluster.join("log"));
+    let base = "base/00000000000000000004-t1-r1-20261230T202433.119Z.db";
+    let packed = fs::File::open(fixture.join(format!("{base}.gz"))).expect("it is there");
+    let mut bytes = Vec::new();
+    flate2::read::GzDecoder::new(packed).read_to_end(&mut bytes).expect("it is whole");
+    fs::write(cluster.join(base), bytes).expect("is written");
+
+    let from = ["--from", &place.url];
+    let new = restored("archive-released", &from, &["--to-revision", "3"]).await;
+    assert_eq!(keys(&new), "first undone");
+    has_all(&refusal(&place), &["another history", "--to-revision 3"]);
+    let (succeeded, said) = run("util", &[&["snapshot", "verify"], &from[..]].concat());
+    assert!(!succeeded && said.contains("another history"), "{said}");
+    let mixed = format!("--data-dir={}", place.scratch.path().join("mixed").display());
+    let said = util(&[&["snapshot", "restore", "--skip-hash-check", &mixed], &from[..]].concat());
+    assert!(said.contains("the state is that of revision 4"), "{said}");
+}

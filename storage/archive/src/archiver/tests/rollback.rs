@@ -1,0 +1,70 @@
+//! Tests of a member whose disk was rolled back. Its new entries have the indexes, terms and
+//! revisions of entries that the archive has.
+
+use super::*;
+use crate::piece::Link;
+
+/// Appends an entry that the leader has dated.
+fn write(place: &mut Place) {
+    place.seconds += 3;
+    place.append(2);
+    let data = codec::with_time(&codec::encode_entry(&[]), place.time().0);
+    place.log.last_mut().expect("it was appended").data = data;
+}
+
+fn write_and_archive(place: &mut Place, member: &mut Member) {
+    for _ in 0..10 {
+        write(place);
+        member.turn(place, true, &mut well);
+    }
+}
+
+/// An archive that ends with entry 10, or with an entry 11 without commands. Also returns its writer.
+fn begun(ends_empty: bool) -> (Place, Member) {
+    let mut place = Place::default();
+    let mut member = Member::new(0, &place);
+    write_and_archive(&mut place, &mut member);
+    if ends_empty {
+        append_empty(&mut place);
+        member.turn(&mut place, true, &mut well);
+    }
+    (place, member)
+}
+
+fn append_empty(place: &mut Place) {
+    write(place);
+    place.log.last_mut().expect("it was appended").data.clear();
+}
+
+#[test]
+fn a_member_continues_only_the_entries_that_it_has() {
+    let cases = [0, 10, 14].map(|checkpoint| [(checkpoint, false), (checkpoint, true)]);
+    for (checkpoint, ends_empty) in cases.concat() {
+        for kept in [9, 10] {
+            let (mut place, _) = begun(ends_empty);
+            let old = place.objects.clone();
+            place.log.truncate(kept);
+            (kept..10).for_each(|_| write(&mut place));
+            append_empty(&mut place);
+            (0..4).for_each(|_| write(&mut place));
+            let mut member = Member { purged: 0, ..Member::new(checkpoint, &place) };
+            write_and_archive(&mut place, &mut member);
+            let fork = (kept == 9).then_some(Fork::Diverged(Timeline::FIRST));
+            assert_eq!(member.archiver.take_fork(), fork, "from the checkpoint {checkpoint}");
+            assert_eq!(place.restore(), Some(place.log.len() as u64));
+            assert!(kept == 10 || old.iter().all(|(name, one)| place.objects[name] == *one));
+            let mut pieces = place.objects.values().filter_map(|(_, piece)| piece.as_ref());
+            assert!(pieces.all(|piece| matches!(piece.link, Link::To(_))));
+        }
+    }
+}
+
+#[test]
+fn a_member_that_is_rolled_back_with_its_memory_leaves_its_timeline() {
+    let (mut place, mut copy) = begun(false);
+    let mut original = Member::new(0, &place);
+    write_and_archive(&mut place, &mut original);
+    place.log.truncate(10);
+    write_and_archive(&mut place, &mut copy);
+    assert_eq!((copy.archiver.timeline(), place.restore()), (Some(Timeline(2)), Some(20)));
+}
