@@ -71,6 +71,7 @@
 //! | B4 | The archive keeps all objects that a restore within the retention time needs. | `world/archive.rs` |
 //! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. | `world/archive/client_view.rs` |
 //! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
+//! | O6 | After a rollback of all disks, the archive restores only states that clients could read, and the newest is the present one. | `world/archive/rollback.rs` |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
 //! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/lost_log.rs` |
 //! | D3 | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
@@ -553,8 +554,8 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 30] = [
-    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "P0", "P1", "P2", "W0",
+const LAWS_WITHOUT_CHECKER: [&str; 31] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "O6", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
 ];
 

@@ -81,13 +81,14 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
                 .iter()
                 .chain(&replacement::LAWS)
                 .chain(&takeover::LAWS)
-                .chain([&flood::LAW]);
+                .chain([&flood::LAW, &archive::rollback::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
             lost_disk::follow(&options, &mut report);
             replacement::follow(&options, &mut report);
             flood::follow(&options, &mut report);
+            archive::rollback::follow(&options, &mut report);
             takeover::follow(&options, &mut report);
             report
         });

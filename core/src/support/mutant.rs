@@ -168,6 +168,7 @@ pub enum Bug {
     OwnRequestSentToEtcd = 294,
     MixedLeaderKeepsLeases = 295,
     SwitchIgnoresMembers = 296,
+    ArchiveTrustsTerms = 400,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

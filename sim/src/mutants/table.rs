@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 152] = [
+pub const MUTANTS: [Mutant; 153] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
@@ -354,6 +354,8 @@ pub const MUTANTS: [Mutant; 152] = [
     row(Bug::MixedLeaderKeepsLeases, "T3", 8, "the leader of a mixed cluster revokes no leases"),
     // The addition of an etcd comes just before the switch in the log.
     row(Bug::SwitchIgnoresMembers, "T2", 6, "the switch takes effect although the members have changed"),
+    // A lone member is rolled back, and passes the archive's end while the store is away.
+    row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
 ];
 
 /// The bugs in code that only the madsim world runs.

@@ -47,6 +47,7 @@ mod gaps;
 mod object_store;
 mod restore;
 mod restored_cluster;
+pub(super) mod rollback;
 mod wall_clocks;
 
 /// Small objects and short pauses, so that a short run has many objects.
@@ -171,7 +172,7 @@ impl SimArchive {
     pub(super) fn before_turn(&mut self, cx: &Context) {
         let mut store = self.store.borrow_mut();
         (store.now, store.due) = (cx.now(), Moment::NEVER);
-        store.is_calm = cx.phase() >= Phase::Heal;
+        store.is_calm = cx.phase() >= Phase::Heal || store.is_away.is_some();
         store.printed = cx.is_verbose().then(Vec::new);
         let copied = self.copies.last().map_or(Moment(0), |(made, _)| *made);
         if cx.now().since(copied) >= client_view::COPY_PAUSE {

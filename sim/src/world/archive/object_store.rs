@@ -38,6 +38,8 @@ pub(super) struct ObjectStore {
     pub rng: Rng,
     /// Whether no request fails.
     pub is_calm: bool,
+    /// Whether all requests fail or none, if a script decides that.
+    pub is_away: Option<bool>,
     away_until: Moment,
     /// The earliest end of an order that the member whose turn it is has begun.
     pub due: Moment,
@@ -64,6 +66,7 @@ impl ObjectStore {
             now: Moment(0),
             rng,
             is_calm: false,
+            is_away: None,
             away_until: Moment(0),
             due: Moment::NEVER,
             missed: None,
@@ -110,7 +113,7 @@ impl ObjectStore {
     /// Whether a request fails.
     fn fails(&mut self) -> bool {
         if self.is_calm {
-            return false;
+            return self.is_away == Some(true);
         }
         if self.rng.below(60) == 0 {
             self.away_until = self.now.after(Duration::from_millis(self.rng.below(20_000)));

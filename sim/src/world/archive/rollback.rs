@@ -1,0 +1,223 @@
+//! An operator rolls all disks back while the cluster writes an archive, and the law O6.
+//!
+//! The model knows one log, so this fault gets a short run of its own after the main run of a seed.
+//! The operator writes one new key after the other. So it knows each set of keys that clients could
+//! read, without asking the cluster or the archive.
+//!
+//! Law O6:
+//!  1. Each revision that the archive offers has one of those sets.
+//!  2. The newest state of the archive has the set that the cluster serves at the end.
+//!  3. The newest state from before a rollback can still be restored, until objects expire.
+//!
+//! Leaves out disks that go back to different moments.
+//!
+//! Worked example: the disk is copied after the key 1. The keys 2 and 3 are archived. The copy
+//! returns, and gets the keys 4 to 6. The archive may restore 1 2 3 and 1 4 5 6, but not 1 2 3 6.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_archive::history::{Plan, Target};
+use holdfast_core::id::{Position, Revision};
+use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::store::View;
+use holdfast_member::restore::replay::{Logs, Until};
+use holdfast_member::restore::{NewState, take_base};
+
+use super::{Objects, PACE, catalog, piece};
+use crate::hardware::disk::SimDisk;
+use crate::world::RunOptions;
+use crate::world::report::Report;
+use crate::world::scenario::{PATIENCE, STEP, Scenario, Verdict, quiet};
+
+/// The law that only this run checks.
+pub(in crate::world) const LAW: &str = "O6";
+
+/// The numbers of the keys in a state.
+type Keys = BTreeSet<u64>;
+
+/// Runs the rollbacks of a seed, if it has some, and adds the result to its report.
+pub(in crate::world) fn follow(options: &RunOptions, report: &mut Report) {
+    let is_wanted = options.only.is_none_or(|only| only == LAW);
+    if options.seed % 6 != 5 || report.violation.is_some() || !is_wanted {
+        return;
+    }
+    let variant = options.seed / 6;
+    let mut config = quiet(options.seed, if variant % 3 == 2 { 3 } else { 1 }, 0);
+    config.archives = true;
+    if variant % 2 == 1 {
+        // The archive then ends before the checkpoint from which a member starts.
+        config.limits.checkpoint_entries = 4;
+    }
+    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
+    let archive = &mut scenario.world.archive;
+    archive.clocks.jump = None;
+    archive.store.borrow_mut().clocks.jump = None;
+    let (keys, readable) = (Keys::new(), [Keys::new()].into());
+    let mut operator = Operator {
+        scenario,
+        keys,
+        readable,
+        undone: Vec::new(),
+        written: 0,
+        compared: Cell::new(0),
+    };
+    let kept = operator.roll_back().and_then(|()| operator.check());
+    let (mut scenario, compared) = (operator.scenario, operator.compared.get());
+    if let Err(what) = kept {
+        scenario.world.cx.broke(LAW, what);
+    }
+    *report.counts.compared.entry(LAW).or_default() += compared;
+    scenario.finish("the run with rollbacks", report);
+}
+
+struct Operator {
+    scenario: Scenario,
+    /// The keys that the cluster has now.
+    keys: Keys,
+    /// All sets of keys that it has ever had.
+    readable: BTreeSet<Keys>,
+    /// The newest state of the archive at each rollback.
+    undone: Vec<Keys>,
+    /// The number of the last key.
+    written: u64,
+    /// The states that were restored.
+    compared: Cell<u64>,
+}
+
+impl Operator {
+    fn roll_back(&mut self) -> Verdict {
+        self.set_away(false);
+        self.write(4)?;
+        self.await_archive()?;
+        let mut copies = Vec::new();
+        for _ in 0..=self.draw(3) {
+            self.write(4)?;
+            copies.push((self.copy_disks(), self.keys.clone()));
+            // After a restart, both histories go on in the same term.
+            self.maybe_restart(75);
+            self.write(6)?;
+            self.pause();
+            self.undone.extend(self.newest());
+            let (disks, keys) = &copies[self.draw(copies.len() as u64) as usize];
+            self.maybe_restart(100);
+            for (member, disk) in disks.iter().enumerate() {
+                let rng = self.scenario.world.cx.chance.fork(self.written + member as u64);
+                self.scenario.world.cluster[member].disk = Arc::new(disk.copied(rng));
+            }
+            self.keys.clone_from(keys);
+            let is_away = self.draw(3) > 0;
+            self.set_away(is_away);
+            self.write(16)?;
+            self.maybe_restart(40);
+            self.write(2)?;
+            self.set_away(false);
+            self.pause();
+        }
+        self.await_archive()
+    }
+
+    fn draw(&mut self, below: u64) -> u64 {
+        self.scenario.world.cx.chance.below(below)
+    }
+
+    fn set_away(&mut self, is_away: bool) {
+        self.scenario.world.archive.store.borrow_mut().is_away = Some(is_away);
+    }
+
+    fn pause(&mut self) {
+        let pause = Duration::from_millis(self.draw(2_000));
+        self.scenario.run_for(pause);
+    }
+
+    /// Writes at least one new key, and at most `most`.
+    fn write(&mut self, most: u64) -> Verdict {
+        for _ in 0..=self.draw(most) {
+            self.written += 1;
+            self.keys.insert(self.written);
+            self.readable.insert(self.keys.clone());
+            let member = self.draw(self.scenario.world.cluster.len() as u64) as usize;
+            self.scenario.write(member, &self.written.to_string())?;
+        }
+        Ok(())
+    }
+
+    fn copy_disks(&self) -> Vec<SimDisk> {
+        let world = &self.scenario.world;
+        let rng = world.cx.chance.fork(self.written);
+        world.cluster.iter().map(|slot| slot.disk.copied(rng.fork(slot.number as u64))).collect()
+    }
+
+    fn maybe_restart(&mut self, percent: u64) {
+        if self.draw(100) < percent {
+            for member in 0..self.scenario.world.cluster.len() {
+                self.scenario.world.faults().crash(member, true, STEP);
+            }
+        }
+    }
+
+    /// Part 2 of the law.
+    fn await_archive(&mut self) -> Verdict {
+        let end = self.scenario.world.cx.now().after(PATIENCE);
+        loop {
+            self.scenario.run_for(PACE.pause * 2);
+            match self.newest() {
+                Ok(keys) if keys == self.keys => return Ok(()),
+                Ok(keys) if !self.readable.contains(&keys) => return Err(never(&keys)),
+                newest if self.scenario.world.cx.now() >= end => {
+                    return Err(format!("the cluster has {:?}, the archive {newest:?}", self.keys));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Parts 1 and 3 of the law.
+    fn check(&self) -> Verdict {
+        let store = self.scenario.world.archive.store.borrow();
+        let mut restored = BTreeSet::new();
+        for (timeline, history) in catalog(&store.objects).timelines() {
+            let stretches = history.stretches().into_iter();
+            for revision in stretches.flat_map(|one| one.first.revision.0..=one.last.revision.0) {
+                let failed = |why| format!("r{revision} of timeline {}: {why}", timeline.0);
+                let revision = Revision(revision);
+                let plan = history.plan(Target::Revision(revision)).map_err(failed)?;
+                let keys = self.restore(&store.objects, &plan, Until::Revision(revision));
+                restored.insert(keys.map_err(failed)?);
+            }
+        }
+        if let Some(keys) = restored.difference(&self.readable).next() {
+            return Err(never(keys));
+        }
+        match self.undone.iter().find(|keys| !restored.contains(keys) && store.expired.is_empty()) {
+            Some(keys) => Err(format!("the archive no longer has the undone state {keys:?}")),
+            None => Ok(()),
+        }
+    }
+
+    fn newest(&self) -> Result<Keys, String> {
+        let store = self.scenario.world.archive.store.borrow();
+        let plan = catalog(&store.objects).plan(Target::Newest, None)?;
+        self.restore(&store.objects, &plan, Until::End)
+    }
+
+    fn restore(&self, objects: &Objects, plan: &Plan, until: Until) -> Result<Keys, String> {
+        self.compared.set(self.compared.get() + 1);
+        let (base, at) = (objects[&plan.base.name.to_string()].1.to_vec(), Position::new(1, 1));
+        let new_state = NewState { at, members: &[], removed: &[], bump: None };
+        let mut store = MemoryStore::default();
+        let (_, state) = take_base(&base, &new_state, &mut store, &mut |_, _| ())?;
+        let logs = Logs { segment: &|log| piece(objects, log), plan, until };
+        let limits = &self.scenario.world.cx.config.limits;
+        logs.apply((limits, at), &state, &mut store, &mut |_, _| ())?;
+        Ok((1..=self.written)
+            .filter(|key| store.row(key.to_string().as_bytes()).is_some())
+            .collect())
+    }
+}
+
+fn never(keys: &Keys) -> String {
+    format!("the archive restores the keys {keys:?}, which the cluster never had together")
+}
