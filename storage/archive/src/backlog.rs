@@ -170,15 +170,21 @@ impl Backlog {
         self.read.insert(index, read);
     }
 
-    /// Whether an object of a timeline ends with another entry than this member has applied at that
-    /// index. Of the objects before the last one, only those with a note are compared.
+    /// Whether this member has applied another entry than the one that leads to `moment`.
+    pub(crate) fn differs(&self, moment: &Moment) -> bool {
+        self.at(moment.at.index).is_some() && !self.follows(moment)
+    }
+
+    /// Whether a timeline has another history than this member, from its newest snapshot on. Of the
+    /// objects before the last one, only those with a note are compared.
     pub(crate) fn contradicts(&self, history: &History) -> bool {
-        let differs = |end: Moment| self.at(end.at.index).is_some() && !self.follows(&end);
+        let newest = history.bases().last().map(|base| base.name.end().at);
         let is_other = |end: Moment| {
-            let note = self.note_at(end.at.index);
+            let note = self.note_at(end.at.index).filter(|_| Some(end.at) >= newest);
             note.is_some_and(|note| note.has_own_time && note.time != Some(end.time))
         };
-        history.last().is_some_and(differs) || history.objects().any(|one| is_other(one.name.end()))
+        history.last().is_some_and(|end| self.differs(&end))
+            || history.objects().any(|one| is_other(one.name.end()))
     }
 
     /// Whether this member's log has the entry that leads to `moment`, and all entries after it.

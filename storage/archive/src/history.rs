@@ -173,6 +173,19 @@ impl History {
         self.logs.iter().find(|log| log.name.end().at > end.at)
     }
 
+    /// The ends of the objects that no piece continues: the last one, and those before gaps.
+    pub(crate) fn loose_ends(&self) -> Vec<Moment> {
+        let mut reach = vec![Index(0)];
+        for log in &self.logs {
+            reach.push(log.name.end().at.index.max(reach[reach.len() - 1]));
+        }
+        let is_loose = |end: &Moment| {
+            let begun = self.logs.partition_point(|log| first_of(log) <= end.at.index.next());
+            reach[begun] <= end.at.index
+        };
+        self.objects().map(|object| object.name.end()).filter(is_loose).collect()
+    }
+
     /// Snapshots and pieces of the log.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.bases.iter().chain(&self.logs)

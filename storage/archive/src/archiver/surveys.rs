@@ -8,7 +8,8 @@
 //! a survey has shown that. Only the removal of expired objects lists the whole archive.
 //!
 //! Law: a member skips entries that the archive lacks only if the archive also lacks the entry
-//! before them. No restore could reach them.
+//! before them, or has that of another history. No restore could reach them. A timeline gets two
+//! histories if a member that was rolled back cannot compare them, and goes on after a gap.
 //!
 //! Worked example: the log has the entries 600 to 1000. The archive has the entries up to 700, a
 //! snapshot at 900, and the entries up to 950. The member writes 701 to 900, and goes on with 951.
@@ -60,7 +61,10 @@ impl Archiver {
     }
 
     pub(super) fn surveyed(&mut self, now: Instant, survey: UnderWay, catalog: Catalog) {
-        let ends = catalog.timelines().filter_map(|(_, history)| history.last());
+        let ends = catalog.timelines().flat_map(|(_, history)| match survey {
+            UnderWay::Search { .. } => Vec::from_iter(history.last()),
+            _ => history.loose_ends(),
+        });
         if let Some(index) = ends.filter_map(|end| self.unread(end.at.index)).max() {
             return self.read_anchor(index, Some(Box::new((survey, catalog))));
         }
@@ -117,7 +121,7 @@ impl Archiver {
         self.completion.set_stored(history.completions());
         let (before, end) = (self.backlog.before(), history.end());
         let usable = end.zip(history.bases().last()).filter(|(end, _)| end.at >= before);
-        let Some(((end, newest), archived)) = usable.zip(reach(&history, before.index)) else {
+        let Some(((end, newest), archived)) = usable.zip(self.reach(&history, before.index)) else {
             self.forget_archive();
             self.charge = Some(Charge::default());
             if !self.leads {
@@ -145,6 +149,12 @@ impl Archiver {
         (self.incomplete_since, self.is_gap_counted) = (None, false);
     }
 
+    /// Like [`reach`], but it never ends before a gap that follows another history.
+    fn reach(&self, history: &History, before: Index) -> Option<Moment> {
+        let foreign = history.loose_ends().into_iter().filter(|end| self.backlog.differs(end));
+        reach(history, foreign.map(|end| end.at.index.next()).fold(before, Index::max))
+    }
+
     fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
         let history = catalog.history(timeline).filter(|_| self.timelines.still_owns(catalog));
         // A machine that is rolled back with its memory goes on without a new start.
@@ -152,7 +162,7 @@ impl Archiver {
         if history.is_none() && self.charge.is_none() {
             self.timelines.forget_own();
         }
-        let reached = history.and_then(|history| reach(history, self.archived()));
+        let reached = history.and_then(|history| self.reach(history, self.archived()));
         self.oldest_base = history.and_then(oldest_base).or(self.oldest_base);
         let Some(base) = self.charge.as_ref().and_then(|charge| charge.base) else {
             self.archived = reached.unwrap_or(self.archived);

@@ -68,3 +68,15 @@ fn a_member_that_is_rolled_back_with_its_memory_leaves_its_timeline() {
     write_and_archive(&mut place, &mut copy);
     assert_eq!((copy.archiver.timeline(), place.restore()), (Some(Timeline(2)), Some(20)));
 }
+
+#[test]
+fn a_gap_after_another_history_stays_open() {
+    let (mut place, _) = begun(false);
+    place.log.truncate(5);
+    (0..10).for_each(|_| write(&mut place));
+    let mut without_log = Member::new(15, &place);
+    write_and_archive(&mut place, &mut without_log);
+    let mut with_log = Member { purged: 0, ..Member::new(20, &place) };
+    write_and_archive(&mut place, &mut with_log);
+    assert_eq!((place.stretches()[0].1, place.restore()), (10, Some(35)));
+}
