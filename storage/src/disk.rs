@@ -32,6 +32,7 @@ mod file;
 mod folders;
 mod memory;
 mod no_room;
+mod open_folder;
 mod pace;
 mod pool;
 #[cfg(test)]
@@ -47,6 +48,8 @@ pub use folders::{make_folder, rename_file, sync_name, write_file};
 pub use memory::{Image, MemoryDisk};
 pub use no_room::NoRoom;
 pub(crate) use no_room::is_full;
+#[doc(hidden)]
+pub use open_folder::OpenFolder;
 pub use pool::Pool;
 pub use skipped::skipped;
 #[cfg(target_os = "linux")]
@@ -257,6 +260,13 @@ pub trait Disk: Send + Sync {
     /// Whether overwriting a block may need free space ([`NoRoom`]), as far as that is known.
     fn overwrites_need_room(&self) -> bool {
         false
+    }
+
+    /// Says what the path of a folder of the disk names, if that is not the folder in use any more. The
+    /// next start would not find what is written meanwhile. Asks the system, and may block.
+    #[doc(hidden)]
+    fn misplacement(&self) -> Option<String> {
+        None
     }
 
     /// Fills the disk's reserve of file descriptors. Returns false if the process has too few left.

@@ -14,13 +14,12 @@
 //! a new segment. The disk closes a value file, and opens the segment.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use super::open_folder::{FOLDER, OpenFolder};
 use super::{FileName, lacks_descriptors};
 
 /// The default number of files that stay open. Opening one again takes microseconds.
@@ -28,7 +27,7 @@ const OPEN_FILES: usize = 400;
 
 /// The size of the reserve. A write to the log needs two descriptors, the creation of a file two,
 /// and a read one.
-const RESERVE: usize = 6;
+const RESERVE: usize = 5;
 
 /// The pause before the next attempt, when the disk has nothing to close.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -51,22 +50,23 @@ impl Handle {
 /// All descriptors that a disk keeps.
 pub(super) struct Descriptors {
     /// The reserve consists of descriptors of this folder.
-    root: PathBuf,
+    root: Arc<OpenFolder>,
     kept: Mutex<Kept>,
 }
 
 struct Kept {
     files: BTreeMap<FileName, Arc<Handle>>,
     files_max: usize,
-    reserve: Vec<File>,
+    reserve: Vec<OwnedFd>,
 }
 
 impl Descriptors {
     /// No open files, and a full reserve.
-    pub fn new(root: &Path) -> io::Result<Descriptors> {
-        let reserve = (0..RESERVE).map(|_| File::open(root)).collect::<io::Result<_>>()?;
+    pub fn new(root: Arc<OpenFolder>) -> io::Result<Descriptors> {
+        let reserve =
+            (0..RESERVE).map(|_| root.open_file(".", FOLDER)).collect::<io::Result<_>>()?;
         let kept = Kept { files: BTreeMap::new(), files_max: OPEN_FILES, reserve };
-        Ok(Descriptors { root: root.to_path_buf(), kept: Mutex::new(kept) })
+        Ok(Descriptors { root, kept: Mutex::new(kept) })
     }
 
     /// Calls `open` until it does not fail for lack of descriptors (law 1).
@@ -89,7 +89,7 @@ impl Descriptors {
     pub fn fill_reserve(&self) -> bool {
         let mut kept = self.lock();
         while kept.reserve.len() < RESERVE {
-            match File::open(&self.root) {
+            match self.root.open_file(".", FOLDER) {
                 Ok(descriptor) => kept.reserve.push(descriptor),
                 Err(error) => return !lacks_descriptors(&error),
             }
@@ -161,6 +161,8 @@ impl Kept {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+
     use rustix::io::Errno;
 
     use super::*;
@@ -168,7 +170,8 @@ mod tests {
     #[test]
     fn a_lack_of_descriptors_closes_idle_files_then_the_reserve_and_then_waits() {
         let scratch = tempfile::tempdir().expect("a folder");
-        let descriptors = Descriptors::new(scratch.path()).expect("it opens");
+        let root = OpenFolder::open(scratch.path()).expect("it opens");
+        let descriptors = Descriptors::new(Arc::new(root)).expect("it opens");
         let keep = |name| {
             let opened = File::open(scratch.path()).expect("it opens");
             descriptors.keep(&FileName::new("data", name), opened.into())
@@ -183,8 +186,8 @@ mod tests {
             if seen.len() < 10 { Err(error.into()) } else { Ok(()) }
         });
         opened.expect("the tenth attempt succeeds");
-        assert_eq!(seen[..3], [(2, 6), (1, 6), (1, 5)]);
-        assert_eq!(seen[7..], [(1, 0); 3]);
+        assert_eq!(seen[..3], [(2, 5), (1, 5), (1, 4)]);
+        assert_eq!(seen[6..], [(1, 0); 4]);
         assert!(!descriptors.lend() && descriptors.fill_reserve() && descriptors.lend());
         descriptors.obtain::<()>(|| Err(Errno::IO.into())).expect_err("other errors are final");
     }

@@ -21,24 +21,25 @@
 //!     ([`Descriptors`]). Any other failure is reported unchanged.
 //!  3. A failed `Create` leaves no file behind.
 //!  4. A created, renamed or removed name is durable when the operation ends.
+//!  5. Files are reached through the folders that were opened and locked, never by their paths
+//!     ([`OpenFolder`]).
 //!
 //! Worked example: `Write { file: wal/1.seg, parts: [(8192, d), (24576, b)], sync: true }`, with
 //! one block in `d` and more in `b`, is a `pwrite` of `d` through the cache, which the kernel
 //! writes back at once, a `pwrite` of `b` with O_DIRECT, and one `fdatasync`.
 
-use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use rustix::fs::{Advice, FlockOperation, Mode, OFlags};
+use rustix::fs::{Advice, FlockOperation, OFlags};
 use rustix::io::Errno;
 
 use super::descriptors::{Descriptors, Handle};
 use super::folders::Folders;
+use super::open_folder::{OpenFolder, OpenTree};
 use super::pace::Pace;
 use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 
@@ -57,15 +58,15 @@ pub struct FileOptions {
 
 /// A directory that acts as a [`Disk`].
 pub struct FileDisk {
-    root: PathBuf,
+    tree: OpenTree,
     options: FileOptions,
     folders: Folders,
     descriptors: Descriptors,
     notes: Mutex<Vec<String>>,
     pub(super) pace: Pace,
-    /// Whether the log is on another file system than the other files.
-    log_is_apart: bool,
-    _locks: (File, Option<File>),
+    /// The log's folder, if it is on another file system than the other files.
+    log_apart: Option<Arc<OpenFolder>>,
+    _lock: OwnedFd,
 }
 
 impl FileDisk {
@@ -86,26 +87,27 @@ impl FileDisk {
         folders: Folders,
     ) -> io::Result<FileDisk> {
         folders.make(dir).map_err(|error| named("make the directory", dir, &error))?;
-        let lock = lock(&dir.join("lock"), dir)?;
+        let unopened = |error| named("open the directory", dir, &error);
+        let tree = OpenTree::new(OpenFolder::open(dir).map_err(unopened)?);
+        let lock = lock(&tree.root)?;
         folders.settle(dir).map_err(|error| named("sync the directory", dir, &error))?;
-        let log = dir.join("wal");
-        let lock_of_log = if log.is_symlink() { Some(lock_folder(&log)?) } else { None };
-        wait_for_writes(&log)?;
-        let descriptors = Descriptors::new(dir);
-        let descriptors = descriptors.map_err(|error| named("open the directory", dir, &error))?;
+        let log_apart = take_log(&tree)?;
+        // The first use of the folder reports an error.
+        drop(tree.folder("data"));
+        let descriptors = Descriptors::new(tree.root.clone()).map_err(unopened)?;
         let notes = match options.no_fsync {
             true => vec![String::from("nothing is synced: a power cut loses acknowledged writes")],
             false => Vec::new(),
         };
         Ok(FileDisk {
-            root: dir.to_path_buf(),
+            tree,
             options,
             folders,
             descriptors,
             notes: Mutex::new(notes),
             pace: Pace::new(),
-            log_is_apart: lock_of_log.is_some() && device(&log)? != device(dir)?,
-            _locks: (lock, lock_of_log),
+            log_apart,
+            _lock: lock,
         })
     }
 
@@ -119,6 +121,12 @@ impl FileDisk {
         self.options
     }
 
+    /// The directory that was opened and locked.
+    #[doc(hidden)]
+    pub fn directory(&self) -> &OpenFolder {
+        &self.tree.root
+    }
+
     /// Sets the number of files that stay open between operations.
     #[doc(hidden)]
     pub fn keep_open(&self, files_max: usize) {
@@ -128,23 +136,23 @@ impl FileDisk {
     /// Tries to remove an empty folder.
     #[cfg(target_os = "linux")]
     pub(super) fn remove_folder(&self, folder: &str) {
-        let _ = fs::remove_dir(self.root.join(folder)).and_then(|()| self.folders.sync(&self.root));
+        let _ = self.tree.remove(folder).and_then(|()| self.folders.sync_open(&self.tree.root));
     }
 
-    fn path(&self, file: &FileName) -> PathBuf {
-        self.root.join(&*file.0)
+    fn folder(&self, name: &str) -> io::Result<Arc<OpenFolder>> {
+        self.descriptors.obtain(|| self.tree.folder(name))
     }
 
     /// A folder on the log's file system. The log's own folder may not exist yet.
-    fn log_volume(&self) -> PathBuf {
-        if self.log_is_apart { self.root.join("wal") } else { self.root.clone() }
+    fn log_volume(&self) -> &OpenFolder {
+        self.log_apart.as_ref().unwrap_or(&self.tree.root)
     }
 
     pub(super) fn handle(&self, file: &FileName) -> io::Result<Arc<Handle>> {
         if let Some(handle) = self.descriptors.get(file) {
             return Ok(handle);
         }
-        let buffered = self.open_path(&self.path(file), OFlags::RDWR)?;
+        let buffered = self.open_file(file, OFlags::RDWR)?;
         if file.folder() == "wal" {
             // Reads through the cache must not return pages of an earlier, failed flush.
             let _ = rustix::fs::fadvise(&buffered, 0, None, Advice::DontNeed);
@@ -152,8 +160,9 @@ impl FileDisk {
         Ok(self.descriptors.keep(file, buffered))
     }
 
-    fn open_path(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        self.descriptors.obtain(|| open_file(path, flags))
+    fn open_file(&self, file: &FileName, flags: OFlags) -> io::Result<OwnedFd> {
+        let folder = self.folder(file.folder())?;
+        self.descriptors.obtain(|| folder.open_file(file.name(), flags))
     }
 
     /// The O_DIRECT descriptor, opened at the file's first write.
@@ -165,7 +174,7 @@ impl FileDisk {
         if let Some(direct) = handle.direct.get() {
             return Ok(direct.as_ref());
         }
-        let direct = self.open_direct(&self.path(file))?;
+        let direct = self.open_direct(file)?;
         if let Some(direct) = direct.as_ref().filter(|_| file.folder() == "wal") {
             // Each write holds this lock until it ends, even after its process has ended (see
             // `wait_for_writes`).
@@ -174,8 +183,8 @@ impl FileDisk {
         Ok(handle.direct.get_or_init(|| direct).as_ref())
     }
 
-    fn open_direct(&self, path: &Path) -> io::Result<Option<OwnedFd>> {
-        match self.open_path(path, OFlags::RDWR | OFlags::DIRECT) {
+    fn open_direct(&self, file: &FileName) -> io::Result<Option<OwnedFd>> {
+        match self.open_file(file, OFlags::RDWR | OFlags::DIRECT) {
             Ok(fd) => Ok(Some(fd)),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.note("the file system refuses O_DIRECT: files are written through the cache");
@@ -193,22 +202,23 @@ impl FileDisk {
     }
 
     fn create(&self, file: &FileName, len: u64) -> io::Result<()> {
-        let path = self.path(file);
-        let folder = self.root.join(file.folder());
-        if !folder.is_dir() {
-            // A second attempt finds the folder, whose name may not be durable yet.
-            let make = || self.folders.make(&folder).and_then(|()| self.folders.sync(&self.root));
-            self.descriptors.obtain(make)?;
-        }
-        let fd = self.open_path(&path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        let folder = match self.folder(file.folder()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.tree.make(file.folder())?;
+                self.folders.sync_open(&self.tree.root)?;
+                self.folder(file.folder())?
+            }
+            folder => folder?,
+        };
+        let fd = self.open_file(file, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
         // Somebody may have removed an open file of this name.
         self.descriptors.close(file);
-        let made = self.fits(file, len).and_then(|()| self.zero(&path, &fd, len));
-        let made = made.and_then(|()| self.sync_folder(file));
+        let made = self.fits(&folder, file, len).and_then(|()| self.zero(file, &fd, len));
+        let made = made.and_then(|()| self.folders.sync_open(&folder));
         if made.is_err() {
             // A partial file would make the next attempt fail. The first error is the one to
             // report.
-            let _ = fs::remove_file(&path);
+            let _ = folder.remove_file(file.name());
         }
         if made.is_ok() && file.folder() == "wal" {
             // Open the file here and drop its zeros from the cache, so that the log's thread need
@@ -221,14 +231,13 @@ impl FileDisk {
     /// Refuses a file that does not fit, before anything of it is written. A log segment must leave
     /// room for a checkpoint, because checkpoints free space on a full disk. Other files must leave
     /// room for the log's overwrites on file systems where overwriting needs room.
-    fn fits(&self, file: &FileName, len: u64) -> io::Result<()> {
-        let Ok(DiskSpace { free, total: total @ 1.. }) = space(&self.root.join(file.folder()))
-        else {
+    fn fits(&self, folder: &OpenFolder, file: &FileName, len: u64) -> io::Result<()> {
+        let Ok(DiskSpace { free, total: total @ 1.. }) = folder.space() else {
             // The file system reports no size. The writes show whether the file fits.
             return Ok(());
         };
         let log = if self.overwrites_need_room() { LOG_ROOM.min(total / 64) } else { 0 };
-        let rest = match self.log_is_apart {
+        let rest = match self.log_apart.is_some() {
             // They do not share free space.
             true => 0,
             false => room_beside(file, len, CHECKPOINT_ROOM.min(total / 8), log),
@@ -236,7 +245,7 @@ impl FileDisk {
         if len + rest <= free {
             return Ok(());
         }
-        let place = self.root.display();
+        let place = self.tree.root.path().display();
         let cause =
             format!("{len} bytes wanted and {rest} to spare, {free} are free below {place}");
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
@@ -244,8 +253,8 @@ impl FileDisk {
 
     /// Fills a new file with zeros. With O_DIRECT this needs no copy, and a flush of the log waits
     /// for at most one piece.
-    fn zero(&self, path: &Path, fd: &OwnedFd, len: u64) -> io::Result<()> {
-        let direct = self.open_direct(path)?;
+    fn zero(&self, file: &FileName, fd: &OwnedFd, len: u64) -> io::Result<()> {
+        let direct = self.open_direct(file)?;
         let chunk = ZERO_CHUNK.min(usize::try_from(len).unwrap_or(ZERO_CHUNK));
         let zeros = Buffer::from_slice(&vec![0; chunk]);
         let (mut at, mut chunks) = (0, 0);
@@ -333,28 +342,25 @@ impl FileDisk {
         rustix::io::retry_on_intr(|| rustix::fs::fdatasync(fd)).map_err(io::Error::from)
     }
 
-    fn sync_folder(&self, file: &FileName) -> io::Result<()> {
-        self.descriptors.obtain(|| self.folders.sync(&self.root.join(file.folder())))
-    }
-
     fn rename(&self, from: &FileName, to: &FileName) -> io::Result<()> {
         assert_eq!(from.folder(), to.folder(), "a file keeps its folder");
-        fs::rename(self.path(from), self.path(to))?;
+        let folder = self.folder(from.folder())?;
+        rustix::fs::renameat(&*folder, from.name(), &*folder, to.name())?;
         self.descriptors.renamed(from, to);
-        self.sync_folder(to)
+        self.folders.sync_open(&folder)
     }
 
     fn remove(&self, file: &FileName) -> io::Result<()> {
         self.descriptors.close(file);
-        match fs::remove_file(self.path(file)) {
+        let folder = match self.folder(file.folder()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            folder => folder?,
+        };
+        match folder.remove_file(file.name()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             // If the file is already gone, its folder still needs a sync: an earlier attempt may
             // have failed there.
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        match self.sync_folder(file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            synced => synced,
+            _ => self.folders.sync_open(&folder),
         }
     }
 
@@ -365,19 +371,12 @@ impl FileDisk {
 
 impl Disk for FileDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<(FileName, u64)>> {
-        let entries = match self.descriptors.obtain(|| fs::read_dir(self.root.join(folder))) {
-            Ok(entries) => entries,
+        let files = match self.descriptors.obtain(|| self.tree.folder(folder)?.files()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
+            files => files?.into_iter(),
         };
-        let mut files = Vec::new();
-        for entry in entries {
-            let entry = entry?;
-            let meta = entry.metadata()?;
-            if let (true, Some(name)) = (meta.is_file(), entry.file_name().to_str()) {
-                files.push((FileName::new(folder, name), meta.len()));
-            }
-        }
+        let mut files =
+            Vec::from_iter(files.map(|(name, len)| (FileName::new(folder, &name), len)));
         files.sort();
         Ok(files)
     }
@@ -387,7 +386,7 @@ impl Disk for FileDisk {
     }
 
     fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        let fd = match self.open_path(&self.path(file), OFlags::RDONLY | OFlags::DIRECT) {
+        let fd = match self.open_file(file, OFlags::RDONLY | OFlags::DIRECT) {
             // The file system has no direct reads.
             Err(error) if !super::shows_damage(&error) => return self.read_at(file, offset, into),
             fd => fd?,
@@ -436,17 +435,21 @@ impl Disk for FileDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        space(&self.root)
+        self.tree.root.space()
     }
 
     fn log_space(&self) -> io::Result<DiskSpace> {
-        space(&self.log_volume())
+        self.log_volume().space()
     }
 
     fn overwrites_need_room(&self) -> bool {
         // The question is about the log, which overwrites its files.
-        let stat = rustix::fs::statfs(self.log_volume());
+        let stat = rustix::fs::fstatfs(self.log_volume());
         !stat.is_ok_and(|stat| IN_PLACE.contains(&(stat.f_type as u32)))
+    }
+
+    fn misplacement(&self) -> Option<String> {
+        self.tree.misplacement()
     }
 
     fn reserve_descriptors(&self) -> bool {
@@ -497,34 +500,38 @@ pub(super) fn length_of(parts: &[(u64, Buffer)]) -> usize {
     parts.iter().map(|(_, part)| part.len()).sum()
 }
 
-/// The size of the file system of a folder.
-fn space(folder: &Path) -> io::Result<DiskSpace> {
-    let stat = rustix::fs::statvfs(folder)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+fn lock(dir: &OpenFolder) -> io::Result<OwnedFd> {
+    let (path, file) =
+        (dir.path().join("lock"), dir.open_file("lock", OFlags::RDWR | OFlags::CREATE));
+    let file = file.map_err(|error| named("open the lock file", &path, &error))?;
+    lock_for(&file, &path, dir.path()).map(|()| file)
 }
 
-fn device(folder: &Path) -> io::Result<u64> {
-    Ok(fs::metadata(folder)?.dev())
+/// Opens the log's folder if it exists, locks it if it is linked, and waits for earlier writes.
+/// Returns it if the link leads to another file system.
+fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
+    let path = tree.root.path().join("wal");
+    let is_linked = rustix::fs::readlinkat(&*tree.root, "wal", Vec::new()).is_ok();
+    let log = match tree.folder("wal") {
+        Ok(log) => log,
+        Err(error) if is_linked || super::lacks_descriptors(&error) => {
+            return Err(named("open the directory", &path, &error));
+        }
+        Err(_) => return Ok(None),
+    };
+    if is_linked {
+        let place = path.canonicalize().unwrap_or(path);
+        lock_for(&*log, &place, &place)?;
+    }
+    wait_for_writes(&log)?;
+    let device = |folder: &OpenFolder| rustix::fs::fstat(folder).map(|stat| stat.st_dev);
+    Ok((is_linked && device(&log)? != device(&tree.root)?).then_some(log))
 }
 
-fn lock(path: &Path, dir: &Path) -> io::Result<File> {
-    let flags = OFlags::RDWR | OFlags::CREATE;
-    let file = open_file(path, flags).map_err(|error| named("open the lock file", path, &error))?;
-    locked(file, path, dir)
-}
-
-/// Locks a directory itself.
-fn lock_folder(folder: &Path) -> io::Result<File> {
-    let place = folder.canonicalize().map_err(|error| named("find", folder, &error))?;
-    let file = open_file(&place, OFlags::RDONLY | OFlags::DIRECTORY);
-    let file = file.map_err(|error| named("open the directory", &place, &error))?;
-    locked(file, &place, &place)
-}
-
-fn locked(file: OwnedFd, path: &Path, dir: &Path) -> io::Result<File> {
-    match rustix::fs::flock(file.as_fd(), FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(File::from(file)),
+/// Locks the file at `path`, which stands for the directory `dir`, until it is closed.
+fn lock_for(file: impl AsFd, path: &Path, dir: &Path) -> io::Result<()> {
+    match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(()),
         Err(Errno::WOULDBLOCK) => {
             let cause = format!(
                 "the directory {} is in use by another process: stop it, or use another directory",
@@ -539,22 +546,17 @@ fn locked(file: OwnedFd, path: &Path, dir: &Path) -> io::Result<File> {
 /// Waits until all log writes of an earlier process have ended. Linux does not wait for io_uring
 /// writes when it kills a process, so they could overwrite newer data. Each of them holds its
 /// file's lock until it ends.
-fn wait_for_writes(folder: &Path) -> io::Result<()> {
-    let files = match fs::read_dir(folder) {
+fn wait_for_writes(folder: &OpenFolder) -> io::Result<()> {
+    let files = match folder.files() {
         Ok(files) => files,
         Err(error) if super::lacks_descriptors(&error) => {
-            return Err(named("list", folder, &error));
+            return Err(named("list", folder.path(), &error));
         }
         Err(_) => return Ok(()),
     };
-    for file in files {
-        let path = file?.path();
-        // The root of a file system has the folder `lost+found`, which only root can open.
-        if !path.is_file() {
-            continue;
-        }
-        let file =
-            open_file(&path, OFlags::RDONLY).map_err(|error| named("open", &path, &error))?;
+    for (name, _) in files {
+        let (path, file) = (folder.path().join(&name), folder.open_file(&name, OFlags::RDONLY));
+        let file = file.map_err(|error| named("open", &path, &error))?;
         let begun = std::time::Instant::now();
         while rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             == Err(Errno::WOULDBLOCK)
@@ -578,11 +580,6 @@ const WRITES_LAST: std::time::Duration = std::time::Duration::from_secs(60);
 
 fn named(what: &str, path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
-}
-
-fn open_file(path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-    let mode = Mode::RUSR | Mode::WUSR;
-    Ok(rustix::io::retry_on_intr(|| rustix::fs::open(path, flags | OFlags::CLOEXEC, mode))?)
 }
 
 /// Writes one block through the cache and makes the kernel write it back at once, in parallel to
@@ -650,6 +647,8 @@ fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::disk::conformance;
 

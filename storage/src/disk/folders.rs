@@ -23,14 +23,15 @@ use std::sync::Once;
 
 use rustix::io::Errno;
 
-use super::FileOptions;
+use super::{FileOptions, OpenFolder};
 
 /// Syncs a folder.
 type SyncFolder = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
 /// The folders of one disk.
 pub(super) struct Folders {
-    sync: SyncFolder,
+    /// Is called instead of the system.
+    stand_in: Option<SyncFolder>,
 }
 
 impl Folders {
@@ -38,13 +39,13 @@ impl Folders {
     pub fn new(options: FileOptions) -> Folders {
         match options.no_fsync {
             true => Folders::synced_by(Box::new(|_| Ok(()))),
-            false => Folders::synced_by(Box::new(|folder| File::open(folder)?.sync_all())),
+            false => Folders { stand_in: None },
         }
     }
 
     /// Syncs folders with this function.
     pub fn synced_by(sync: SyncFolder) -> Folders {
-        Folders { sync }
+        Folders { stand_in: Some(sync) }
     }
 
     /// Makes a folder that only its owner may enter, and the missing folders above it. Leaves an
@@ -96,20 +97,22 @@ impl Folders {
 
     /// Syncs the names in a folder, if its file system can (law 4).
     pub fn sync(&self, folder: &Path) -> io::Result<()> {
-        static WARNING: Once = Once::new();
-        match (self.sync)(folder) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
-                WARNING.call_once(|| {
-                    tracing::warn!(
-                        folder = %folder.display(),
-                        %error,
-                        "the file system cannot sync folders: a power cut may lose new files, \
-                         unless the file system saves their names by itself"
-                    );
-                });
-                Ok(())
-            }
-            synced => synced,
+        unless_unsupported(self.try_sync(folder), folder)
+    }
+
+    /// As [`Folders::sync`], for an open folder.
+    pub fn sync_open(&self, folder: &OpenFolder) -> io::Result<()> {
+        let synced = match &self.stand_in {
+            Some(sync) => sync(folder.path()),
+            None => rustix::io::retry_on_intr(|| rustix::fs::fsync(folder)).map_err(Into::into),
+        };
+        unless_unsupported(synced, folder.path())
+    }
+
+    fn try_sync(&self, folder: &Path) -> io::Result<()> {
+        match &self.stand_in {
+            Some(sync) => sync(folder),
+            None => File::open(folder)?.sync_all(),
         }
     }
 
@@ -130,12 +133,31 @@ impl Folders {
     /// Makes only the folder's own name durable.
     fn settle_name(&self, folder: &Path) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-        match (self.sync)(above(folder)).map_err(|error| error.kind()) {
+        match self.try_sync(above(folder)).map_err(|error| error.kind()) {
             // The folder above may belong to another user, or its file system may have nothing to
             // sync.
             Err(InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported) => Ok(()),
             synced => synced.map_err(io::Error::from),
         }
+    }
+}
+
+/// Law 4.
+fn unless_unsupported(synced: io::Result<()>, folder: &Path) -> io::Result<()> {
+    static WARNING: Once = Once::new();
+    match synced {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    folder = %folder.display(),
+                    %error,
+                    "the file system cannot sync folders: a power cut may lose new files, \
+                     unless the file system saves their names by itself"
+                );
+            });
+            Ok(())
+        }
+        synced => synced,
     }
 }
 

@@ -20,7 +20,7 @@ use crate::edge_threads::{chosen, cores};
 /// that is being refused.
 const PROCESS: usize = 14;
 
-/// The disk's reserve, and the files that operations open for a moment.
+/// The four open folders, and the disk's reserve for the files that operations open for a moment.
 const DISK: usize = 9;
 
 /// Two connections for each of six peers.

@@ -1,0 +1,249 @@
+//! A folder that is reached through its descriptor, and the folders of a disk below it.
+//!
+//! An operator may rename, swap or delete a folder while a member runs, or mount a volume over it.
+//! The path then names other files, which the member must neither read nor change.
+//!
+//! Laws:
+//!  1. A folder is found by its path once. After that, the path serves only for messages and for
+//!     [`OpenFolder::misplacement`].
+//!  2. A folder that was open is never made again. So nothing is created in the place of a deleted one.
+//!
+//! Worked example: `member` is renamed to `member.old`, and a restored folder gets its name. The next
+//! segment of the log is created in `member.old/wal`, and the disk reports that `member` is another
+//! folder.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::DiskSpace;
+
+/// A folder that stays the same, whatever happens to its path.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct OpenFolder {
+    path: PathBuf,
+    fd: OwnedFd,
+}
+
+impl OpenFolder {
+    /// Opens the folder that the path names now.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn open(path: &Path) -> io::Result<OpenFolder> {
+        Ok(OpenFolder { path: path.to_path_buf(), fd: open_at(CWD, path, FOLDER)? })
+    }
+
+    /// The path at which the folder was opened.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// A path that leads to this folder for as long as it is open, for code that works with paths.
+    /// Without `/proc`, that is the path at which it was opened.
+    pub fn fixed_path(&self) -> PathBuf {
+        let link = PathBuf::from(format!("/proc/self/fd/{}", self.fd.as_raw_fd()));
+        if self.is_at(&link) == Ok(true) { link } else { self.path.clone() }
+    }
+
+    /// Calls `work` with the [fixed path](OpenFolder::fixed_path).
+    ///
+    /// # Errors
+    /// That of `work`, with the path that the operator knows.
+    pub fn within<T>(&self, work: impl FnOnce(&Path) -> Result<T, String>) -> Result<T, String> {
+        let fixed = self.fixed_path();
+        let known =
+            |text: String| text.replace(&*fixed.to_string_lossy(), &self.path.to_string_lossy());
+        work(&fixed).map_err(known)
+    }
+
+    /// What the path names instead of this folder, as a sentence.
+    pub fn misplacement(&self) -> Option<String> {
+        let seen = match self.is_at(&self.path) {
+            Ok(true) => return None,
+            Ok(false) => "is another folder than the one that this member has opened".to_owned(),
+            Err(Errno::NOENT) => "was moved, deleted or unmounted".to_owned(),
+            // The root of a new volume may belong to another user.
+            Err(error) => format!("cannot be reached any more: {error}"),
+        };
+        Some(format!("{} {seen}", self.path.display()))
+    }
+
+    /// No other folder can get the inode's number while this one is open.
+    fn is_at(&self, path: &Path) -> Result<bool, Errno> {
+        let named = rustix::io::retry_on_intr(|| rustix::fs::stat(path))?;
+        let own = rustix::io::retry_on_intr(|| rustix::fs::fstat(&self.fd))?;
+        Ok((named.st_dev, named.st_ino) == (own.st_dev, own.st_ino))
+    }
+
+    /// Opens a file in the folder. A new file can be read only by its owner.
+    pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<OwnedFd> {
+        open_at(self.fd.as_fd(), Path::new(name), flags)
+    }
+
+    /// Removes a file, and does not sync the folder.
+    pub(super) fn remove_file(&self, name: &str) -> io::Result<()> {
+        Ok(rustix::fs::unlinkat(self, name, AtFlags::empty())?)
+    }
+
+    /// The names and lengths of the regular files, in any order.
+    pub(super) fn files(&self) -> io::Result<Vec<(String, u64)>> {
+        let mut files = Vec::new();
+        for entry in Dir::read_from(self)? {
+            let entry = entry?;
+            let Ok(name) = entry.file_name().to_str() else { continue };
+            match rustix::fs::statat(self, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Ok(stat) if FileType::from_raw_mode(stat.st_mode).is_file() => {
+                    files.push((name.to_owned(), stat.st_size as u64));
+                }
+                // Another thread may have removed the file.
+                Ok(_) | Err(Errno::NOENT) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(files)
+    }
+
+    /// The size of the folder's file system.
+    pub(super) fn space(&self) -> io::Result<DiskSpace> {
+        let stat = rustix::fs::fstatvfs(self)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+    }
+}
+
+impl AsFd for OpenFolder {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+}
+
+/// The directory of a disk, and the folders in it that the disk has used.
+pub(super) struct OpenTree {
+    pub root: Arc<OpenFolder>,
+    below: Mutex<BTreeMap<String, Arc<OpenFolder>>>,
+}
+
+impl OpenTree {
+    pub fn new(root: OpenFolder) -> OpenTree {
+        OpenTree { root: Arc::new(root), below: Mutex::default() }
+    }
+
+    /// The folder of this name, which may be a link or a mount point.
+    pub fn folder(&self, name: &str) -> io::Result<Arc<OpenFolder>> {
+        if name.is_empty() {
+            return Ok(self.root.clone());
+        }
+        if let Some(folder) = self.below().get(name) {
+            return Ok(folder.clone());
+        }
+        let (path, fd) = (self.root.path.join(name), self.root.open_file(name, FOLDER)?);
+        let opened = Arc::new(OpenFolder { path, fd });
+        Ok(self.below().entry(name.to_owned()).or_insert(opened).clone())
+    }
+
+    /// Makes a folder that only its owner may enter, unless it exists. Does not sync its name.
+    pub fn make(&self, name: &str) -> io::Result<()> {
+        match rustix::fs::mkdirat(&*self.root, name, Mode::RWXU) {
+            Ok(()) | Err(Errno::EXIST) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Closes and removes an empty folder. Does not sync its name.
+    #[cfg(target_os = "linux")]
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        self.below().remove(name);
+        Ok(rustix::fs::unlinkat(&*self.root, name, AtFlags::REMOVEDIR)?)
+    }
+
+    /// The first misplacement of any of the folders.
+    pub fn misplacement(&self) -> Option<String> {
+        // A file system may hang, so the lock is released first.
+        let below = Vec::from_iter(self.below().values().cloned());
+        [&self.root].into_iter().chain(&below).find_map(|folder| folder.misplacement())
+    }
+
+    /// A panic cannot leave the map half changed.
+    fn below(&self) -> MutexGuard<'_, BTreeMap<String, Arc<OpenFolder>>> {
+        self.below.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The flags that open a folder.
+pub(super) const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
+
+fn open_at(folder: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    let (flags, mode) = (flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    Ok(rustix::io::retry_on_intr(|| rustix::fs::openat(folder, path, flags, mode))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::disk::{Disk, DiskOp, FileDisk, FileName, conformance, rename_file};
+
+    fn create(disk: &FileDisk, folder: &str, name: &str) -> io::Result<()> {
+        disk.perform(DiskOp::Create { file: FileName::new(folder, name), len: 0 }).map(drop)
+    }
+
+    #[test]
+    fn a_disk_stays_in_its_folders_and_tells_while_their_paths_name_others() {
+        for moved in ["dir", "dir/member", "dir/member/data", "log"] {
+            let scratch = tempfile::tempdir().expect("a folder");
+            let path = |name: &str| scratch.path().join(name);
+            let make_all = || {
+                for folder in ["dir/member/data", "log"] {
+                    fs::create_dir_all(path(folder)).expect("it is made");
+                }
+                drop(std::os::unix::fs::symlink(path("log"), path("dir/member/wal")));
+            };
+            make_all();
+            let disk = FileDisk::open(&path("dir/member")).expect("it opens");
+            assert_eq!(disk.misplacement(), None);
+            rename_file(&path(moved), &path("aside")).expect("it is moved");
+            assert!(disk.misplacement().is_some_and(|seen| seen.contains("was moved")), "{moved}");
+            make_all();
+            assert!(disk.misplacement().is_some_and(|seen| seen.contains("another folder")));
+            for folder in ["data", "wal"] {
+                create(&disk, folder, "own").expect("it is created");
+            }
+            let foreign = if moved == "log" { "log" } else { "dir/member/data" };
+            assert_eq!(fs::read_dir(path(foreign)).expect("it is read").count(), 0, "{moved}");
+            fs::remove_dir_all(path(moved)).expect("it is removed");
+            rename_file(&path("aside"), &path(moved)).expect("it is moved back");
+            assert_eq!(disk.misplacement(), None);
+            assert!(path("dir/member/data/own").exists() && path("log/own").exists());
+        }
+    }
+
+    #[test]
+    fn a_disk_whose_directory_was_moved_conforms() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let [member, aside] = ["member", "aside"].map(|name| scratch.path().join(name));
+        let disk = FileDisk::open(&member).expect("it opens");
+        rename_file(&member, &aside).expect("it is moved");
+        conformance(&disk);
+        let mark = |folder: &Path| fs::write(folder.join("mark"), "").map_err(|_| String::new());
+        disk.directory().within(mark).expect("it is written");
+        assert!(aside.join("mark").exists() && !member.exists());
+    }
+
+    #[test]
+    fn a_deleted_folder_is_not_made_again() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let disk = FileDisk::open(scratch.path()).expect("it opens");
+        create(&disk, "data", "a").expect("it is created");
+        fs::remove_dir_all(scratch.path().join("data")).expect("it is removed");
+        create(&disk, "data", "b").expect_err("its folder is gone");
+        assert!(disk.misplacement().is_some() && !scratch.path().join("data").exists());
+    }
+}
