@@ -26,7 +26,7 @@ mod snapshots;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +54,7 @@ use holdfast_member::peers::{EtcdLinks, Peers};
 use holdfast_member::services::Sessions;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_storage::disk::OpenFolder;
 use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
@@ -73,9 +74,13 @@ const UNLISTED_MAX: usize = 16;
 /// The shortest time between two warnings. A peer repeats what has caused one.
 const WARNING_PAUSE: Duration = Duration::from_secs(5);
 
+/// The folder in the data directory in which a snapshot from an etcd is imported.
+const SCRATCH: &str = "snapshot-from-etcd";
+
 /// One member's side of etcd's peer protocol.
 pub(crate) struct Border {
     config: Rc<MemberConfig>,
+    data_dir: Arc<OpenFolder>,
     tls: Option<TlsFlags>,
     runtime: TokioRuntime,
     peers: Weak<Peers>,
@@ -99,9 +104,14 @@ pub(crate) struct Border {
 impl Border {
     /// Attaches a border to a member whose tasks have not run yet. `tls` has the certificates with
     /// which the member calls etcd's client URLs.
-    pub fn start(member: &Member<TokioRuntime>, tls: Option<TlsFlags>) -> Rc<Border> {
+    pub fn start(
+        member: &Member<TokioRuntime>,
+        data_dir: Arc<OpenFolder>,
+        tls: Option<TlsFlags>,
+    ) -> Rc<Border> {
         let border = Rc::new(Border {
             config: member.config.clone(),
+            data_dir,
             tls,
             runtime: member.runtime,
             peers: Rc::downgrade(&member.peers),
@@ -270,7 +280,13 @@ impl Border {
     ) -> T {
         let waiter = Arc::new(());
         let seen = Arc::downgrade(&waiter);
-        self.runtime.compute(move || work(&|| seen.strong_count() > 0)).await
+        let data_dir = self.data_dir.clone();
+        let work = move || {
+            // The paths of the work lead through this folder.
+            let _data_dir = data_dir;
+            work(&|| seen.strong_count() > 0)
+        };
+        self.runtime.compute(work).await
     }
 
     fn own(&self) -> MemberId {
@@ -286,7 +302,7 @@ impl Border {
     }
 
     fn scratch_folder(&self) -> PathBuf {
-        Path::new(&self.config.data_dir).join("snapshot-from-etcd")
+        self.data_dir.fixed_path().join(SCRATCH)
     }
 
     fn tell(&self, input: DriverInput) {

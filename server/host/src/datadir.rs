@@ -10,6 +10,8 @@
 //!  2. A start waits while another process uses the directory, as etcd does. A killed process may
 //!     still be ending when the next one is started.
 //!  3. A folder is changed only under its lock. Earlier releases take the same lock.
+//!  4. What a member notes about its files goes into the folder that it has opened, whatever its path
+//!     names by then.
 //!
 //! Worked example: a fresh `default.etcd` is made with permissions 0700 and gets `member/lock`.
 
@@ -21,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::store::Fault;
 use holdfast_member::telemetry::notation::took;
-use holdfast_storage::disk::{FileDisk, FileOptions, make_folder, write_file};
+use holdfast_storage::disk::{FileDisk, FileOptions, OpenFolder, make_folder, write_file};
 use tracing::{info, warn};
 
 use layout::{FENCE, Layout, SUPERBLOCK, State};
@@ -115,7 +117,7 @@ impl DataDir {
     /// # Errors
     /// The system cannot write the mark.
     pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
-        write_file(&self.holdfast().join(DISOWNED), why.to_string().as_bytes())
+        mark_unusable(&self.holdfast(), why)
     }
 
     /// Whether [`DataDir::give_up_files`] is possible. It is not while `member` has files of etcd,
@@ -125,9 +127,9 @@ impl DataDir {
     }
 
     /// Decides for good that the member's files are not used again. The next opening moves them
-    /// aside. The caller holds the lock.
-    pub(crate) fn give_up_files(&self) -> Result<(), String> {
-        lost::decision(&self.layout.member).run()?;
+    /// aside. `member` is the folder that the caller has locked.
+    pub(crate) fn give_up_files(&self, member: &OpenFolder) -> Result<(), String> {
+        member.within(|member| lost::decision(member).run())?;
         warn!(
             "the former files of this member move to {}: delete them when you do not need them \
              any more",
@@ -245,7 +247,8 @@ impl DataDir {
         };
         if state == State::InMember {
             steps::run(&steps::fence_member(layout))?;
-            steps::run(&lost::moving(folder)?)?;
+            let opened = OpenFolder::open(folder).map_err(|error| self.unopened(folder, &error))?;
+            opened.within(|folder| steps::run(&lost::moving(folder)?))?;
             self.mark_restored()?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
@@ -376,6 +379,11 @@ fn exclusive(file: io::Result<File>, folder: &Path) -> Result<File, Obstacle> {
         ))),
         Err(TryLockError::Error(error)) => Err(refused(error).into()),
     }
+}
+
+/// As [`DataDir::mark_unusable`], for the folder of Holdfast's files.
+pub(crate) fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
+    write_file(&folder.join(DISOWNED), why.to_string().as_bytes())
 }
 
 /// Refuses data that is marked as unusable. The folder must be locked, because the process before

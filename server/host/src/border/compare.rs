@@ -18,7 +18,7 @@ mod source;
 mod tables;
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -67,6 +67,7 @@ pub(super) async fn run(border: Rc<Border>) {
             "{:.1000} (found before the last start)",
             String::from_utf8_lossy(&saved).trim()
         );
+        let file = border.data_dir.path().join(DIFFERENCE);
         error!(difference, file = %file.display(), "{DIFFERS}");
         border.report(|report| report.difference = difference);
     }
@@ -111,7 +112,7 @@ impl Border {
     }
 
     fn difference_file(&self) -> PathBuf {
-        Path::new(&self.config.data_dir).join(DIFFERENCE)
+        self.data_dir.fixed_path().join(DIFFERENCE)
     }
 
     fn report<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {

@@ -153,11 +153,11 @@ pub(super) async fn receive(
             Ok(()) => info!(took = ?began.elapsed(), "imported and installed database snapshot"),
             Err(error) => warn!(
                 error,
-                folder = %folder.display(),
+                folder = %border.data_dir.path().join(super::SCRATCH).display(),
                 "a snapshot of etcd was not installed, and etcd will send another; if the disk is full, free twice the database's size"
             ),
         }
-        drop(border.runtime.compute(|| fs::remove_dir_all(folder)).await);
+        drop(border.apart(|_| fs::remove_dir_all(folder)).await);
         border.receiving.take();
         border.failed_snapshots.note(done.is_err());
         done

@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use holdfast_archive::history::{History, Plan};
 use holdfast_archive::name::{Content, Timeline};
@@ -30,7 +30,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
 use holdfast_core::store::{Fault, View};
 use holdfast_member::restore::replay::Until;
-use holdfast_storage::disk::{Disk, DiskSpace};
+use holdfast_storage::disk::{Disk, DiskSpace, OpenFolder};
 use holdfast_storage::engine::{Import, Summary};
 use holdfast_storage::wal::{LogInspection, Salvage, salvage};
 use tempfile::TempDir;
@@ -109,7 +109,8 @@ pub(crate) struct ArchivedState {
     /// The state lacks the records that a compaction to this revision has made unreadable.
     pub compacted: Revision,
     pub timeline: Timeline,
-    _folder: TempDir,
+    /// The path of the first leads through the second.
+    _folders: (TempDir, Arc<OpenFolder>),
 }
 
 /// The member whose values are damaged.
@@ -128,9 +129,10 @@ pub(crate) struct Patient {
 pub(crate) fn restore_own_state(
     patient: &Patient,
     flags: &ArchiveFlags,
-    data_dir: &Path,
+    data_dir: Arc<OpenFolder>,
 ) -> Result<ArchivedState, String> {
     let disk = || patient.disk.upgrade().ok_or("the member has stopped");
+    disk()?.misplacement().map_or(Ok(()), Err)?;
     let member = Summary::read(&*disk()?).map_err(text)?;
     let archived = open(flags, &member)?;
     let (plan, last) = first_that_fits(&archived, member.birth, |_, history| {
@@ -148,14 +150,15 @@ pub(crate) fn restore_own_state(
     if let Some(space) = disk()?.space().ok().filter(|space| space.total > 0) {
         check_room(&plan, space)?;
     }
-    let folder = tempfile::Builder::new().prefix(FOLDER_PREFIX).tempdir_in(data_dir);
-    let folder = folder
-        .map_err(|error| format!("cannot make a folder in {}: {error}", data_dir.display()))?;
+    let folder = tempfile::Builder::new().prefix(FOLDER_PREFIX).tempdir_in(data_dir.fixed_path());
+    let folder = folder.map_err(|error| {
+        format!("cannot make a folder in {}: {error}", data_dir.path().display())
+    })?;
     let mut restored = archived.restore(&plan.base, folder.path(), &mut |_, _| {})?;
     let compacted = restored.store.mark().compacted;
     restored.apply_log(&archived, &plan, Until::Entry(last), (&patient.limits, &mut |_, _| {}))?;
     let timeline = plan.base.name.timeline;
-    Ok(ArchivedState { store: restored.store, compacted, timeline, _folder: folder })
+    Ok(ArchivedState { store: restored.store, compacted, timeline, _folders: (folder, data_dir) })
 }
 
 /// The restore must not fill the disk of the running member.

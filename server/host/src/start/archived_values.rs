@@ -10,7 +10,6 @@
 //! patch, and the restore begins. The waiting read gets its value if the restore is fast enough.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use holdfast_core::store::View;
 use holdfast_member::member::Member;
 use holdfast_member::services::Sessions;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_storage::disk::Disk;
+use holdfast_storage::disk::{Disk, OpenFolder};
 use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -40,7 +39,7 @@ pub(super) struct ArchivedValues {
     sessions: Rc<RefCell<Sessions>>,
     disk: Arc<dyn Disk>,
     flags: ArchiveFlags,
-    data_dir: PathBuf,
+    data_dir: Arc<OpenFolder>,
     limits: Limits,
 }
 
@@ -48,21 +47,16 @@ impl ArchivedValues {
     pub fn new(
         member: &Member<TokioRuntime>,
         disk: Arc<dyn Disk>,
+        data_dir: Arc<OpenFolder>,
         flags: ArchiveFlags,
     ) -> ArchivedValues {
         let (sessions, limits) = (member.sessions.clone(), member.config.boot.limits.clone());
-        ArchivedValues {
-            sessions,
-            disk,
-            flags,
-            data_dir: member.config.data_dir.clone().into(),
-            limits,
-        }
+        ArchivedValues { sessions, disk, flags, data_dir, limits }
     }
 
     /// Runs until the member's event loop ends.
     pub async fn run(self) {
-        remove_leftovers(&self.data_dir);
+        remove_leftovers(&self.data_dir.fixed_path());
         let (mut pause, mut reason) = (LOOK, String::new());
         loop {
             while !self.state().lacks_values() {
@@ -88,7 +82,7 @@ impl ArchivedValues {
         let applied = self.state().mark().applied.index;
         let patient = Patient { disk, applied, limits: self.limits.clone() };
         let (flags, data_dir) = (self.flags.clone(), self.data_dir.clone());
-        let copy = on_thread(move || restore_own_state(&patient, &flags, &data_dir)).await?;
+        let copy = on_thread(move || restore_own_state(&patient, &flags, data_dir)).await?;
         let (state, timeline) = (self.state(), copy.timeline.0);
         let blocks = on_thread(move || {
             // The whole value moves to the thread, so that its folder stays while the store is read.

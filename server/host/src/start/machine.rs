@@ -32,7 +32,7 @@ use super::supervisor::{self, ProcessConfig};
 use super::{Hosting, addresses, takeover};
 use crate::config::{Config, HttpFlags, TracingFlags};
 use crate::datadir::volumes::Volumes;
-use crate::datadir::{DataDir, log};
+use crate::datadir::{DataDir, log, mark_unusable};
 use crate::metrics::{MemorySources, Metrics};
 use crate::traces::exporter::Exporter;
 
@@ -90,6 +90,12 @@ pub trait Directory: Send + 'static {
     /// The files of the log and of the state.
     fn disk(&self) -> &dyn Disk;
 
+    /// Says how the data directory has changed since it was opened, for a start that has not written
+    /// to it yet. It may block.
+    fn change(&self) -> Option<String> {
+        self.disk().misplacement()
+    }
+
     /// Whether [`Directory::give_up_files`] is possible.
     fn can_give_up_files(&self) -> bool;
 
@@ -114,6 +120,8 @@ pub(super) struct RealMachine(pub Hosting);
 pub(super) struct RealDirectory {
     folders: DataDir,
     disk: Arc<FileDisk>,
+    /// Whether it had a superblock when it was opened.
+    had_state: bool,
 }
 
 impl Machine for RealMachine {
@@ -274,7 +282,7 @@ impl RealDirectory {
             takeover::take_over(config, &disk, &etcd).map_err(refused)?;
         }
         folders.conclude_takeover();
-        Ok(RealDirectory { folders, disk })
+        Ok(RealDirectory { folders, had_state: Engine::exists(&*disk)?, disk })
     }
 }
 
@@ -283,16 +291,22 @@ impl Directory for RealDirectory {
         &*self.disk
     }
 
+    fn change(&self) -> Option<String> {
+        let is_filled = || !self.had_state && Engine::exists(&*self.disk).unwrap_or(false);
+        let filled = || format!("the data of a member has appeared in {}", self.folders.place());
+        self.disk.misplacement().or_else(|| is_filled().then(filled))
+    }
+
     fn can_give_up_files(&self) -> bool {
         self.folders.can_give_up_files()
     }
 
     fn give_up_files(self) -> Result<(), Fault> {
         let refused = |cause| Fault::new("moving the files aside", self.folders.place(), cause);
-        self.folders.give_up_files().map_err(refused)
+        self.folders.give_up_files(self.disk.directory()).map_err(refused)
     }
 
     fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
-        self.folders.mark_unusable(why)
+        mark_unusable(&self.disk.directory().fixed_path(), why)
     }
 }

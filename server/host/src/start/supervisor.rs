@@ -16,7 +16,7 @@ use holdfast_member::member::{Disks, Member};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_storage::disk::FileDisk;
+use holdfast_storage::disk::{FileDisk, OpenFolder};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -176,6 +176,7 @@ pub(super) async fn run_until_stopped(
 ) -> Result<(), Failure> {
     let (metrics, shares) = (config.metrics, Shares::current());
     disk.keep_open(shares.files);
+    let data_dir = open_data_dir(&disk, flags)?;
     let wake = Arc::new(Notify::new());
     let queue = config.disk_driver.start(disk.clone(), &wake)?;
     for note in disk.notes() {
@@ -199,14 +200,14 @@ pub(super) async fn run_until_stopped(
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
     if let Some(flags) = config.archive {
-        spawn_local(ArchivedValues::new(&member, disk.clone(), flags).run());
+        spawn_local(ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).run());
     }
     let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let border = Border::start(&member, flags.map(|flags| flags.tls.clone()));
+    let border = Border::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
     let sessions = member.sessions.clone();
     let history =
         Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
@@ -233,6 +234,14 @@ pub(super) async fn run_until_stopped(
         console.inspect(|console| console.log_addresses());
     };
     serve_until_stopped(&member, (gate, threads), control, on_ready).await
+}
+
+/// Opens the folder for the member's temporary files. Without flags, the disk's directory serves.
+fn open_data_dir(disk: &FileDisk, flags: Option<&Config>) -> Result<Arc<OpenFolder>, Fault> {
+    let path = flags.map_or(disk.directory().path(), |flags| &flags.data_dir);
+    let refused =
+        |error| Fault::new("opening the data directory", path.display().to_string(), error);
+    OpenFolder::open(path).map(Arc::new).map_err(refused)
 }
 
 impl FurtherEdges for EdgeThreads {

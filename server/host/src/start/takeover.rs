@@ -84,8 +84,11 @@ pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Resul
     let (data_dir, entries) = (place.to_string(), etcd.log.count());
     info!(data_dir, entries_behind_database = entries, "taking over the data of etcd");
     let note = Layout::of(&config.data_dir).side.join(NOTE);
-    write_file(&note, etcd.installed_index.to_string().as_bytes())
-        .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
+    write_file(
+        &disk.directory().fixed_path().join(NOTE),
+        etcd.installed_index.to_string().as_bytes(),
+    )
+    .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
     remove_unfinished(&**disk)?;
     let made = make(config, disk, etcd);
     if made.is_err() {
