@@ -123,7 +123,8 @@ pub async fn run(config: &Config, hosting: Hosting, control: &Arc<Control>) -> R
     refusals::run_with_help(config, (machine, control), member).await
 }
 
-/// Runs the member on a machine, and once more under a new id if it has lost its identity.
+/// Runs the member on a machine, and once more under a new id if it has lost its identity. The start
+/// begins again if the data directory changes before the member is ready.
 ///
 /// # Errors
 /// The member cannot start, or a fault has halted it.
@@ -137,18 +138,24 @@ pub async fn run_on(
         Some(opened) => run_member(machine, config, opened, control).await,
         None => Ok(()),
     };
-    match attempt(None).await {
-        Err(Failure::Refused(fault) | Failure::Halted(fault))
-            if may_return(config, &fault, control) =>
-        {
-            match attempt(Some(fault)).await {
-                Err(Failure::Refused(fault)) if node::is_removal(&fault) => {
-                    Err(Failure::Halted(fault))
-                }
-                ended => ended,
+    let (mut loss, mut changes) = (None, 0);
+    loop {
+        let is_return = loss.is_some();
+        match attempt(loss.take()).await {
+            Err(Failure::Refused(fault)) if fault.what == CHANGED && changes < CHANGES_MAX => {
+                warn!(seen = fault.cause, "the data directory has changed: the start begins again");
+                changes += 1;
             }
+            Err(Failure::Refused(fault) | Failure::Halted(fault))
+                if !is_return && may_return(config, &fault, control) =>
+            {
+                loss = Some(fault);
+            }
+            Err(Failure::Refused(fault)) if is_return && node::is_removal(&fault) => {
+                return Err(Failure::Halted(fault));
+            }
+            ended => return ended,
         }
-        ended => ended,
     }
 }
 
@@ -156,10 +163,45 @@ pub async fn run_on(
 fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
     let is_lost = has_lost_identity(fault)
         || node::is_rebirth(fault)
-        || (node::is_removal(fault) && config.initial_cluster_state == ClusterState::Existing)
+        || node::is_removal(fault)
         || fault.what == ONLY_DATA_LEFT;
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }
+
+/// Does `work`, whose result holds only for this directory. A volume may be mounted late, so the
+/// directory is watched meanwhile, and checked at the end.
+///
+/// # Errors
+/// That of `work`, or the fault of [`changed`].
+async fn while_unchanged<T>(
+    config: &Config,
+    (directory, runtime): (&impl Directory, &impl Runtime),
+    work: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let check = || directory.change().map_or(Ok(()), |seen| Err(changed(config, seen)));
+    let mut work = std::pin::pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            () = runtime.sleep(LOOK_PERIOD) => check()?,
+            done = &mut work => return check().and(done),
+        }
+    }
+}
+
+/// The fault of a start whose findings are about another directory than the present one.
+fn changed(config: &Config, seen: String) -> Fault {
+    Fault::new(CHANGED, config.data_dir.display().to_string(), seen)
+}
+
+/// The step of the fault of [`changed`].
+const CHANGED: &str = "checking that the data directory is still the same";
+
+/// How often a start begins again. A file system whose inode numbers change would never let it end.
+const CHANGES_MAX: usize = 16;
+
+/// The time between two looks at the data directory while a start waits.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
 #[doc(hidden)]
@@ -241,24 +283,46 @@ impl<M: Machine> Opened<M> {
         Shares::current().clients(config)?;
         let directory = machine.open_directory(config)?;
         let is_new = loss.is_some() || !Engine::exists(directory.disk())?;
+        let search = Self::identify(machine, runtime, config, &directory, loss.as_ref());
+        let (tls, identity) = while_unchanged(config, (&directory, runtime), search).await?;
+        if loss.is_none() {
+            return Ok(Opened { directory, is_new, tls, identity });
+        }
+        directory.give_up_files()?;
+        let directory = machine.open_directory(config)?;
+        if Engine::exists(directory.disk())? {
+            return Err(changed(config, "it has other data now".to_owned()).into());
+        }
+        Ok(Opened { directory, is_new, tls, identity })
+    }
+
+    /// Finds the member's identity, and writes nothing to its folder.
+    async fn identify(
+        machine: M,
+        runtime: &M::Runtime,
+        config: &Config,
+        directory: &M::Directory,
+        loss: Option<&Fault>,
+    ) -> Result<(MemberTls, MemberIdentity), Fault> {
+        let is_new = loss.is_some() || !Engine::exists(directory.disk())?;
         let completed = if is_new { discovery::completed(config).await? } else { None };
         let config = completed.as_ref().unwrap_or(config);
         let tls = machine.open_tls(config)?;
         let network = PeerNetwork { runtime, tls: &tls };
-        let Some(fault) = loss else {
-            let identity = member_identity(config, directory.disk(), &network).await?;
-            return Ok(Opened { directory, is_new, tls, identity });
+        let identity = match loss {
+            None => member_identity(config, directory.disk(), &network).await?,
+            Some(fault) if !directory.can_give_up_files() => return Err(fault.clone()),
+            Some(fault) => {
+                let past = if node::is_removal(fault) { Past::Removed } else { Past::Lost };
+                if past == Past::Lost {
+                    let (error, place) = (&fault.cause, &fault.place);
+                    warn!(error, place, "this member has lost its identity");
+                }
+                let found = newcomer::find_identity(config, &network, past).await?;
+                found.ok_or_else(|| fault.clone())?
+            }
         };
-        if !directory.can_give_up_files() {
-            return Err(fault.into());
-        }
-        let past = if node::is_removal(&fault) { Past::Removed } else { Past::Lost };
-        if past == Past::Lost {
-            warn!(error = fault.cause, place = fault.place, "this member has lost its identity");
-        }
-        let identity = newcomer::find_identity(config, &network, past).await?.ok_or(fault)?;
-        directory.give_up_files()?;
-        Ok(Opened { directory: machine.open_directory(config)?, is_new, tls, identity })
+        Ok((tls, identity))
     }
 }
 
@@ -286,7 +350,11 @@ async fn run_member<M: Machine>(
             warn!(%error, "it could not be noted that the new data may not be used");
         }
     }
-    ended
+    // The fault is about the opened files. It must not make the member give up other ones.
+    match (ended.is_err() && !control.was_ready()).then(|| directory.disk().misplacement()) {
+        Some(Some(seen)) => Err(changed(config, seen).into()),
+        _ => ended,
+    }
 }
 
 /// Removes the log of a new directory that the peers have refused. Each later start then finds that the
@@ -458,6 +526,7 @@ pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     let config = Config { initial_cluster_state: ClusterState::New, ..config.clone() };
     let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::open(&config)? };
     let found = newcomer::find_identity(&config, &network, Past::Empty);
+    let found = while_unchanged(&config, (&directory, network.runtime), found);
     Ok(supervisor::on_own_event_loop(found)?? == Some(join::founder(&config)))
 }
 

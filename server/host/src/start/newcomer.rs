@@ -54,7 +54,8 @@ pub(super) enum Past {
     Unclear,
     /// It has lost its identity.
     Lost,
-    /// It was removed. It returns only as a learner that is added for it, and that the peers dial here.
+    /// It was removed. It returns only if the cluster has a later member with its name and its peer
+    /// URLs, and the peers dial that member here. An unused learner is joined, and any other is claimed.
     Removed,
 }
 
@@ -73,7 +74,7 @@ struct Search<'a, R> {
 }
 
 /// Waits until this member has an identity. `None` if it has files, and no peer that could take it
-/// back.
+/// back, or if it was removed for good and its flags say that the cluster is new.
 ///
 /// # Errors
 /// The member cannot listen at a peer URL.
@@ -117,6 +118,7 @@ impl<R: Runtime> Search<'_, R> {
             // Members that the flags do not name need some time to dial.
             let has_listened = self.now().since(began) >= SOUGHT;
             let has_peers = config.initial_cluster.len() > 1 || !listed.is_empty();
+            let is_unwanted = self.past == Past::Removed && !is_listed(&survey, config);
             let reason = match newcomer.next(&survey, |member| is_own(member, config)) {
                 Next::Found if has_listened => return Some(founder(config)),
                 Next::Found => "members that --initial-cluster does not name may still call",
@@ -133,8 +135,16 @@ impl<R: Runtime> Search<'_, R> {
                         members,
                     });
                 }
-                Next::Join(..) => REMOVED,
-                _ if self.past == Past::Removed => REMOVED,
+                Next::Join(..) => "the peers do not reach this process at its peer URLs yet",
+                _ if is_unwanted && config.initial_cluster_state == ClusterState::Existing => {
+                    REMOVED
+                }
+                _ if is_unwanted
+                    && has_listened
+                    && survey.listings.iter().any(|it| !it.members.is_empty()) =>
+                {
+                    return None;
+                }
                 Next::Claim(cluster, member) => {
                     question = Question { cluster, member };
                     if question != before {
@@ -234,6 +244,18 @@ impl<R: Runtime> Search<'_, R> {
 
 const REMOVED: &str = "this member was removed, so its files are of no use: stop it, or add a \
                        learner with its peer URLs";
+
+/// Whether a peer lists this process as a member that nobody knows as removed. The peer URLs of a
+/// successor end with a fragment until its predecessor is removed.
+fn is_listed(survey: &Survey, config: &Config) -> bool {
+    let is_removed = |id| survey.listings.iter().any(|listing| listing.removed.contains(&id));
+    let mut members = survey.listings.iter().flat_map(|listing| &listing.members);
+    members.any(|member| {
+        let plain = |url: &String| url.split('#').next().unwrap_or_default().to_owned();
+        let peer_urls = member.peer_urls.iter().map(plain).collect();
+        !is_removed(member.id) && is_own(&Member { peer_urls, ..member.clone() }, config)
+    })
+}
 
 /// Whether a listed member has the name and the peer URLs of this process. A member has no name
 /// until it has started.

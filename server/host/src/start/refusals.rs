@@ -85,7 +85,11 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
     let is_about_files =
         matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]);
     if node::is_removal(fault) {
-        Some(format!("`holdfast ctl member add {name} --peer-urls URL` adds the new member"))
+        Some(format!(
+            "`holdfast ctl member add {name} --peer-urls URL` adds the new member. If the cluster \
+             lists another {name} whose data is lost, {replace}. In both cases, first move \
+             {dir}/member aside"
+        ))
     } else if says(&["this program reads"]) {
         None
     } else if says(&["No space left on device", "Disk quota exceeded"]) {
