@@ -604,6 +604,7 @@ impl Driver {
     /// Orders the disk operations gathered so far. They come before the messages that follow from
     /// them.
     fn order_disk(&mut self) {
+        self.log_care.hold_back(&mut self.ops);
         let ops = self.ops.drain(..);
         self.output.orders.extend(ops.map(|(token, op)| DriverOrder::Disk(token, op)));
     }

@@ -1,10 +1,14 @@
 //! Looks after a running log: keeps its virtual tail on the disk, and notices lost files of the
-//! log and of the state. Each look at the files also brings `data/peers` up to date.
+//! log and of the state. Each look at the files also brings `data/peers` up to date. More often, it
+//! asks whether the paths still name the member's folders ([`Disk::misplacement`]).
 //!
 //! Recovery saves a virtual tail that it finds itself. A leader may name a later one
 //! (`core/src/raft/older_copy.rs`), which this file saves.
 //!
-//! Law: one operation runs at a time, so a removal of the tail's file never overtakes its write.
+//! Laws:
+//!  1. One operation runs at a time, so a removal of the tail's file never overtakes its write.
+//!  2. While a folder is misplaced, only reads and the log's writes to its existing files begin. All
+//!     other operations wait. So no checkpoint or repair changes the files, or fails in a deleted folder.
 //!
 //! Worked example: a leader tells n3 that it has acknowledged 9@4. n3 writes `data/lost-tail`, and
 //! loses its power. After the start it still refuses a candidate whose log ends at 8@4.
@@ -29,6 +33,10 @@ pub(super) const TOKEN: Token = Token { owner: Owner::Check, number: u64::MAX };
 /// The time between two looks at the files.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
+/// The pause between two looks at the folders. Writes are acknowledged for so long after a folder has
+/// lost its path. It is less than [`RETRY`], so that an idle driver looks whenever it wakes.
+const FOLDER_PAUSE: Duration = Duration::from_millis(400);
+
 pub(super) struct LogCare {
     /// The virtual tail that a start would find. A tail at the default position stands for files
     /// whose tail the log has reached.
@@ -39,11 +47,17 @@ pub(super) struct LogCare {
     /// The earliest time for the next operation, after a failure.
     next_attempt: Instant,
     next_check: Instant,
+    next_look: Instant,
+    /// The result of the last look at the folders.
+    misplacement: Option<String>,
+    /// The operations that wait (law 2). Their owners limit their number.
+    held: Vec<(Token, DiskOp)>,
 }
 
 enum Operation {
     Saving(Option<Position>),
-    Checking(Receiver<Checked>),
+    /// Gives the misplacement, and the state of the files if that was due.
+    Checking(Receiver<(Option<String>, Option<Checked>)>),
 }
 
 /// The result of a look at the files.
@@ -55,7 +69,28 @@ struct Checked {
 
 impl LogCare {
     pub(super) fn new(saved: Option<Position>, peers: KnownPeers, now: Instant) -> LogCare {
-        LogCare { saved, peers, running: None, next_attempt: now, next_check: now + CHECK_PERIOD }
+        LogCare {
+            saved,
+            peers,
+            running: None,
+            next_attempt: now,
+            next_check: now + CHECK_PERIOD,
+            next_look: now,
+            misplacement: None,
+            held: Vec::new(),
+        }
+    }
+
+    /// Takes those of the new operations away that must wait (law 2).
+    pub(super) fn hold_back(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        let must_wait = |(token, op): &mut (Token, DiskOp)| match token.owner {
+            Owner::Wal => !matches!(op, DiskOp::Write { .. }),
+            Owner::Engine | Owner::Check => *token != TOKEN,
+            Owner::Fetch | Owner::Cache => false,
+        };
+        if self.misplacement.is_some() {
+            self.held.extend(ops.extract_if(.., must_wait));
+        }
     }
 
     pub(super) fn set_peers(&mut self, peers: KnownPeers, now: Instant) {
@@ -80,12 +115,15 @@ impl Driver {
     pub(super) fn care_for_log(&mut self, now: Instant) {
         let (care, tail) = (&mut self.log_care, self.node.virtual_tail());
         let is_outdated = tail > care.saved || tail.is_none() && care.saved.is_some();
-        let is_due = is_outdated || now >= care.next_check;
-        if !is_due || care.running.is_some() || now < care.next_attempt {
+        let may_write = care.misplacement.is_none() && now >= care.next_attempt;
+        let (must_save, must_check) =
+            (may_write && is_outdated, may_write && now >= care.next_check);
+        let must_look = now >= care.next_look;
+        if care.running.is_some() || !(must_save || must_check || must_look) {
             return;
         }
         let disk = self.disk.clone();
-        let (operation, job) = if is_outdated {
+        let (operation, job) = if must_save && !must_look {
             let job = Job::new(move || {
                 let files = [Salvage::file(), Salvage::named_tail_file()];
                 let remove = |file| disk.perform(DiskOp::Remove { file }).map(drop);
@@ -96,15 +134,21 @@ impl Driver {
             });
             (Operation::Saving(tail), job)
         } else {
-            care.next_check = now + CHECK_PERIOD;
-            let (mut log, (sender, receiver)) = (self.wal.file_check(), channel());
-            let (needed, peers) = (self.engine.needed_files(), care.peers.clone());
+            let wanted = must_check.then(|| {
+                care.next_check = now + CHECK_PERIOD;
+                (self.wal.file_check(), self.engine.needed_files(), care.peers.clone())
+            });
+            let (sender, receiver) = channel();
             let job = Job::new(move || {
-                log.perform(&*disk);
-                let missing_of_state = missing(&*disk, needed);
-                // After an error, the next look tries again.
-                let has_repaired_peers = peers.keep(&*disk).unwrap_or(false);
-                drop(sender.send(Checked { log, missing_of_state, has_repaired_peers }));
+                let wanted = wanted.filter(|_| disk.misplacement().is_none());
+                let checked = wanted.map(|(mut log, needed, peers)| {
+                    log.perform(&*disk);
+                    let missing_of_state = missing(&*disk, needed);
+                    // After an error, the next look tries again.
+                    let has_repaired_peers = peers.keep(&*disk).unwrap_or(false);
+                    Checked { log, missing_of_state, has_repaired_peers }
+                });
+                drop(sender.send((disk.misplacement(), checked)));
                 DiskOp::Finished(Ok(()))
             });
             (Operation::Checking(receiver), job)
@@ -118,21 +162,33 @@ impl Driver {
         match self.log_care.running.take() {
             Some(Operation::Saving(tail)) if has_succeeded => self.log_care.saved = tail,
             Some(Operation::Checking(receiver)) => {
-                let Ok(checked) = receiver.try_recv() else { return };
-                self.engine.files_missing(&checked.missing_of_state);
-                for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
-                    if had_entries {
-                        self.log_lost(fault);
-                    } else {
-                        self.written_anew(fault.place, fault.cause, "the log writes it anew");
-                    }
+                self.log_care.next_look = now + FOLDER_PAUSE;
+                let Ok((misplacement, checked)) = receiver.try_recv() else { return };
+                if let Some(checked) = checked.filter(|_| misplacement.is_none()) {
+                    self.files_checked(checked);
                 }
-                if checked.has_repaired_peers {
-                    let (place, cause) = (KnownPeers::file().to_string(), "its checksum is wrong");
-                    self.written_anew(place, cause.into(), "it was written anew from the state");
+                if self.log_care.misplacement != misplacement {
+                    self.log_care.misplacement.clone_from(&misplacement);
+                    // They are held again if a folder is still misplaced.
+                    self.ops.splice(..0, self.log_care.held.drain(..));
                 }
             }
             _ => self.log_care.next_attempt = now + RETRY,
+        }
+    }
+
+    fn files_checked(&mut self, checked: Checked) {
+        self.engine.files_missing(&checked.missing_of_state);
+        for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
+            if had_entries {
+                self.log_lost(fault);
+            } else {
+                self.written_anew(fault.place, fault.cause, "the log writes it anew");
+            }
+        }
+        if checked.has_repaired_peers {
+            let (place, cause) = (KnownPeers::file().to_string(), "its checksum is wrong");
+            self.written_anew(place, cause.into(), "it was written anew from the state");
         }
     }
 
