@@ -10,6 +10,7 @@
 //! 3. Every wait ends, with an error that names the member.
 
 mod files;
+mod folders;
 mod network;
 mod operator;
 
@@ -25,6 +26,7 @@ use super::testbed::Testbed;
 use super::testbed::disk::Condition;
 use crate::dice::Dice;
 use crate::harness::{Side, Signal};
+use folders::Mistake;
 
 pub(super) struct Injector<'a> {
     pub testbed: Testbed<'a>,
@@ -37,6 +39,8 @@ pub(super) struct Injector<'a> {
     leaving: Option<usize>,
     /// The member that has damage in this episode.
     damaged: Option<usize>,
+    /// The mistake with a folder in this episode.
+    mistake: Option<Mistake>,
     /// What was injected in the whole round, for its page.
     pub injected: Vec<holdfast_report::Fault>,
 }
@@ -44,7 +48,16 @@ pub(super) struct Injector<'a> {
 impl<'a> Injector<'a> {
     pub fn new(testbed: Testbed<'a>, dice: Dice) -> Injector<'a> {
         let (episode, injected) = (Vec::new(), Vec::new());
-        Injector { testbed, dice, episode, leader: 0, leaving: None, damaged: None, injected }
+        Injector {
+            testbed,
+            dice,
+            episode,
+            leader: 0,
+            leaving: None,
+            damaged: None,
+            mistake: None,
+            injected,
+        }
     }
 
     /// Injects faults one after the other, and lets them last. Each fault that has happened is
@@ -78,6 +91,7 @@ impl<'a> Injector<'a> {
     /// Ends all faults, and waits until every member serves.
     pub async fn heal(&mut self) -> Result<(), String> {
         self.check_alive()?;
+        self.correct_mistake()?;
         self.testbed.heal()?;
         self.start_missing()?;
         if let Some(at) = self.leaving {
@@ -85,6 +99,10 @@ impl<'a> Injector<'a> {
         }
         self.end_notes();
         self.wait_for_service().await?;
+        if self.unmount()? {
+            self.start_missing()?;
+            self.wait_for_service().await?;
+        }
         match self.damaged.take() {
             Some(at) if self.testbed.programs.present.side == Side::Holdfast => {
                 self.wait_for_repair(at).await
@@ -141,6 +159,10 @@ impl<'a> Injector<'a> {
             Fault::DamagedFile | Fault::LostFile => return self.damage(fault, first),
             Fault::LostDisk => self.lose_disk(first)?,
             Fault::OlderCopy => return self.roll_back(order[order.len() - 1]).await,
+            Fault::SwappedFolder | Fault::MovedFolder => {
+                return self.move_folder(fault, first).await;
+            }
+            Fault::LateMount => self.mount_late(first).await?,
             Fault::Membership => self.begin_removal(first).await,
             Fault::Compaction => return Ok(self.compact(&order).await),
             Fault::Upgrade => return self.upgrade(&order).await,
@@ -205,7 +227,8 @@ impl<'a> Injector<'a> {
     }
 
     fn start_missing(&mut self) -> Result<(), String> {
-        let mut staying = (0..self.testbed.plan.members).filter(|at| self.leaving != Some(*at));
+        let barred = [self.leaving, self.mistake.as_ref().and_then(Mistake::barred)];
+        let mut staying = (0..self.testbed.plan.members).filter(|at| !barred.contains(&Some(*at)));
         staying.try_for_each(|at| self.testbed.start(at))
     }
 

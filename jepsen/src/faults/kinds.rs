@@ -48,6 +48,12 @@ pub enum Fault {
     Restore,
     /// A member changes from the earlier program to the present one.
     Upgrade,
+    /// The folder `member` of a running process is swapped for a copy.
+    SwappedFolder,
+    /// The folder `member` of a running process is moved away, and later back.
+    MovedFolder,
+    /// A member starts before its volume is mounted.
+    LateMount,
 }
 
 impl Fault {
@@ -55,6 +61,11 @@ impl Fault {
     pub(super) fn takes_data(self) -> bool {
         use Fault::*;
         matches!(self, DamagedFile | LostFile | LostDisk | OlderCopy | Membership | Restore)
+            || self.misplaces_folder()
+    }
+
+    fn misplaces_folder(self) -> bool {
+        matches!(self, Fault::SwappedFolder | Fault::MovedFolder | Fault::LateMount)
     }
 
     /// Whether the fault lets the leader stay.
@@ -70,6 +81,8 @@ impl Fault {
             Fault::OlderCopy => other.is_calm(),
             // The log of a member that is stopped must have room for the handover.
             Fault::Upgrade => other != Fault::FullDisk,
+            // A start needs room.
+            Fault::LateMount => other != Fault::FullDisk && !other.takes_data(),
             _ => !(one.takes_data() && other.takes_data()),
         };
         self != other && allows(self, other) && allows(other, self)
@@ -83,6 +96,7 @@ impl Fault {
     /// Whether etcd is known to stop, or to lose data, after this fault.
     pub(super) fn defeats_etcd(self) -> bool {
         matches!(self, Fault::FullDisk | Fault::DamagedFile | Fault::LostFile | Fault::OlderCopy)
+            || self.misplaces_folder()
     }
 }
 

@@ -63,7 +63,8 @@ impl Plan {
         }
         let needs_proxy = faults.contains(&Fault::Delay) || faults.contains(&Fault::Loss);
         let has_namespaces = possible.has_namespaces && !needs_proxy;
-        let has_auto_replace = has_auto_replace && faults.contains(&Fault::LostDisk);
+        let has_auto_replace = (has_auto_replace && faults.contains(&Fault::LostDisk))
+            || faults.contains(&Fault::LateMount);
         Plan {
             seed,
             members,
@@ -117,7 +118,7 @@ mod tests {
         let options = Options::from_flags(flags).expect("they are valid");
         let possible =
             Possible { faults: options.faults(), side: Side::Holdfast, has_namespaces: true };
-        (100..121).map(|seed| Plan::new(seed, &options, &possible)).collect()
+        (100..124).map(|seed| Plan::new(seed, &options, &possible)).collect()
     }
 
     #[test]
@@ -125,7 +126,7 @@ mod tests {
         let (mixed, alone) = (plans(&[]), plans(&["--alone", "--tls", "no"]));
         assert_eq!(mixed, plans(&[]));
         assert!(alone.iter().all(|plan| plan.faults.len() == 1 && !plan.has_tls));
-        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 21);
+        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 24);
         assert_eq!(BTreeSet::from_iter(mixed.iter().map(|is| (is.members, is.has_tls))).len(), 4);
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Loss) && plan.has_namespaces)));
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::LostFile))));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::kinds::Fault;
 use super::options::{Network, Options};
-use super::testbed::{clock, disk, namespaces};
+use super::testbed::{clock, disk, mounts, namespaces};
 use crate::harness::{Process, Side, version};
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -116,6 +116,10 @@ impl Programs {
                 Ok(())
             }
             Fault::SlowDisk | Fault::FullDisk => disk::probe(),
+            Fault::LateMount if !self.present.knows("--experimental-auto-replace") => {
+                Err("it needs a program with --experimental-auto-replace".into())
+            }
+            Fault::LateMount => mounts::probe(scratch),
             Fault::Restore => output(self.present.util().arg("--help")).map(drop),
             Fault::Upgrade if self.earlier.is_none() => {
                 Err("it needs --earlier-commit or --earlier-binary".into())

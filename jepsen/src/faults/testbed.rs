@@ -5,6 +5,7 @@
 pub(super) mod clock;
 pub(super) mod disk;
 mod kernel;
+pub(super) mod mounts;
 pub(super) mod namespaces;
 mod proxy;
 mod sockets;
@@ -73,13 +74,16 @@ pub(super) struct Testbed<'a> {
 
 impl<'a> Testbed<'a> {
     /// Prepares the members, and starts none. With namespaces, the calling thread leaves the
-    /// machine's network for good.
+    /// machine's network for good. With late mounts, it also leaves the machine's mounts.
     pub fn new(
         plan: &'a Plan,
         programs: &'a Programs,
         folder: &Path,
         observer: Observer,
     ) -> Result<Testbed<'a>, String> {
+        if plan.has(Fault::LateMount) {
+            mounts::enter()?;
+        }
         let size = plan.members;
         let (network, hosts) = if plan.has_namespaces {
             let hosts = Vec::from_iter((0..size).map(namespaces::address));

@@ -49,6 +49,27 @@ impl Injector<'_> {
         Ok(())
     }
 
+    /// Whether a member has opened its data, and is not stopped.
+    pub(super) async fn answers_status(&self, at: usize) -> bool {
+        let mut ask = async |to| MaintenanceClient::new(to).status(pb::StatusRequest {}).await;
+        self.attempt(at, &mut ask).await.is_ok()
+    }
+
+    /// Waits until a member does not acknowledge a write.
+    pub(super) async fn wait_for_refusal(&mut self, at: usize) -> Result<(), String> {
+        let request = || pb::PutRequest { key: "probe".into(), ..Default::default() };
+        let mut put = async |channel| KvClient::new(channel).put(request()).await;
+        let began = Instant::now();
+        while self.attempt(at, &mut put).await.is_ok() {
+            if began.elapsed() > PATIENCE {
+                let name = members(&[at]);
+                return Err(format!("{name} still acknowledges writes after {PATIENCE:?}"));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        self.check_alive()
+    }
+
     /// Waits until the scrubber has read all files of a member, and no damage is left.
     pub(super) async fn wait_for_repair(&mut self, at: usize) -> Result<(), String> {
         let endpoints = &self.testbed.endpoints;

@@ -1,4 +1,4 @@
-//! The system calls for network namespaces and for seccomp's user notifications.
+//! The system calls for namespaces and for seccomp's user notifications.
 //!
 //! Each function changes only the calling thread. The threads and processes that this thread starts
 //! later inherit the change.
@@ -14,6 +14,12 @@ use libc::{c_long, sock_filter};
 pub(super) fn enter_new_network() -> io::Result<()> {
     // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNET) }).map(drop)
+}
+
+/// Moves the thread into a new mount namespace.
+pub(super) fn enter_new_mounts() -> io::Result<()> {
+    // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
+    checked(unsafe { libc::unshare(libc::CLONE_NEWNS) }).map(drop)
 }
 
 pub(super) fn enter_network(namespace: &OwnedFd) -> io::Result<()> {
