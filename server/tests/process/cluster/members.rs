@@ -16,6 +16,7 @@ use crate::rig::{Cluster, get, has_all, http_get, put, run};
 use crate::telemetry::metrics;
 
 mod histories;
+mod late_volumes;
 mod pods;
 mod replacement;
 

@@ -12,19 +12,19 @@ use holdfast_jepsen::harness::{Authority, Tls};
 use super::{PATIENCE, pb};
 use crate::rig::{Cluster, binary, has_all, http_get};
 
-const AUTO: &str = "--experimental-auto-replace";
-const READY: &str = "ready to serve client requests";
-const WAITS: &str = "this member has no data, and waits for its cluster";
+pub(super) const AUTO: &str = "--experimental-auto-replace";
+pub(super) const READY: &str = "ready to serve client requests";
+pub(super) const WAITS: &str = "this member has no data, and waits for its cluster";
 
 impl Cluster {
     /// Places for three members with these flags, and with a short election timeout.
-    fn quick(name: &str, flags: &[&str]) -> Cluster {
+    pub(super) fn quick(name: &str, flags: &[&str]) -> Cluster {
         let quick = ["--heartbeat-interval=50", "--election-timeout=500"];
         Cluster::with_flags(name, 3, &[&quick, flags].concat())
     }
 
     /// Starts all members, and writes the key `before`.
-    async fn fill(&mut self) {
+    pub(super) async fn fill(&mut self) {
         self.start_missing();
         for at in 0..3 {
             self.says(at, READY).await;
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// Waits until a member is one of three voters under another id than `old`. Returns the new id.
-    async fn returns(&self, at: usize, old: u64) -> u64 {
+    pub(super) async fn returns(&self, at: usize, old: u64) -> u64 {
         self.says(at, READY).await;
         self.put(at, "after").await;
         let (id, members) = (self.id(at).await, self.members(at).await);

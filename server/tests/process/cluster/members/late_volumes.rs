@@ -1,0 +1,101 @@
+//! Tests of a member whose volume arrives after its start.
+//!
+//! An exchange of two folders stands for the mount, so that the tests need no root. The fault
+//! `late-mount` of the fault test mounts.
+
+use std::fs;
+use std::path::PathBuf;
+
+use holdfast_storage::disk::rename_file;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+use super::replacement::{AUTO, READY, WAITS};
+use crate::rig::{Cluster, has_all};
+
+impl Cluster {
+    /// Kills the third member, and leaves an empty folder in the place of its volume. Returns its id.
+    async fn unmount(&mut self) -> u64 {
+        let id = self.id(2).await;
+        self.forget_process();
+        fs::create_dir(self.elsewhere()).expect("is made");
+        self.exchange();
+        id
+    }
+
+    /// Mounts or unmounts the volume of the third member.
+    fn exchange(&self) {
+        let data = self.layout.data_dir(2);
+        renameat_with(CWD, &data, CWD, self.elsewhere(), RenameFlags::EXCHANGE)
+            .expect("both exist");
+    }
+
+    /// The volume while it is not mounted, and the mount point while it is.
+    fn elsewhere(&self) -> PathBuf {
+        self.layout.dir.join("elsewhere")
+    }
+
+    /// Kills the third member, and deletes its log output.
+    fn forget_process(&mut self) {
+        self.kill(2);
+        fs::remove_file(self.layout.log(2)).expect("it has logged");
+    }
+}
+
+#[tokio::test]
+async fn a_member_whose_volume_arrives_while_it_waits_keeps_its_id() {
+    let mut cluster = Cluster::quick("volume-waiting", &[AUTO]);
+    cluster.fill().await;
+    let id = cluster.unmount().await;
+    cluster.kill_together(&[0, 1]);
+    cluster.start(2);
+    cluster.says(2, WAITS).await;
+    cluster.exchange();
+    cluster.start_missing();
+    cluster.says(2, READY).await;
+    assert_eq!(cluster.id(2).await, id);
+    assert!(cluster.has(2, "before").await && !cluster.elsewhere().join("member/wal").exists());
+}
+
+#[tokio::test]
+async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_its_files() {
+    let mut cluster = Cluster::quick("volume-replaced", &[AUTO]);
+    cluster.fill().await;
+    let first = cluster.unmount().await;
+    cluster.start(2);
+    let second = cluster.returns(2, first).await;
+    cluster.exchange();
+    cluster.says(2, "is another folder").await;
+    cluster.forget_process();
+    cluster.start(2);
+    assert_ne!(cluster.returns(2, second).await, first);
+    assert!(cluster.layout.member_dir(2).join("lost/data/superblock").exists());
+}
+
+#[tokio::test]
+async fn without_the_flag_the_advice_for_a_volume_of_a_replaced_member_works() {
+    let mut cluster = Cluster::quick("volume-advice", &["--strict-reconfig-check=false"]);
+    cluster.fill().await;
+    let replace = async |cluster: &mut Cluster, old| {
+        let (url, seen) = (cluster.client_url(0), cluster.layout.log_text(0).len());
+        let seen_by_other = cluster.layout.log_text(1).len();
+        let command = std::thread::spawn(move || {
+            crate::rig::run("ctl", &["member", "replace", "m3", "--endpoints", &url])
+        });
+        for (at, seen) in [(0, seen), (1, seen_by_other)] {
+            cluster.wait_for_log(at, seen, "added member").await.expect("it is added");
+        }
+        cluster.start(2);
+        let (succeeded, said) = command.join().expect("it does not panic");
+        assert!(succeeded, "{said}");
+        cluster.returns(2, old).await
+    };
+    let first = cluster.unmount().await;
+    let second = replace(&mut cluster, first).await;
+    cluster.forget_process();
+    cluster.exchange();
+    cluster.start(2);
+    let member = cluster.layout.member_dir(2);
+    has_all(&cluster.ends(2, 0), &["member replace m3", &format!("{} aside", member.display())]);
+    rename_file(&member, &member.with_extension("old")).expect("is moved");
+    replace(&mut cluster, second).await;
+}

@@ -1,0 +1,93 @@
+//! Tests of folders that are moved, swapped or deleted while their member runs.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use holdfast_storage::disk::rename_file;
+
+use super::member_folder::{files, text};
+use crate::rig::{Server, ctl, has_all, http_get, put, util};
+
+/// Waits until `/readyz` succeeds, or until it fails.
+async fn becomes(server: &Server, is_ready: bool) {
+    let began = Instant::now();
+    while http_get(server.layout.ports[0].0, "/readyz").starts_with("HTTP/1.1 200") != is_ready {
+        assert!(began.elapsed() < server.patience, "{}", server.said());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn refuses_writes(server: &mut Server) {
+    becomes(server, false).await;
+    let mut kv = server.kv().await;
+    let answer = tokio::time::timeout(Duration::from_millis(300), kv.put(put("late", ""))).await;
+    assert!(!matches!(answer, Ok(Ok(_))), "the write was acknowledged");
+    server.assert_running();
+}
+
+fn state(server: &Server) -> String {
+    ctl(server, &["get", "state", "--print-value-only"]).trim().to_owned()
+}
+
+#[tokio::test]
+async fn a_restore_that_is_moved_in_under_a_running_member_stays_whole_and_so_does_the_member() {
+    let mut server = Server::start("swapped-folder", &["--snapshot-count=2"]).await;
+    let [backup, staging, aside] =
+        ["backup.db", "staging", "aside"].map(|name| server.layout.dir.join(name));
+    let member = server.layout.member_dir(0);
+    ctl(&server, &["put", "state", "saved"]);
+    ctl(&server, &["snapshot", "save", &text(&backup)]);
+    util(&[
+        "snapshot",
+        "restore",
+        &text(&backup),
+        "--data-dir",
+        &text(&staging),
+        "--name=m1",
+        "--initial-cluster=m1=http://localhost:2380",
+    ]);
+    ctl(&server, &["put", "state", "later"]);
+    let mut kv = server.kv().await;
+    rename_file(&member, &aside).expect("is moved");
+    rename_file(&staging.join("member"), &member).expect("is moved");
+    let restored = files(&member);
+    // These writes cause checkpoints, unless the member has noticed the swap already.
+    let write = async { while kv.put(put("other", "")).await.is_ok() {} };
+    drop(tokio::time::timeout(Duration::from_millis(200), write).await);
+    refuses_writes(&mut server).await;
+    has_all(&server.says("is another folder").await, &[&text(&member)]);
+    server.stop().await;
+    assert!(files(&member) == restored, "the restored folder has changed");
+    server.restart().await;
+    assert_eq!(state(&server), "saved");
+    server.kill();
+    fs::remove_dir_all(&member).expect("is removed");
+    rename_file(&aside, &member).expect("is moved");
+    server.restart().await;
+    assert_eq!(state(&server), "later");
+}
+
+#[tokio::test]
+async fn a_member_serves_only_while_all_its_folders_have_their_paths() {
+    let mut server = Server::prepare("moved-folders", &["--snapshot-count=2"]);
+    let (log, aside) = (server.layout.dir.join("log"), server.layout.dir.join("aside"));
+    server.layout.flags.push(format!("--wal-dir={}", log.display()));
+    server.restart().await;
+    let data = server.layout.member_dir(0).join("data");
+    for folder in [server.layout.data_dir(0), data.clone(), log] {
+        rename_file(&folder, &aside).expect("is moved");
+        refuses_writes(&mut server).await;
+        assert!(!folder.exists(), "{folder:?} was made again");
+        rename_file(&aside, &folder).expect("is moved back");
+        becomes(&server, true).await;
+        ctl(&server, &["put", "state", &text(&folder)]);
+    }
+    server.kill();
+    server.restart().await;
+    assert!(state(&server).ends_with("log"));
+    rename_file(&data, &aside).expect("is moved");
+    refuses_writes(&mut server).await;
+    fs::remove_dir_all(&aside).expect("is removed");
+    server.stop().await;
+    assert!(!data.exists() && !server.said().contains("found damage"), "{}", server.said());
+}
