@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use holdfast_core::id::Position;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Disk, DiskOp, FileName, Job, Owner, Token};
 use holdfast_storage::engine::KnownPeers;
@@ -171,6 +172,7 @@ impl Driver {
                     self.log_care.misplacement.clone_from(&misplacement);
                     // They are held again if a folder is still misplaced.
                     self.ops.splice(..0, self.log_care.held.drain(..));
+                    self.step(now, Input::Folder { misplacement });
                 }
             }
             _ => self.log_care.next_attempt = now + RETRY,
