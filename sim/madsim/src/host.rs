@@ -21,7 +21,6 @@ use holdfast_host::start::control::Failure;
 use holdfast_host::start::run_on;
 use holdfast_sim::hardware::clock::Clock;
 use holdfast_sim::laws::Seen;
-use holdfast_storage::engine::Engine;
 use madsim::runtime::Handle;
 
 use crate::world::host_state::{Host, Process};
@@ -123,10 +122,9 @@ fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
     let before = state.process.as_ref().map_or(0, |process| process.failures_before);
     let has_failed = state.disk.failures() > before && fault.cause.contains("(os error 5)");
-    // On a full disk, only a member that has started before can start, and only with whole files.
-    let needs_room = state.is_damaged || !Engine::exists(&*state.disk).unwrap_or(true);
+    let lacks_room = state.is_full && state.disk.lacks_room_to_start(fault, state.is_damaged);
     let is_starting = state.process.as_ref().is_some_and(|process| process.status.is_none());
-    has_failed || state.is_full && needs_room && is_starting && fault.cause.contains("are in use")
+    has_failed || lacks_room && is_starting
 }
 
 /// A member cannot join while its peers are out of reach, or have not heard of it.

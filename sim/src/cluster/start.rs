@@ -22,7 +22,6 @@ use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::edge::{Edge, EdgeConfig, HashChecks, Helpers, InlineReaders, WriteMemory};
 use holdfast_member::router::MailboxBounds;
 use holdfast_net::wire::Origin;
-use holdfast_storage::engine::Engine;
 use holdfast_storage::snapshot::Snapshot;
 
 use super::Cluster;
@@ -67,14 +66,8 @@ impl Cluster {
             return;
         }
         let slot = &mut self.members[member];
-        // On a full disk, only a member that has started before can start, and only with whole files.
-        let needs_room = || slot.is_damaged || !Engine::exists(&*slot.disk).unwrap_or(true);
-        // Damaged entries below the checkpoint stay in the log of a healed member. A start replaces
-        // that log.
-        let lacks_room_for_log = fault.what == "replace the damaged log"
-            && fault.cause.ends_with("bytes are in use")
-            && slot.disk.has_damaged_log();
-        let excused = slot.full && (needs_room() || lacks_room_for_log) || slot.explains(fault);
+        let excused = slot.full && slot.disk.lacks_room_to_start(fault, slot.is_damaged)
+            || slot.explains(fault);
         let cut = slot.disk.is_cut();
         cx.say(|| format!("m{member} does not start: {fault}"));
         if cut {

@@ -9,7 +9,9 @@
 use std::io;
 use std::ops::Range;
 
+use holdfast_core::store::Fault;
 use holdfast_storage::disk::{BLOCK, FileName};
+use holdfast_storage::engine::Engine;
 
 use super::{EIO, File, SECTOR, SimDisk};
 
@@ -164,6 +166,17 @@ impl SimDisk {
     /// How often a file with log entries has been damaged.
     pub(crate) fn log_damages(&self) -> usize {
         self.lock().damaged.iter().filter(|name| name.name().ends_with(".seg")).count()
+    }
+
+    /// Whether lack of space on this full disk excuses a failed start. Only a first start and a start
+    /// with damaged files need room.
+    #[doc(hidden)]
+    pub fn lacks_room_to_start(&self, fault: &Fault, is_damaged: bool) -> bool {
+        // Damaged entries below the checkpoint stay in the log of a healed member. A start replaces
+        // that log.
+        let replaces_log = fault.what == "replace the damaged log" && self.has_damaged_log();
+        fault.cause.contains("bytes are in use")
+            && (is_damaged || replaces_log || !Engine::exists(self).unwrap_or(true))
     }
 
     /// Whether a file with log entries has a damaged sector now.
