@@ -86,7 +86,7 @@ pub struct EngineOptions {
     /// whole disk blocks.
     pub chunk_bytes: usize,
     /// The most bytes of old values that one checkpoint rewrites, to free the space of unreadable
-    /// records beside them, or to merge small files.
+    /// records beside them, or to merge small files. A single file may have more, up to 256 MiB.
     pub rewrite_bytes: u64,
     /// Sizes of the steps of background work.
     pub sizes: Sizes,

@@ -45,6 +45,10 @@ pub(crate) mod rewrite;
 
 use rewrite::Rewriting;
 
+/// The most readable bytes of a single value file that is rewritten. A peer with a larger volume, or an
+/// older release, may have written a file that exceeds this member's own limit.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
 /// Computes in steps which value files stay.
 pub(crate) struct ReclaimSearch {
     values: Values,
@@ -144,7 +148,8 @@ struct Usage {
 }
 
 impl ReclaimSearch {
-    /// Begins the search in `state`. At most `bytes_max` bytes of old records will be rewritten.
+    /// Begins the search in `state`. At most `bytes_max` bytes of old records will be rewritten, or
+    /// one larger file. With 0, nothing is rewritten.
     pub(crate) fn new(state: &Snapshot, bytes_max: u64, sizes: Sizes) -> ReclaimSearch {
         let usage = |value_file: &Arc<Sealed>| Usage {
             bytes: value_file.footer.kv_bytes,
@@ -338,12 +343,17 @@ impl Usage {
 
 /// Chooses the value files that become one: the emptiest wasteful one, and value files beside it
 /// that are wasteful, too, or smaller than the group so far. Otherwise small value files would stay
-/// for ever. The readable records of the group have at most `bytes_max` bytes.
+/// for ever. The readable records of the group have at most `bytes_max` bytes. A single file with more
+/// is chosen only if no other is wasteful, because the disk may have no room to rewrite it.
 fn choose(usages: &[Usage], bytes_max: u64) -> Range<usize> {
-    let fits = |usage: &Usage| usage.readable > 0 && usage.readable_bytes <= bytes_max;
+    let file_bytes_max = if bytes_max == 0 { 0 } else { bytes_max.max(FILE_BYTES_MAX) };
+    let fits = |usage: &Usage| usage.readable > 0 && usage.readable_bytes <= file_bytes_max;
     let worth = (usages.iter().enumerate()).filter(|(_, usage)| fits(usage) && usage.is_wasteful());
     let fullness = |usage: &Usage| usage.readable_bytes as f64 / usage.bytes as f64;
-    let emptiest = worth.min_by(|(_, a), (_, b)| fullness(a).total_cmp(&fullness(b)));
+    let is_large = |usage: &Usage| usage.readable_bytes > bytes_max;
+    let emptiest = worth.min_by(|(_, a), (_, b)| {
+        is_large(a).cmp(&is_large(b)).then(fullness(a).total_cmp(&fullness(b)))
+    });
     let Some((first, usage)) = emptiest else { return 0..0 };
     let (mut group, mut bytes) = (first..first + 1, usage.readable_bytes);
     loop {
@@ -393,6 +403,9 @@ mod tests {
             0..3,
             "an empty one takes no room"
         );
-        assert_eq!(chosen(&[(100, 70), (100, 60)], 50), 0..0, "no room");
+        assert_eq!(chosen(&[(100, 70), (100, 60)], 0), 0..0, "nothing may be rewritten");
+        assert_eq!(chosen(&[(100, 70), (100, 60)], 50), 1..2, "a large file goes alone");
+        assert_eq!(chosen(&[(50, 40), (900, 60)], 50), 0..1, "and after the others");
+        assert_eq!(chosen(&[(1 << 30, 300 << 20)], 50), 0..0, "too large");
     }
 }

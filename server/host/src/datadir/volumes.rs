@@ -39,8 +39,6 @@ const ENTRY_OVERHEAD: u64 = 2 * BLOCK as u64;
 pub(crate) struct Volumes {
     data: u64,
     log: u64,
-    /// The largest value file at the start.
-    largest_file: u64,
 }
 
 impl Volumes {
@@ -49,10 +47,7 @@ impl Volumes {
             Ok(DiskSpace { total: total @ 1.., .. }) => total,
             _ => u64::MAX,
         };
-        let files = disk.list("data").unwrap_or_default().into_iter();
-        let values = files.filter(|(name, _)| name.0.ends_with(".values"));
-        let largest_file = values.map(|(_, bytes)| bytes).max().unwrap_or(0);
-        Volumes { data: size(disk.space()), log: size(disk.log_space()), largest_file }
+        Volumes { data: size(disk.space()), log: size(disk.log_space()) }
     }
 
     /// The sizes of the log's files.
@@ -67,11 +62,9 @@ impl Volumes {
         }
     }
 
-    /// The settings of the storage engine. It rewrites only files whose readable records fit into
-    /// `rewrite_bytes`, and an older release or a peer may have written larger ones.
+    /// The settings of the storage engine.
     pub fn engine(self, engine: EngineOptions) -> EngineOptions {
-        let most = share(self.data, 8).max(self.largest_file);
-        EngineOptions { rewrite_bytes: engine.rewrite_bytes.min(most), ..engine }
+        EngineOptions { rewrite_bytes: engine.rewrite_bytes.min(share(self.data, 8)), ..engine }
     }
 
     /// The limits for checkpoints, for the log before them, and for unreadable records.
@@ -107,7 +100,7 @@ impl Volumes {
         let volumes = Volumes::of(&*disk);
         let wal = volumes.wal(WalOptions::default());
         volumes.check_new(wal)?;
-        // A value file can only be rewritten if its readable records fit into `rewrite_bytes`.
+        // A rewrite needs room for a second copy of the file.
         let file_bytes = volumes.engine(EngineOptions::default()).rewrite_bytes;
         Ok(restore::begin(disk, identity, wal, at, hard_state)?.with_files_up_to(file_bytes))
     }
@@ -171,14 +164,12 @@ mod tests {
     use super::*;
 
     fn volumes(data: u64, log: u64) -> Volumes {
-        Volumes { data: data << 20, log: log << 20, largest_file: 0 }
+        Volumes { data: data << 20, log: log << 20 }
     }
 
     #[test]
     fn large_volumes_keep_the_defaults() {
-        for large in
-            [volumes(8 << 10, 8 << 10), Volumes { data: u64::MAX, log: u64::MAX, largest_file: 0 }]
-        {
+        for large in [volumes(8 << 10, 8 << 10), Volumes { data: u64::MAX, log: u64::MAX }] {
             assert_eq!(large.wal(WalOptions::default()), WalOptions::default());
             assert_eq!(large.engine(EngineOptions::default()).rewrite_bytes, 256 << 20);
             let limits = large.limits(Limits::default());
@@ -199,16 +190,7 @@ mod tests {
         assert_eq!(sizes(volumes(200, 200)), ([4, 12, 12], 1600));
         assert_eq!(sizes(volumes(64, 9000)), ([64, 4, 4], 10_000));
         assert_eq!(sizes(volumes(9000, 64)), ([2, 4, 256], 512));
-    }
-
-    #[test]
-    fn a_file_from_a_larger_volume_can_be_rewritten() {
-        let rewritten = |largest_file| {
-            Volumes { largest_file, ..volumes(400, 400) }
-                .engine(EngineOptions::default())
-                .rewrite_bytes
-        };
-        assert_eq!([0, 200 << 20].map(rewritten), [50 << 20, 200 << 20]);
+        assert_eq!(volumes(400, 64).engine(EngineOptions::default()).rewrite_bytes, 50 << 20);
     }
 
     #[test]
