@@ -11,8 +11,11 @@ use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term}
 use crate::mvcc::hash::KvHash;
 
 pub mod repair;
+mod space;
 
 use repair::Repair;
+#[doc(hidden)]
+pub use space::SpaceNote;
 
 /// Raft's message kinds that travel between members, numbered for the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -192,6 +195,9 @@ pub enum Message {
     HashAnswer(HashAnswer),
     /// A member fetches what its disk has lost.
     Repair(Repair),
+    /// A member with a full disk asks its leader whether the majority needs it.
+    #[doc(hidden)]
+    Space(SpaceNote),
 }
 
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.

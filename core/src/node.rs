@@ -26,7 +26,7 @@
 //! | [`Appends`] | up to where the log is durable |
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
-//! | [`Space`] | when the NOSPACE alarm is raised and cleared |
+//! | [`Space`] | when the NOSPACE alarm is raised and cleared, and what a full disk stops |
 //! | [`repair`] | what a member with a damaged disk asks of its peers |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
@@ -562,6 +562,7 @@ impl Node {
             Message::HashAsk(ask) => out.facts.push(Fact::HashAsked { by: from, ask }),
             Message::HashAnswer(answer) => out.facts.push(Fact::HashTold { by: from, answer }),
             Message::Repair(message) => self.receive_repair(from, message, out),
+            Message::Space(note) => self.receive_space_note(now, from, note, out),
             Message::Transfer(_) => {} // the driver passes these to the storage engine
         }
     }
@@ -571,6 +572,7 @@ impl Node {
     /// name, and proposals that cannot be decoded: such an entry would halt every member that
     /// applies it.
     fn receive_raft(&mut self, now: Instant, from: MemberId, received: RaftMessage) {
+        let Some(received) = self.without_growth(received) else { return };
         if received.kind == RaftKind::Propose && !is_of_term(&received, self.raft.term()) {
             return;
         }

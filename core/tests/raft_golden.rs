@@ -21,6 +21,7 @@
 //! raise n1 n2 [corrupt]      n1 is asked to raise an alarm for n2: NOSPACE, or CORRUPT
 //! clear n1 n2 [corrupt]      n1 is asked to clear it
 //! full n1 on|off             whether n1's disk has no room for the log to grow
+//! old n1                     n1 gets no messages about full disks, like a member before protocol 8
 //! read n1                    a read index
 //! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID        leases
 //! transfer n1                n1 is asked to hand over its leadership
@@ -70,7 +71,7 @@ use raft_golden::script::Script;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["raft", "snapshot", "membership", "space"], 84, || {
+    runner::check(&["raft", "snapshot", "membership", "space"], 89, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)
     });

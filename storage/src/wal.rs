@@ -178,7 +178,7 @@ impl fmt::Display for WalEvent {
         match self {
             WalEvent::NoSpace { cause } => write!(
                 f,
-                "the disk is full, the log cannot grow: puts are refused until there is room ({cause})"
+                "the disk is full, the log cannot grow: this member refuses puts until there is room ({cause})"
             ),
             WalEvent::SpaceAgain => f.write_str("the log has room again"),
             WalEvent::NotRemoved { file, cause } => {

@@ -187,6 +187,18 @@ pub enum Fact {
         /// Whether the member cannot serve all its data because of them.
         lacks_data: bool,
     },
+    /// The cluster has begun or ceased to go on without this member, whose disk is full.
+    #[doc(hidden)]
+    Spared {
+        /// Whether it does so now.
+        is_spared: bool,
+    },
+    /// This leader's disk is full, and a majority has room.
+    #[doc(hidden)]
+    HandsOverForRoom {
+        /// The member that is to lead.
+        to: MemberId,
+    },
     /// The scrubber has read all files.
     Scrubbed {
         /// The bytes that it has read.
@@ -253,6 +265,14 @@ impl fmt::Display for Fact {
             Fact::Repaired { place, how } => write!(f, "repaired {place}: {how}"),
             Fact::Unrepaired { what } => f.write_str(what),
             Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
+            Fact::Spared { is_spared: true } => f.write_str(
+                "this member's disk is full, and the others go on without it. It refuses puts and \
+                 falls behind: enlarge its volume, or remove other files from it",
+            ),
+            Fact::Spared { is_spared: false } => f.write_str("this member takes all entries again"),
+            Fact::HandsOverForRoom { to } => {
+                write!(f, "this leader's disk is full, so it hands over to {to}")
+            }
             Fact::Scrubbed { bytes } => write!(f, "the scrubber has read {bytes} bytes"),
             Fact::Found(found) => write!(f, "{}: {}", found.finding.message(), found.seen),
             Fact::Resolved(finding) => write!(f, "no longer: {}", finding.message()),

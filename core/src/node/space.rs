@@ -5,8 +5,11 @@
 //! log. From then on all members refuse requests that need space. A request may pass the first
 //! check, and exceed the quota only when it is applied. It then takes effect, but is answered
 //! "database space exceeded". etcd does the same: clients must expect that a write with this answer
-//! may have taken effect. A full disk is treated like an exceeded quota, and so is a disk that takes
-//! no checkpoint while writers wait for one (`checkpoints/unsaved.rs`).
+//! may have taken effect.
+//!
+//! A member with a full disk refuses the same requests. But the alarm follows only if the majority
+//! needs that member (`space/full_disks.rs`). A disk also counts as full if it takes no checkpoint
+//! while writers wait for one (`checkpoints/unsaved.rs`).
 //!
 //! Laws:
 //!  1. A request over the quota is answered "database space exceeded" when the alarm is raised, or
@@ -27,6 +30,8 @@
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
 
+mod full_disks;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,9 +45,11 @@ use crate::api::request::Op;
 use crate::api::response::{Alarm, AlarmKind};
 use crate::api::status::Role;
 use crate::id::{MemberId, RequestId};
+use crate::limits::Limits;
 use crate::machine::{self, Machine};
 use crate::store::View;
 use crate::time::Instant;
+use full_disks::FullDisks;
 
 /// The longest pause between two attempts at a checkpoint on a full disk (law 3).
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -56,6 +63,7 @@ pub(super) struct Space {
     pub has_no_room: bool,
     /// Writers wait for a checkpoint that cannot be written.
     pub is_checkpoint_stuck: bool,
+    full_disks: FullDisks,
     /// The time at which a failed checkpoint is tried again, and the pause before it (law 3).
     retry_at: Option<Instant>,
     retry_pause: Duration,
@@ -80,6 +88,7 @@ impl Space {
             quota_bytes: config.limits.quota_bytes,
             has_no_room: false,
             is_checkpoint_stuck: false,
+            full_disks: FullDisks::default(),
             retry_at: None,
             retry_pause: Duration::ZERO,
             quiet_until: Instant(0),
@@ -138,9 +147,9 @@ impl Space {
         crosses(op, stored, self.quota_bytes)
     }
 
-    /// Answers "no space" as soon as the alarm is raised.
+    /// Answers "no space" as soon as the alarm is raised, or at once if this member raises none.
     pub fn refuse(&mut self, id: RequestId, machine: &Machine, requests: &mut Requests) {
-        if self.is_alarm_raised(machine) {
+        if self.is_alarm_raised(machine) || self.refuses_without_alarm() {
             return requests.answer(id, Err(Rejection::NoSpace));
         }
         self.is_alarm_wanted = true;
@@ -158,12 +167,29 @@ impl Space {
         let is_wanted = std::mem::take(&mut self.is_alarm_wanted)
             || !self.refused.is_empty()
             || self.is_disk_full();
+        let may_raise = may_raise && !self.refuses_without_alarm();
         if !is_wanted || !may_raise || self.is_alarm_raised(machine) || self.is_quiet(node) {
             return;
         }
         self.quiet_until = node.now + node.limits.election_timeout;
         let (member, kind) = (self.member, AlarmKind::NoSpace);
         proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
+    }
+
+    /// Proposes the alarm for one of these peers with full disks that has none yet.
+    fn raise_for(
+        &mut self,
+        peers: &[MemberId],
+        (now, config): (Instant, &NodeConfig),
+        machine: &Machine,
+        proposer: &mut Proposer,
+    ) {
+        let due = peers.iter().find(|peer| !has_alarm(machine, **peer));
+        if let Some(&member) = due.filter(|_| now >= self.quiet_until) {
+            self.quiet_until = now + config.limits.election_timeout;
+            let kind = AlarmKind::NoSpace;
+            proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
+        }
     }
 
     /// Once per heartbeat: alarms that are not needed any more are cleared, one at a time.
@@ -183,9 +209,10 @@ impl Space {
         let mut members = automatic
             .filter(|active| active.alarm.kind == AlarmKind::NoSpace)
             .map(|active| active.alarm.member);
+        let stored = machine.stored_bytes();
         let due = members.find(|member| match *member == self.member {
-            true => self.has_room(machine),
-            false => leads && gone(*member),
+            true => !self.is_disk_full() && stored < self.clear_below_bytes(node.limits),
+            false => leads && (gone(*member) || self.full_disks.may_clear(*member, stored)),
         });
         if let Some(member) = due {
             self.quiet_until = node.now + node.limits.election_timeout;
@@ -195,7 +222,9 @@ impl Space {
 
     /// Answers the requests that have waited for the alarm, if it is raised.
     pub fn answer_refused(&mut self, machine: &Machine, requests: &mut Requests) {
-        if self.refused.is_empty() || !self.is_alarm_raised(machine) {
+        if self.refused.is_empty()
+            || !(self.is_alarm_raised(machine) || self.refuses_without_alarm())
+        {
             return;
         }
         for sequence in std::mem::take(&mut self.refused) {
@@ -223,15 +252,25 @@ impl Space {
         node.now < self.quiet_until || node.leader.is_none()
     }
 
-    fn has_room(&self, machine: &Machine) -> bool {
-        let stored = machine.stored_bytes();
-        let free = |quota: u64| stored < quota - quota / 8;
-        !self.is_disk_full() && self.quota_bytes.is_none_or(free)
+    fn refuses_without_alarm(&self) -> bool {
+        self.is_disk_full() && !self.full_disks.is_raising()
+    }
+
+    /// This member's alarm may be cleared while fewer bytes are stored (law 2).
+    fn clear_below_bytes(&self, limits: &Limits) -> u64 {
+        match limits.sticky_no_space {
+            true => 0,
+            false => self.quota_bytes.map_or(u64::MAX, |quota| quota - quota / 8),
+        }
     }
 
     /// Whether this member's own NOSPACE alarm is raised.
     fn is_alarm_raised(&self, machine: &Machine) -> bool {
-        let own = Alarm { member: self.member, kind: AlarmKind::NoSpace };
-        machine.alarms().iter().any(|active| active.alarm == own)
+        has_alarm(machine, self.member)
     }
+}
+
+fn has_alarm(machine: &Machine, member: MemberId) -> bool {
+    let alarm = Alarm { member, kind: AlarmKind::NoSpace };
+    machine.alarms().iter().any(|active| active.alarm == alarm)
 }

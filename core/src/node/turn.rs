@@ -105,6 +105,7 @@ impl Node {
         self.leadership.replace_leader(&node, &mut self.raft);
         self.members.decide_version(store, &self.proposer, &mut self.raft);
         self.compact(store, out);
+        self.tend_full_disks(now, out);
         self.release_writes(now);
         self.queue_own_commands(now, out);
         self.propose(now);
@@ -228,6 +229,7 @@ impl Node {
         self.disputes.tick();
         self.findings.is_due = true;
         self.tend_repairs(now, out);
+        self.tick_full_disks(now, out);
         self.expire_requests(now, out);
         self.revisit_renewals();
         let node = NodeContext::new(now, &self.config, &self.raft);

@@ -201,6 +201,19 @@ impl Raft {
         self.raw.raft.prs().get(member.0).map(|progress| Index(progress.matched))
     }
 
+    /// The peers that have answered this leader since it has last checked its quorum.
+    pub(crate) fn active_peers(&self) -> impl Iterator<Item = MemberId> {
+        let (own, all) = (self.raw.raft.id, self.raw.raft.prs().iter());
+        all.filter(move |(id, progress)| **id != own && progress.recent_active)
+            .map(|(id, _)| MemberId(*id))
+    }
+
+    /// Whether this leader can send a member no entries before a snapshot.
+    pub(crate) fn needs_snapshot(&self, member: MemberId) -> bool {
+        let progress = self.raw.raft.prs().get(member.0);
+        progress.is_some_and(|progress| progress.state == ProgressState::Snapshot)
+    }
+
     /// Whether this member leads, and the other has not answered its first append yet.
     pub fn awaits_first_answer(&self, member: MemberId) -> bool {
         let progress = self.raw.raft.prs().get(member.0);

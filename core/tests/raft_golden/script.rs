@@ -43,6 +43,7 @@ impl Script {
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
+            "old" => self.world()?.old = Some(member(rest.first())?),
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
             "turn" => self.world()?.turns(member(rest.first())?, number(rest.get(1)).unwrap_or(1)),

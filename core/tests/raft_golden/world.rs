@@ -13,7 +13,7 @@ use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::message::{PeerHello, SnapshotMeta};
+use holdfast_core::message::{Message, PeerHello, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::node::input::Input;
@@ -70,6 +70,8 @@ pub struct World {
     pub force_new: Option<MemberId>,
     /// The member whose next start finds its state damaged.
     pub stateless: Option<MemberId>,
+    /// The member that knows no messages about full disks.
+    pub old: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
 }
@@ -99,6 +101,7 @@ impl World {
             tells,
             force_new: None,
             stateless: None,
+            old: None,
             is_parted: false,
         };
         for id in ids {
@@ -372,6 +375,7 @@ impl World {
                 slot.disk.write(append);
                 self.sync(id);
             }
+            Effect::Send { to, message: Message::Space(_) } if self.old == Some(to) => {}
             Effect::Send { to, message } => {
                 if !self.is_cut(id, to) {
                     self.give(to, Input::Message { from: id, message });

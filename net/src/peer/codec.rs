@@ -21,6 +21,7 @@ use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
 
 mod hash;
 mod repair;
+mod space;
 
 /// Data of at least this size remains a slice of the receive buffer.
 const SHARED_BYTES_MIN: usize = 16 << 10;
@@ -55,6 +56,7 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
             write_frame(Kind::HashAnswer, out, |out| hash::put_answer(answer, out));
         }
         Message::Repair(message) => write_frame(Kind::Repair, out, |out| repair::put(message, out)),
+        Message::Space(note) => write_frame(Kind::Space, out, |out| space::put(*note, out)),
     }
 }
 
@@ -70,6 +72,7 @@ pub fn frame_len(message: &Message) -> usize {
         Message::LeaseAnswer(LeaseAnswer { outcome: LeaseOutcome::Alive { .. }, .. }) => 33,
         Message::LeaseAnswer(_) => 9,
         Message::Repair(message) => repair::payload_len(message),
+        Message::Space(note) => space::payload_len(*note),
         Message::HashAsk(_) => 24,
         Message::HashAnswer(HashAnswer { outcome: HashOutcome::Hash(_), .. }) => 37,
         Message::HashAnswer(_) => 17,
@@ -99,6 +102,7 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
         Kind::HashAsk => Message::HashAsk(hash::take_ask(&mut fields)?),
         Kind::HashAnswer => Message::HashAnswer(hash::take_answer(&mut fields)?),
         Kind::Repair => Message::Repair(repair::take(&mut fields)?),
+        Kind::Space => Message::Space(space::take(&mut fields)?),
     };
     fields.end()?;
     Ok(message)

@@ -54,6 +54,9 @@ pub enum Kind {
     HashAnswer = 24,
     /// `Message::Repair`, from protocol 6 on
     Repair = 25,
+    /// `Message::Space`, from protocol 8 on
+    #[doc(hidden)]
+    Space = 27,
 }
 
 impl Kind {
@@ -75,6 +78,7 @@ impl Kind {
             HashAsk,
             HashAnswer,
             Repair,
+            Space,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)

@@ -520,6 +520,7 @@ fn protocol_of(message: &Message) -> u16 {
         | Message::ChangeRefused(_) => 1,
         Message::HashAsk(_) | Message::HashAnswer(_) => 2,
         Message::Repair(_) => 6,
+        Message::Space(_) => 8,
     }
 }
 

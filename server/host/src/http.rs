@@ -99,6 +99,12 @@ pub trait Probe {
         false
     }
 
+    /// Whether the cluster goes on without this member, because its disk is full.
+    #[doc(hidden)]
+    fn is_spared(&self) -> bool {
+        false
+    }
+
     /// Whether users and permissions are enforced.
     fn is_auth_enabled(&self) -> bool;
 

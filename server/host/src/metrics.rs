@@ -374,6 +374,8 @@ impl Metrics {
                 | Fact::Damaged { .. }
                 | Fact::Repaired { .. }
                 | Fact::Unrepaired { .. }
+                | Fact::HandsOverForRoom { .. }
+                | Fact::Spared { .. }
                 | Fact::DamageLeft { .. }
                 | Fact::Found(_)
                 | Fact::Resolved(_)
@@ -385,6 +387,11 @@ impl Metrics {
     /// Whether the member cannot serve all its data because of damage.
     pub(crate) fn lacks_data(&self) -> bool {
         self.damage.lacks_data.get()
+    }
+
+    /// Whether the cluster goes on without this member, because its disk is full.
+    pub(crate) fn is_spared(&self) -> bool {
+        self.damage.is_spared.get()
     }
 
     /// Counts a proposal that has timed out at the edge.

@@ -23,7 +23,7 @@
 //!
 //! Laws:
 //!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond
-//!     the limit, and counts its disk as full. The alarm NOSPACE stops the writers of all members,
+//!     the limit, and counts its disk as full (`node/space.rs`). So no further puts reach it,
 //!     and deletes, compactions and lease renewals go on. The member tries a checkpoint again once
 //!     in each election timeout.
 //!  2. The key index does not count, because no checkpoint frees it.

@@ -4,6 +4,7 @@ use super::super::frame::FrameReader;
 use super::*;
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::message::HashAsk;
+use holdfast_core::message::SpaceNote;
 use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer, Repair};
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::store::Record;
@@ -152,6 +153,15 @@ fn repair() -> impl Strategy<Value = Repair> {
     ]
 }
 
+fn space_note() -> impl Strategy<Value = SpaceNote> {
+    prop_oneof![
+        any::<u64>().prop_map(|clear_below_bytes| SpaceNote::Full { clear_below_bytes }),
+        Just(SpaceNote::HasRoom),
+        Just(SpaceNote::Spared),
+        Just(SpaceNote::Needed),
+    ]
+}
+
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         3 => raft().prop_map(Message::Raft),
@@ -170,6 +180,7 @@ fn message() -> impl Strategy<Value = Message> {
             .prop_map(|(number, outcome)| Message::LeaseAnswer(LeaseAnswer { number, outcome })),
         2 => transfer().prop_map(Message::Transfer),
         3 => repair().prop_map(Message::Repair),
+        1 => space_note().prop_map(Message::Space),
     ]
 }
 
@@ -223,6 +234,7 @@ proptest! {
             Kind::HashAsk,
             Kind::HashAnswer,
             Kind::Repair,
+            Kind::Space,
         ];
         for kind in kinds {
             let frame = Frame { kind, payload: payload.clone().freeze() };

@@ -224,6 +224,8 @@ fn a_message_of_protocol_2_does_not_go_to_a_member_of_protocol_1() {
         assert_eq!(acceptor.send(&hash), taken, "protocol {newest}");
         let repair = Message::Repair(Repair::AskEntries { number: 1, from: None });
         assert_eq!(acceptor.send(&repair), Err(SendError::TooOld));
+        let note = Message::Space(holdfast_core::message::SpaceNote::HasRoom);
+        assert_eq!(acceptor.send(&note), Err(SendError::TooOld));
         assert_eq!(acceptor.send(&ask(1)), Ok(()));
     }
 }

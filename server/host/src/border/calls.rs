@@ -100,6 +100,7 @@ pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
         Message::LeaseAnswer(_)
         | Message::HashAnswer(_)
         | Message::ChangeRefused(_)
+        | Message::Space(_)
         | Message::Repair(_) => {}
     }
 }

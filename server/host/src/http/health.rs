@@ -56,6 +56,9 @@ impl Test {
             Test::NonLearner if probe.is_learner() => Err("not supported for learner".into()),
             Test::DataCorruption | Test::NonLearner => Ok(()),
             Test::SerializableRead => probe.range(true).await,
+            Test::LinearizableRead if probe.is_spared() => {
+                Err("the disk of this member is full, and the others go on without it".into())
+            }
             Test::LinearizableRead => probe.range(false).await,
         }
     }

@@ -153,6 +153,10 @@ impl Probe for MemberProbe {
         self.metrics.lacks_data()
     }
 
+    fn is_spared(&self) -> bool {
+        self.metrics.is_spared()
+    }
+
     fn is_auth_enabled(&self) -> bool {
         machine::auth_state(self.sessions.borrow().view().snapshot()).enabled
     }

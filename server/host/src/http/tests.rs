@@ -18,6 +18,7 @@ use crate::http::json_gateway::{MemberServices, MemoryBudget};
 struct Fake {
     leaderless: bool,
     learner: bool,
+    spared: bool,
     auth_enabled: bool,
     alarms: Vec<AlarmKind>,
     local_error: Option<&'static str>,
@@ -35,6 +36,10 @@ impl Probe for Fake {
 
     fn has_leader(&self) -> bool {
         !self.leaderless
+    }
+
+    fn is_spared(&self) -> bool {
+        self.spared
     }
 
     fn is_learner(&self) -> bool {
@@ -288,6 +293,16 @@ fn livez_and_readyz_have_their_checks() {
     for path in ["/livez/linearizable_read", "/livez/", "/readyz/x", "/health/x", "/livez/x/y"] {
         assert_eq!(get(&fake, path), (404, "404 page not found\n".to_owned()), "{path}");
     }
+}
+
+#[test]
+fn a_full_member_is_ready_only_while_the_majority_needs_it() {
+    let needed = Fake { alarms: vec![AlarmKind::NoSpace], ..Fake::default() };
+    assert_eq!(get(&needed, "/readyz").0, 200, "clients must reach it to delete keys");
+    let spared = Fake { spared: true, ..Fake::default() };
+    let (status, lines) = get(&spared, "/readyz");
+    assert!(status == 503 && lines.contains("the disk of this member is full"), "{lines}");
+    assert_eq!(get(&spared, "/livez").0, 200);
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub struct Damage {
     pub events: Recent,
     pub lacks_data: Cell<bool>,
     is_fenced: Cell<bool>,
+    pub is_spared: Cell<bool>,
     passes: Counter,
     scrubbed_bytes: Counter,
 }
@@ -47,6 +48,7 @@ impl Damage {
                 self.is_fenced.set(found.finding.consequence() == Consequence::Fenced);
             }
             Fact::Resolved(_) => self.is_fenced.set(false),
+            Fact::Spared { is_spared } => self.is_spared.set(*is_spared),
             Fact::Scrubbed { bytes } => {
                 self.passes.add(1);
                 self.scrubbed_bytes.add(*bytes);

@@ -67,6 +67,8 @@ pub(super) fn log(own: Own, fact: &Fact) {
         }
         Fact::ProposalsFailed { .. }
         | Fact::LeadershipOffered { .. }
+        | Fact::HandsOverForRoom { .. }
+        | Fact::Spared { .. }
         | Fact::ChangeRefused { .. }
         | Fact::Removed
         | Fact::MatchedLowered { .. }

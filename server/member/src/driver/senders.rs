@@ -22,7 +22,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Index, MemberId};
 use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{Message, RaftKind, Transfer};
+use holdfast_core::message::{Message, RaftKind, SpaceNote, Transfer};
 use holdfast_core::node::Node;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::Disk;
@@ -117,6 +117,8 @@ fn is_open(message: &Message) -> bool {
             | RaftKind::TransferLeader => false,
         },
         Message::Repair(Repair::AskEntries { .. }) => true,
+        // A member with a full disk may lack the entry that adds its leader.
+        Message::Space(SpaceNote::Spared | SpaceNote::Needed) => true,
         // The entries that add the sender may be among those that this member has lost.
         Message::Repair(Repair::Entries { .. })
         | Message::Transfer(
@@ -129,6 +131,7 @@ fn is_open(message: &Message) -> bool {
         | Message::LeaseAsk(_)
         | Message::LeaseAnswer(_)
         | Message::ChangeRefused(_)
+        | Message::Space(SpaceNote::Full { .. } | SpaceNote::HasRoom)
         | Message::HashAsk(_)
         | Message::HashAnswer(_) => false,
     }
@@ -166,6 +169,15 @@ mod tests {
             Kind::ChangeRefused => {
                 let (incarnation, why) = (Incarnation(1), ChangeRefused::REASONS[0]);
                 closed(Message::ChangeRefused(ChangeRefused { sequence: 1, incarnation, why }))
+            }
+            Kind::Space => {
+                let all = [
+                    (SpaceNote::Full { clear_below_bytes: 1 }, false),
+                    (SpaceNote::HasRoom, false),
+                    (SpaceNote::Spared, true),
+                    (SpaceNote::Needed, true),
+                ];
+                all.map(|(note, is_open)| (Message::Space(note), is_open)).into()
             }
             Kind::HashAsk => {
                 closed(Message::HashAsk(HashAsk { number, revision, compacted: revision }))

@@ -1,0 +1,20 @@
+//! The messages between a member with a full disk and its leader (`node/space/full_disks.rs`).
+//!
+//! Worked example: n3 sends `Full` once per heartbeat. Its leader n1 answers `Spared` as long as n1
+//! and n2 have room.
+
+/// A report about a disk, or the leader's answer. Each may be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceNote {
+    /// The sender's disk is full.
+    Full {
+        /// The leader may clear the sender's NOSPACE alarm only while fewer bytes are stored.
+        clear_below_bytes: u64,
+    },
+    /// The sender's disk has room again.
+    HasRoom,
+    /// The voters with room are a majority.
+    Spared,
+    /// The voters with room are no majority.
+    Needed,
+}

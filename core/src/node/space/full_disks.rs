@@ -1,0 +1,291 @@
+//! Decides whether a full disk stops the writers of all members, or only leaves its member behind.
+//!
+//! A member with a full disk tells its leader once per heartbeat. The leader counts the voters *with
+//! room*: they answer it, report no full disk, and need no snapshot. While these are a majority, the
+//! full member is *spared*.
+//!
+//! Laws:
+//!  1. A spared member takes no entry that needs space. The rest of its log stays free for votes, and
+//!     for the alarm and the deletes that it must acknowledge if another member fails.
+//!  2. Without such a majority, the leader raises NOSPACE for each full voter, and full members take
+//!     all entries. The leader clears these alarms when the majority is back. The full member cannot
+//!     do either, because it may be too far behind to see its alarm.
+//!  3. A spared leader hands over to a voter with room. If nobody takes over, it raises its alarm.
+//!  4. A leader before peer protocol 8 does not answer. A full voter then takes all entries, and raises
+//!     its own alarm. A learner's disk never causes an alarm.
+//!
+//! Price: a spared member falls behind. If another member fails later, even deletes must wait until
+//! the full member has room for the entries that it has missed.
+//!
+//! Worked example: the disk of n3 is full, and n1 and n2 commit puts without it. n2 fails. The leader
+//! n1 raises NOSPACE for n3, which takes the missing entries, the alarm, and later deletes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::api::status::Role;
+use crate::entry::{Entry, EntryKind, codec};
+use crate::id::{Index, MemberId};
+use crate::message::{Message, RaftKind, RaftMessage, SpaceNote};
+use crate::node::Node;
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
+use crate::time::Instant;
+
+/// Election timeouts until a leader counts as one that never answers (law 4). A follower notices a
+/// dead leader sooner.
+const ANSWER_TIMEOUTS: usize = 2;
+
+/// Election timeouts between two attempts to hand over, and the attempts before the alarm (law 3).
+const HAND_OVER_TIMEOUTS: u32 = 2;
+const HAND_OVER_ATTEMPTS: usize = 2;
+
+/// What this member's own disk means for the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Standing {
+    #[default]
+    HasRoom,
+    /// The disk is full, and no leader has answered yet. Law 1 holds meanwhile.
+    Undecided,
+    Spared,
+    /// The leader raises the alarm.
+    Needed,
+    /// This member raises the alarm itself.
+    Raising,
+}
+
+/// The last report of a peer's full disk.
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    at: Instant,
+    clear_below_bytes: u64,
+}
+
+/// What a member knows of its own full disk, and as a leader of those of its peers.
+#[derive(Debug, Default)]
+pub(in crate::node) struct FullDisks {
+    standing: Standing,
+    /// The value of the last [`Fact::Spared`].
+    is_shown_as_spared: bool,
+    /// The leader that has got the last report, and the reports since its last answer.
+    reported_to: Option<MemberId>,
+    unanswered: usize,
+    /// When a full leader has last tried to hand over, and how often.
+    hand_over: Option<(Instant, usize)>,
+    reports: BTreeMap<MemberId, Report>,
+    /// When this member, as a leader, has last found each peer active.
+    active: BTreeMap<MemberId, Instant>,
+    leads_since: Option<Instant>,
+    /// The result of the last count. It is valid only on a leader with reports or a full disk.
+    has_majority: bool,
+}
+
+impl FullDisks {
+    /// Whether this member raises the alarm for its own full disk.
+    pub(super) fn is_raising(&self) -> bool {
+        self.standing == Standing::Raising
+    }
+
+    /// Whether a leader may clear the alarm of a peer, if `stored` bytes are stored (law 2).
+    pub(super) fn may_clear(&self, peer: MemberId, stored: u64) -> bool {
+        let report = self.reports.get(&peer);
+        self.has_majority && report.is_some_and(|report| stored < report.clear_below_bytes)
+    }
+}
+
+impl Node {
+    /// Once per heartbeat: a leader notes which peers are active, and a full follower reports.
+    pub(in crate::node) fn tick_full_disks(&mut self, now: Instant, out: &mut Output) {
+        let disks = &mut self.space.full_disks;
+        if self.raft.role() != Role::Leader {
+            disks.leads_since = None;
+            return self.report_full_disk(out);
+        }
+        disks.active.extend(self.raft.active_peers().map(|peer| (peer, now)));
+        disks.active.retain(|peer, _| self.raft.matched(*peer).is_some());
+        // The report of a silent peer stays, so that its alarm can be cleared. A peer counts as active
+        // for up to an election timeout after its last message.
+        let patience = self.config.limits.election_timeout * 2;
+        disks.reports.retain(|peer, report| {
+            self.raft.matched(*peer).is_some()
+                && disks.active.get(peer).is_none_or(|active| *active <= report.at + patience)
+        });
+    }
+
+    /// Follows changes of the disk, the leader and the majority. Called in every turn.
+    pub(in crate::node) fn tend_full_disks(&mut self, now: Instant, out: &mut Output) {
+        let (is_full, leads) = (self.space.is_disk_full(), self.raft.role() == Role::Leader);
+        let disks = &mut self.space.full_disks;
+        disks.leads_since = leads.then(|| disks.leads_since.unwrap_or(now));
+        if !is_full && disks.standing != Standing::HasRoom {
+            disks.hand_over = None;
+            if let Some(leader) = disks.reported_to.take() {
+                send(leader, SpaceNote::HasRoom, out);
+            }
+            self.set_standing(Standing::HasRoom, out);
+        }
+        let disks = &mut self.space.full_disks;
+        if leads && (is_full || !disks.reports.is_empty()) {
+            self.lead_with_full_disks(now, out);
+        } else if is_full
+            && (disks.reported_to != self.raft.leader() || disks.reported_to.is_none())
+        {
+            (disks.standing, disks.unanswered, disks.hand_over) = (Standing::Undecided, 0, None);
+            self.report_full_disk(out);
+        }
+    }
+
+    /// Handles a peer's report, or the leader's answer.
+    pub(in crate::node) fn receive_space_note(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        note: SpaceNote,
+        out: &mut Output,
+    ) {
+        let disks = &mut self.space.full_disks;
+        match note {
+            SpaceNote::HasRoom => drop(disks.reports.remove(&from)),
+            SpaceNote::Full { clear_below_bytes } if self.raft.matched(from).is_some() => {
+                disks.reports.insert(from, Report { at: now, clear_below_bytes });
+                let is_spared = self.is_majority(&self.voters_with_room(now));
+                send(from, if is_spared { SpaceNote::Spared } else { SpaceNote::Needed }, out);
+            }
+            SpaceNote::Spared | SpaceNote::Needed if disks.reported_to == Some(from) => {
+                disks.unanswered = 0;
+                let is_spared = note == SpaceNote::Spared;
+                self.set_standing(if is_spared { Standing::Spared } else { Standing::Needed }, out);
+            }
+            SpaceNote::Full { .. } | SpaceNote::Spared | SpaceNote::Needed => {}
+        }
+    }
+
+    /// Cuts an append before its first new entry that needs space (law 1). `None` if no entry is
+    /// left. The leader sends the rest again.
+    pub(in crate::node) fn without_growth(&self, mut message: RaftMessage) -> Option<RaftMessage> {
+        let standing = self.space.full_disks.standing;
+        if message.kind == RaftKind::Append
+            && matches!(standing, Standing::Undecided | Standing::Spared)
+            && let Some(first) = (message.entries.iter())
+                .position(|entry| !self.raft.has_entry(entry.at) && needs_space(entry))
+        {
+            message.entries.truncate(first);
+            return (first > 0).then_some(message);
+        }
+        Some(message)
+    }
+
+    fn report_full_disk(&mut self, out: &mut Output) {
+        if !self.space.is_disk_full() {
+            return;
+        }
+        let clear_below_bytes = self.space.clear_below_bytes(&self.config.limits);
+        let disks = &mut self.space.full_disks;
+        if disks.reported_to != self.raft.leader() {
+            (disks.standing, disks.unanswered) = (Standing::Undecided, 0);
+        }
+        disks.reported_to = self.raft.leader();
+        let Some(leader) = disks.reported_to else { return };
+        disks.unanswered += 1;
+        let is_unanswered =
+            disks.unanswered > ANSWER_TIMEOUTS * self.config.limits.election_ticks();
+        if is_unanswered || self.is_etcd(leader) {
+            let is_learner = self.raft.role() == Role::Learner;
+            self.set_standing(if is_learner { Standing::Spared } else { Standing::Raising }, out);
+        }
+        if !self.is_etcd(leader) {
+            send(leader, SpaceNote::Full { clear_below_bytes }, out);
+        }
+    }
+
+    /// Laws 2 and 3.
+    fn lead_with_full_disks(&mut self, now: Instant, out: &mut Output) {
+        let with_room = self.voters_with_room(now);
+        let has_majority = self.is_majority(&with_room);
+        self.space.full_disks.has_majority = has_majority;
+        if self.space.is_disk_full() {
+            let is_spared = has_majority && self.hand_over_for_room(now, with_room, out);
+            self.space.full_disks.reported_to = None;
+            self.set_standing(if is_spared { Standing::Spared } else { Standing::Raising }, out);
+        }
+        if !has_majority {
+            self.space.full_disks.hand_over = None;
+            let mut voters = self.raft.voters();
+            voters.retain(|voter| self.reports_full_disk(now, *voter));
+            self.space.raise_for(&voters, (now, &self.config), &self.machine, &mut self.proposer);
+        }
+    }
+
+    /// Offers the leadership to one of `heirs`, if that is due. Returns false if too many offers have
+    /// failed.
+    fn hand_over_for_room(
+        &mut self,
+        now: Instant,
+        mut heirs: Vec<MemberId>,
+        out: &mut Output,
+    ) -> bool {
+        let pause = self.config.limits.election_timeout * HAND_OVER_TIMEOUTS;
+        let last = self.space.full_disks.hand_over;
+        let attempts = last.map_or(0, |(_, attempts)| attempts);
+        // A full peer reports to a new leader before it acknowledges an entry.
+        heirs.retain(|heir| self.raft.matched(*heir) > Some(Index(0)));
+        heirs.sort_by_key(|heir| Reverse(self.raft.matched(*heir)));
+        if !heirs.is_empty() && last.is_none_or(|(at, _)| now >= at + pause) {
+            let to = heirs[attempts % heirs.len()];
+            self.proposer.propose_gathered(&mut self.raft);
+            self.raft.move_leader(to);
+            self.space.full_disks.hand_over = Some((now, attempts + 1));
+            out.facts.push(Fact::HandsOverForRoom { to });
+        }
+        attempts <= HAND_OVER_ATTEMPTS
+    }
+
+    /// A new leader counts each connected voter for one election timeout, so that an election does not
+    /// cause an alarm.
+    fn voters_with_room(&self, now: Instant) -> Vec<MemberId> {
+        let (disks, timeout) = (&self.space.full_disks, self.config.limits.election_timeout);
+        let is_active = |voter: MemberId| {
+            let since = disks.leads_since.unwrap_or(now);
+            let last = disks.active.get(&voter).map_or(since, |active| since.max(*active));
+            now <= last + timeout && !self.members.is_lost(voter)
+        };
+        let mut voters = self.raft.voters();
+        voters.retain(|voter| match *voter == self.config.member {
+            true => !self.space.is_disk_full(),
+            false => {
+                is_active(*voter)
+                    && !self.reports_full_disk(now, *voter)
+                    && !self.raft.needs_snapshot(*voter)
+            }
+        });
+        voters
+    }
+
+    fn is_majority(&self, voters: &[MemberId]) -> bool {
+        voters.len() > self.raft.voters().len() / 2
+    }
+
+    fn reports_full_disk(&self, now: Instant, peer: MemberId) -> bool {
+        let report = self.space.full_disks.reports.get(&peer);
+        report.is_some_and(|report| now <= report.at + self.config.limits.election_timeout * 2)
+    }
+
+    fn set_standing(&mut self, standing: Standing, out: &mut Output) {
+        let disks = &mut self.space.full_disks;
+        disks.standing = standing;
+        let is_spared = standing == Standing::Spared;
+        if std::mem::replace(&mut disks.is_shown_as_spared, is_spared) != is_spared {
+            out.facts.push(Fact::Spared { is_spared });
+        }
+    }
+}
+
+fn send(to: MemberId, note: SpaceNote, out: &mut Output) {
+    out.effects.push(Effect::Send { to, message: Message::Space(note) });
+}
+
+fn needs_space(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal
+        && codec::decode_entry(&entry.data)
+            .is_ok_and(|commands| commands.iter().any(|command| command.op.needs_space()))
+}
