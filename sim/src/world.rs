@@ -38,6 +38,8 @@ mod committed_log;
 #[cfg(test)]
 mod damage;
 mod flood;
+#[path = "world/damage/full_disk.rs"]
+mod full_disk;
 mod liveness;
 mod lost_disk;
 mod replacement;
@@ -81,7 +83,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
                 .iter()
                 .chain(&replacement::LAWS)
                 .chain(&takeover::LAWS)
-                .chain([&flood::LAW, &archive::rollback::LAW]);
+                .chain([&flood::LAW, &archive::rollback::LAW, &full_disk::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
@@ -89,6 +91,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             replacement::follow(&options, &mut report);
             flood::follow(&options, &mut report);
             archive::rollback::follow(&options, &mut report);
+            full_disk::follow(&options, &mut report);
             takeover::follow(&options, &mut report);
             report
         });

@@ -169,6 +169,7 @@ pub enum Bug {
     MixedLeaderKeepsLeases = 295,
     SwitchIgnoresMembers = 296,
     ArchiveTrustsTerms = 400,
+    FullMemberAlwaysNeeded = 410,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 153] = [
+pub const MUTANTS: [Mutant; 154] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
@@ -356,6 +356,8 @@ pub const MUTANTS: [Mutant; 153] = [
     row(Bug::SwitchIgnoresMembers, "T2", 6, "the switch takes effect although the members have changed"),
     // A lone member is rolled back, and passes the archive's end while the store is away.
     row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
+    // The other two voters have room, and refuse puts because of the alarm.
+    row(Bug::FullMemberAlwaysNeeded, "O7", 9, "one full disk raises NOSPACE although a majority has room"),
 ];
 
 /// The bugs in code that only the madsim world runs.

@@ -221,7 +221,7 @@ impl Scenario {
     }
 
     /// Asks the member `at` to add a learner, and starts the learner.
-    fn add_learner(&mut self, at: usize, new: usize) -> Verdict {
+    pub(super) fn add_learner(&mut self, at: usize, new: usize) -> Verdict {
         let (id, peer_urls) = (member_id(new), vec![format!("http://m{new}:2380")]);
         let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 4 };
         self.repeat_until(at, &Op::Member(add), |scenario| scenario.votes(at, new).is_some())?;
