@@ -133,6 +133,7 @@ impl End {
                     EngineEvent::Checkpointed { .. }
                     | EngineEvent::CheckpointFailed { .. }
                     | EngineEvent::SnapshotRefused { .. }
+                    | EngineEvent::NoRoomForSnapshot { .. }
                     | EngineEvent::Shipped { .. } => {}
                 }
                 orders.extend(ops);

@@ -27,6 +27,16 @@ pub enum EngineEvent {
         /// What is wrong with the snapshot.
         cause: Fault,
     },
+    /// A snapshot from another member was declined or given up, because the disk has no room for it.
+    #[doc(hidden)]
+    NoRoomForSnapshot {
+        /// The sender.
+        from: MemberId,
+        /// The size of the files that this member lacks.
+        needed_bytes: u64,
+        /// The free space, with that of the files that were received in part.
+        free_bytes: u64,
+    },
     /// A snapshot from another member is complete and verified. It is kept until it is installed or
     /// discarded. Also reported for a snapshot that this member does not need, because its state
     /// already includes it.

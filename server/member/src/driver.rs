@@ -50,6 +50,7 @@ mod interface;
 mod log_care;
 pub mod recovery;
 mod repairs;
+mod room;
 mod senders;
 mod shipments;
 
@@ -104,6 +105,7 @@ pub struct Driver {
     postponed: bool,
     /// The earliest time for the next warning about a failed checkpoint.
     next_checkpoint_warning: Instant,
+    next_room_warning: Instant,
     restored: bool,
     full: bool,
     next_retry: Instant,
@@ -145,6 +147,7 @@ impl Driver {
             installing: None,
             postponed: false,
             next_checkpoint_warning: now,
+            next_room_warning: now,
             restored: false,
             full: false,
             next_retry: now + RETRY,
@@ -381,8 +384,8 @@ impl Driver {
                 }
                 EngineEvent::CheckpointFailed { cause } => {
                     self.warn_of_checkpoint(now, &cause);
-                    // The core would take the disk for full, and its alarm would stop the writers of
-                    // all members. So the checkpoint is repeated until it succeeds or the member stops.
+                    // The core would take the disk for full, and would refuse
+                    // writes. So the checkpoint is repeated until it succeeds or the member stops.
                     self.postponed = self.engine.take_disk_error();
                     if !self.postponed {
                         self.step(now, Input::CheckpointFailed);
@@ -392,6 +395,9 @@ impl Driver {
                     self.output.warnings.push(format!(
                         "the snapshot that peer {from} sent is damaged, on its disk or on the way: {cause}"
                     ));
+                }
+                EngineEvent::NoRoomForSnapshot { from, needed_bytes, free_bytes } => {
+                    self.lacks_room(now, from, needed_bytes, free_bytes);
                 }
                 EngineEvent::Staged { from, term, meta } => {
                     self.step(now, Input::Staged { from, term, meta });

@@ -8,6 +8,7 @@
 //!     and that the engine does not use yet.
 //!  3. These are the files of one offer, and the manifest of at most one earlier offer. They are
 //!     removed when the log has overtaken their snapshot, or after [`ABANDONED_PERIODS`].
+//!  4. An offer that does not fit on the disk is declined, so that it takes no room from the log.
 //!
 //! Worked example: the leader fails while it sends file 3. Its successor offers the same files
 //! under another number. The first `Have` is for file 3.
@@ -25,7 +26,7 @@ use super::arrived::{Arrived, ArrivedFile, Check, resume_at, substitute};
 use super::verify::{PIECES_PER_STEP, Staged, Verification};
 use super::{Context, FILES_MAX, PIECE_BYTES_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
-use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName};
+use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, is_full};
 use crate::event::EngineEvent;
 use crate::operation_queue::{OperationQueue, Purpose};
 use crate::state_files::manifest::MANIFEST_BYTES_MAX;
@@ -89,6 +90,13 @@ struct Incoming {
     /// Files of the snapshot that this disk already had.
     held: Vec<Arc<DataFile>>,
     phase: Phase,
+}
+
+struct Room {
+    needed_bytes: u64,
+    free_bytes: u64,
+    /// The file system reports its free space.
+    is_known: bool,
 }
 
 enum Phase {
@@ -171,6 +179,11 @@ impl Receiver {
         context: &mut Context<'_>,
     ) {
         let Some((_, order)) = self.busy.take_if(|(busy, _)| *busy == serial) else { return };
+        if !matches!(order, Order::Forgotten) && result.as_ref().is_err_and(is_full) {
+            let incoming = self.incoming.as_ref();
+            let room = incoming.map(|one| self.room_for(one, context).event(one.from));
+            context.events.extend(room);
+        }
         match (order, result) {
             (Order::Create(file), Err(error)) => {
                 // This receiver did not create a file that existed before, so it must not remove
@@ -242,6 +255,11 @@ impl Receiver {
             }
             return context.stop(from, number);
         }
+        let room = self.room_for(&offered, context);
+        if room.is_known && room.needed_bytes > room.free_bytes {
+            context.events.push(room.event(from));
+            return context.stop(from, number);
+        }
         let mut names = offered.names();
         let held = self.incoming.take().map(|old| old.held).unwrap_or_default();
         offered.held = held.into_iter().filter(|held| names.contains(&held.name)).collect();
@@ -258,6 +276,19 @@ impl Receiver {
         }
         self.incoming = Some(offered);
         self.advance(context);
+    }
+
+    /// The room that a snapshot needs, and the room that it can have.
+    fn room_for(&self, snapshot: &Incoming, context: &Context<'_>) -> Room {
+        let lacking = snapshot.files.iter().filter(|file| context.known_file(file).is_none());
+        let needed_bytes = lacking.map(|file| file.len).sum();
+        // These files become a part of the snapshot, or are removed. A guess that is too high only
+        // lets the transfer fail later.
+        let size = |file: &Partial| if file.unchecked.is_some() { file.len } else { file.written };
+        let received: u64 = self.created.values().map(size).sum();
+        let space = context.disk.space().ok().filter(|space| space.total > 0);
+        let free_bytes = space.map_or(0, |space| space.free).saturating_add(received);
+        Room { needed_bytes, free_bytes, is_known: space.is_some() }
     }
 
     /// The same snapshot is offered again, perhaps by another leader.
@@ -470,6 +501,13 @@ impl Receiver {
         self.serial += 1;
         self.busy = Some((self.serial, order));
         context.operations.push(Purpose::Receive(self.serial), op);
+    }
+}
+
+impl Room {
+    fn event(self, from: MemberId) -> EngineEvent {
+        let Room { needed_bytes, free_bytes, .. } = self;
+        EngineEvent::NoRoomForSnapshot { from, needed_bytes, free_bytes }
     }
 }
 

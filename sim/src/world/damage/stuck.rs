@@ -182,6 +182,31 @@ fn a_long_compare_that_needs_a_reclaimed_value_gives_way_to_a_snapshot() {
 }
 
 #[test]
+fn a_member_without_room_for_a_snapshot_drops_the_log_that_its_checkpoint_includes() {
+    let mut config = SeedConfig { archives: false, ..quiet(13, MEMBERS, 0) };
+    (config.limits.checkpoint_entries, config.limits.catchup_entries) = (20, 10_000);
+    config.storage.segment_bytes = 64 << 10;
+    let (mut scenario, leader) = Scenario::led_with(config);
+    let member = (leader + 1) % MEMBERS;
+    (0..40).for_each(|key| scenario.put_once(leader, &key.to_string()).expect("is written"));
+    scenario.run_for(SECOND * 2);
+    scenario.world.faults().crash(member, false, SECOND / 10);
+    scenario.damage_all(member, ".pages", Damage::Deleted);
+    let disk = scenario.world.cluster[member].disk.clone();
+    let bytes_of = |end: &str| -> u64 {
+        let files = disk.files().into_iter().filter(|(file, _)| file.name().ends_with(end));
+        files.map(|(_, bytes)| bytes as u64).sum()
+    };
+    let (values, log) = (bytes_of(".values"), bytes_of(".seg"));
+    assert!(log > values, "the log has all entries");
+
+    disk.set_capacity(disk.used() + values / 2);
+    scenario.must_heal().expect("the snapshot fits in place of the old log");
+    assert!(bytes_of(".seg") < log / 2);
+    assert_eq!(scenario.world.cx.counts.refused, 0, "no transfer has filled the disk");
+}
+
+#[test]
 fn a_removed_key_index_is_written_anew_without_the_scrubber() {
     let mut config = SeedConfig { archives: false, ..quiet(9, 1, 0) };
     config.limits.scrub_bytes_per_second = 1;
