@@ -267,7 +267,7 @@ impl fmt::Display for Fact {
             Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
             Fact::Spared { is_spared: true } => f.write_str(
                 "this member's disk is full, and the others go on without it. It refuses puts and \
-                 falls behind: enlarge its volume, or remove other files from it",
+                 falls behind: enlarge its volume, or remove other files, such as `member/lost`",
             ),
             Fact::Spared { is_spared: false } => f.write_str("this member takes all entries again"),
             Fact::HandsOverForRoom { to } => {
