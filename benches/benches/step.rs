@@ -51,6 +51,7 @@ impl Rig {
             seed: 1,
             started: None,
             tells_entries: false,
+            advertised: None,
         };
         let node = Node::new(config, boot, &store, Instant(0)).expect("an empty log starts");
         let mut rig = Rig { node, store, out: Output::default(), now: Instant(0), sequence: 0 };

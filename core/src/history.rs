@@ -24,6 +24,8 @@ use crate::id::{Incarnation, MemberId, Revision};
 
 mod admission;
 #[doc(hidden)]
+pub mod lineage;
+#[doc(hidden)]
 pub mod newcomer;
 
 pub(crate) use admission::OwnView;
@@ -80,6 +82,20 @@ pub struct Standing {
     pub history: Option<History>,
     /// The members in its applied state.
     pub members: Vec<ListedMember>,
+    /// What it has committed. `None` from a release before peer protocol 8.
+    pub contents: Option<Contents>,
+}
+
+/// How much a member has committed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contents {
+    /// No entry.
+    #[default]
+    Nothing,
+    /// Entries, none of which has written a key.
+    Entries,
+    /// A key was written.
+    Keys,
 }
 
 /// A member, as the sender of a [`Standing`] knows it.
@@ -107,6 +123,12 @@ pub struct Introduction {
 impl Introduction {
     pub(crate) fn history(&self) -> Option<History> {
         self.standing.as_ref()?.history
+    }
+
+    /// What the peer has committed. A peer of an older release shows that only after a restore.
+    pub(crate) fn contents(&self) -> Option<Contents> {
+        let is_restored = self.history().is_some_and(|history| history.restored != 0);
+        self.standing.as_ref()?.contents.or(is_restored.then_some(Contents::Keys))
     }
 
     pub(crate) fn members(&self) -> &[ListedMember] {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::api::rejection::Rejection;
 use crate::entry::Entry;
+use crate::history::lineage::{Proof, Summary};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
 
@@ -110,6 +111,9 @@ pub struct RaftMessage {
     pub context: Bytes,
     /// Election priority.
     pub priority: i64,
+    /// Identifies the sender's log by its content. `None` from a release before peer protocol 8.
+    #[doc(hidden)]
+    pub proof: Option<Proof>,
 }
 
 impl RaftMessage {
@@ -130,6 +134,7 @@ impl RaftMessage {
             snapshot: None,
             context: Bytes::new(),
             priority: 0,
+            proof: None,
         }
     }
 
@@ -198,6 +203,9 @@ pub enum Message {
     /// A member with a full disk asks its leader whether the majority needs it.
     #[doc(hidden)]
     Space(SpaceNote),
+    /// A member describes its log, so that the receiver can compare it with its own.
+    #[doc(hidden)]
+    Summary(Summary),
 }
 
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.

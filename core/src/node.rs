@@ -20,6 +20,8 @@
 //! | [`Leases`] | when leases expire, and how renewals are answered |
 //! | [`Members`] | when a membership change is proposed or refused |
 //! | [`Disputes`] | when the word of its peers stops a member |
+//! | [`Comparisons`] | which peers have a log that contradicts this one |
+//! | [`Placement`] | whether this process may be a clone |
 //! | [`Findings`] | when a member is fenced |
 //! | [`Replacements`] | when the leader replaces a member that has lost its data |
 //! | [`Requests`] | which requests still need an answer |
@@ -44,8 +46,7 @@
 //! `Publish`, `Reply`.
 
 use crate::api::duties::{Condition, Conditions, Duty};
-use crate::api::membership::Membership;
-use crate::api::membership::Started;
+use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
 use crate::api::response::{Body, Response};
 use crate::api::status::{Role, Status};
 use crate::entry::{Entry, EntryKind, codec};
@@ -91,11 +92,13 @@ use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
+use members::comparisons::Comparisons;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
 use members::fence::Findings;
 #[doc(hidden)]
 pub use members::fence::Found;
+use members::placement::Placement;
 #[doc(hidden)]
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
@@ -122,6 +125,8 @@ pub struct NodeConfig {
     pub started: Option<Started>,
     /// Adds each applied entry to [`Output::applied`], for the archive.
     pub tells_entries: bool,
+    /// The name and the URLs of this process. Without them, it is never taken for a clone.
+    pub advertised: Option<Advertised>,
 }
 
 /// A reader that waits for a read index.
@@ -167,6 +172,8 @@ pub struct Node {
     leases: Leases,
     members: Members,
     disputes: Disputes,
+    comparisons: Comparisons,
+    placement: Placement,
     findings: Findings,
     replacements: Replacements,
     appends: Appends,
@@ -222,7 +229,9 @@ impl Node {
         let appends = Appends::new(last_seq, boot.last(), boot.hard_state.commit);
         let (boot, forced) =
             boot.forced(config.member, config.incarnation, config.started.is_some());
-        let disputes = Disputes::load(&config, &boot, store);
+        let mut disputes = Disputes::load(&config, &boot, store);
+        let placement = Placement::new(now, disputes.listed(), config.advertised.as_ref());
+        disputes.name_urls(placement.urls_in_doubt());
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
         raft.start(losses.tail, losses.lacks_state)?;
         let retry_after = config.limits.election_timeout / 2;
@@ -235,7 +244,9 @@ impl Node {
             leases: Leases::new(&config),
             members: Members::load(&config, store, forced, last_seq.next()),
             disputes,
-            findings: Findings::default(),
+            comparisons: Comparisons::default(),
+            placement,
+            findings: Findings::new(now),
             replacements: Replacements::default(),
             appends,
             checkpoints,
@@ -255,6 +266,7 @@ impl Node {
             config,
         };
         node.follow_rules(store);
+        node.defer_to_peers(now);
         Ok(node)
     }
 
@@ -267,6 +279,7 @@ impl Node {
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
             Input::Met(intro) => self.met(now, intro),
+            Input::Refused { why: PeerRefusal::Twin, .. } => self.placement.meet_twin(now),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Ended { peer } => {
@@ -305,32 +318,21 @@ impl Node {
                 self.staged(StagedSnapshot { from, term, meta }, out);
             }
             Input::Installed { meta } => self.installed(now, meta, store, out),
-            Input::Space { full } => {
-                self.space.has_no_room = full;
-                // A checkpoint frees log entries that are kept for slow followers, and records that
-                // nobody can read.
-                if full {
-                    self.checkpoints.want();
-                }
-            }
+            Input::Space { full } => self.set_full(full),
             Input::Shipped { to, complete } => {
                 self.repairs.set_shipping(to, false);
                 self.raft.shipped(to, complete);
                 self.checkpoints.has_transfer_failed = !complete;
             }
-            Input::Folder { misplacement } => {
-                (self.findings.misplacement, self.findings.is_due) = (misplacement, true);
-            }
+            Input::Folder { misplacement } => self.findings.set_misplacement(misplacement),
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
-                if let Err(fault) = self.drain(now, store, out) {
-                    out.effects.push(Effect::Halt(fault));
-                }
+                let fault = self.drain(now, store, out).err();
+                out.effects.extend(fault.map(Effect::Halt));
             }
             Input::Idle => {
-                if let Err(fault) = self.apply_ahead(now, store, out) {
-                    out.effects.push(Effect::Halt(fault));
-                }
+                let fault = self.apply_ahead(now, store, out).err();
+                out.effects.extend(fault.map(Effect::Halt));
             }
         }
     }
@@ -478,9 +480,9 @@ impl Node {
         store: &mut impl Store,
         out: &mut Output,
     ) {
+        let mut released = Vec::new();
         if self.raft.is_installing() {
-            let released = self.raft.installed(&meta);
-            self.send(released, out);
+            released = self.raft.installed(&meta);
             self.appends.restart(meta.at);
         } else {
             self.raft.state_replaced(&meta);
@@ -488,6 +490,8 @@ impl Node {
         self.state_is_usable();
         self.machine = Machine::load(&self.config.limits, store);
         self.follow_rules(store);
+        released.retain_mut(|message| self.raft.prove(message));
+        self.send(released, out);
         self.applier.restart(store.mark());
         self.leases.lessor.demote();
         self.checkpoints.restart(meta.at);
@@ -504,9 +508,19 @@ impl Node {
         self.publication.is_due = true;
     }
 
+    fn set_full(&mut self, is_full: bool) {
+        self.space.has_no_room = is_full;
+        // A checkpoint frees log entries that are kept for slow followers, and records that nobody can read.
+        if is_full {
+            self.checkpoints.want();
+        }
+    }
+
     fn met(&mut self, now: Instant, intro: Introduction) {
         self.replacements.heard(intro.peer);
         self.disputes.met(now, intro);
+        self.defer_to_peers(now);
+        self.findings.is_due = true;
     }
 
     fn connected(&mut self, now: Instant, peer: MemberId, hello: &PeerHello, out: &mut Output) {
@@ -514,6 +528,7 @@ impl Node {
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
         }
+        self.begin_comparison(now, (peer, hello.incarnation), out);
         // A member of etcd does not tell the end of its log.
         if !self.is_etcd(peer) && self.raft.connected(peer, hello) {
             out.facts.push(Fact::MatchedLowered { peer, last: hello.last });
@@ -522,23 +537,30 @@ impl Node {
 
     /// Whether this member acts on a peer's messages.
     #[doc(hidden)]
-    pub fn listens_to(&self, _peer: MemberId) -> bool {
-        self.fence().is_none()
+    pub fn listens_to(&self, peer: MemberId) -> bool {
+        self.fence().is_none() && !self.comparisons.is_contradicted_by(peer)
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
+        self.placement.confirm();
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
         let is_ignored =
             if is_repair { self.members.is_removed(from) } else { self.members.is_ignored(from) };
-        if !self.disputes.heard(now, from, &message) || is_ignored || !self.listens_to(from) {
+        if let Message::Summary(summary) = &message
+            && !is_ignored
+        {
+            return self.take_summary(now, (from, summary), out);
+        }
+        if !self.listens_to(from) || !self.disputes.heard(now, from, &message) || is_ignored {
             return;
         }
         let message =
             if self.is_mixed() { self.filter_mixed(from, message) } else { Some(message) };
         let Some(message) = message else { return };
         match message {
+            Message::Raft(received) if !self.passes_comparison(now, from, &received) => {}
             Message::Raft(received) if self.has_no_memory_for(&received) => {}
             Message::Raft(received) => self.receive_raft(now, from, received),
             Message::LeaseAsk(ask) => {
@@ -563,6 +585,7 @@ impl Node {
             Message::HashAnswer(answer) => out.facts.push(Fact::HashTold { by: from, answer }),
             Message::Repair(message) => self.receive_repair(from, message, out),
             Message::Space(note) => self.receive_space_note(now, from, note, out),
+            Message::Summary(_) => {}
             Message::Transfer(_) => {} // the driver passes these to the storage engine
         }
     }

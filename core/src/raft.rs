@@ -24,7 +24,7 @@
 //! shortest, so in large clusters the last ones can be equal.
 //!
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
-//! has lost entries. `node/leadership.rs` says what happens when the leader fails.
+//! has lost entries. `raft/proofs.rs` compares logs by their content. `node/leadership.rs` says what happens when the leader fails.
 //!
 //! Leaves out the meaning of entries, and the requests that wait for them; see [`crate::node`].
 
@@ -35,6 +35,7 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, eraftpb};
 use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::status::Role;
 use crate::entry::HardState;
+use crate::history::lineage::Lineage;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
@@ -46,12 +47,14 @@ pub mod log;
 mod membership;
 pub mod message;
 mod older_copy;
+mod proofs;
 mod read_requests;
 pub mod reads;
 mod repair;
 
 use log::Log;
 use older_copy::OlderCopies;
+pub(crate) use proofs::Relation;
 use read_requests::ReadRequests;
 
 /// The recovered checkpoint and log, for [`Raft::new`].
@@ -93,6 +96,9 @@ pub struct Raft {
     installing: Option<Installing>,
     /// The conditions that the node has set.
     conditions: Conditions,
+    /// A candidate's log must reach this entry, which a peer has committed.
+    least_candidate: Position,
+    lineage: Option<Lineage>,
     older_copies: OlderCopies,
     change_to_pair: membership::ChangeToPair,
     stand_aside: membership::StandAside,
@@ -163,6 +169,8 @@ impl Raft {
             durable_term,
             installing: None,
             conditions: Conditions::default(),
+            least_candidate: Position::default(),
+            lineage: None,
             older_copies: OlderCopies::default(),
             change_to_pair: membership::ChangeToPair::default(),
             stand_aside: membership::StandAside::default(),
@@ -214,7 +222,7 @@ impl Raft {
         if received.kind == RaftKind::ReadIndex && !self.takes_read(&received) {
             return;
         }
-        if self.is_unrequested_vote(&received) {
+        if self.is_unrequested_vote(&received) || self.is_outdated_candidate(&received) {
             return;
         }
         if received.kind == RaftKind::Heartbeat {
@@ -233,6 +241,12 @@ impl Raft {
     /// before that.
     fn is_unrequested_vote(&self, received: &RaftMessage) -> bool {
         received.kind == RaftKind::RequestVoteResponse && !received.reject && !self.is_log_durable()
+    }
+
+    /// Whether a message asks for a vote that [`Raft::defer_to`] forbids.
+    fn is_outdated_candidate(&self, received: &RaftMessage) -> bool {
+        matches!(received.kind, RaftKind::RequestVote | RaftKind::RequestPreVote)
+            && received.log < self.least_candidate
     }
 
     /// Whether another member's request for a read index has not arrived before.
@@ -459,11 +473,17 @@ impl Raft {
     pub(crate) fn conditions(&self) -> Conditions {
         self.conditions
             .with(Condition::LacksEntries, self.missing().is_some())
+            .with(Condition::Defers, self.least_candidate > self.last())
             .with(Condition::Installs, self.is_installing())
     }
 
     pub(crate) fn may(&self, duty: Duty) -> bool {
         self.conditions().allow(duty)
+    }
+
+    /// Keeps logs that end before this entry from winning an election, this member's own one too.
+    pub(crate) fn defer_to(&mut self, committed: Position) {
+        self.least_candidate = committed;
     }
 
     /// Begins or ends a condition that does not follow from the log.
@@ -538,6 +558,7 @@ impl Raft {
             self.draw_timeout();
         }
         self.find_change_to_pair();
+        self.follow_log();
         result
     }
 

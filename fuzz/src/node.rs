@@ -90,6 +90,7 @@ impl Rig {
             seed: 7,
             started: None,
             tells_entries: false,
+            advertised: None,
         };
         let boot = Boot {
             checkpoint: SnapshotMeta { voters: ids, ..SnapshotMeta::default() },

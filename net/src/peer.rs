@@ -45,7 +45,8 @@ pub use roster::{MemberList, MemberListRequest};
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
 /// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
 /// sender's history. Protocol 6 adds the messages of repairs. Since protocol 7, a process without data
-/// can ask to replace a member. Protocol 8 adds the messages about full disks.
+/// can ask to replace a member. Since protocol 8, members compare their logs by content, and report
+/// full disks.
 pub const PROTOCOLS: (u16, u16) = (1, 8);
 
 /// The default limit for the size of a frame.

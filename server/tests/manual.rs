@@ -11,6 +11,10 @@
 //! Worked example: a page whose second command fails ends its test with that command, and with all
 //! output so far.
 
+mod manual {
+    mod findings;
+}
+
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;

@@ -55,14 +55,7 @@ impl Context {
         slowest: u64,
         is_verbose: bool,
     ) -> Context {
-        let genesis = (0..config.members).map(|n| Member {
-            id: member_id(n),
-            name: format!("m{n}"),
-            peer_urls: vec![format!("http://m{n}:2380")],
-            client_urls: Vec::new(),
-            is_learner: false,
-        });
-        let genesis: Vec<Member> = genesis.collect();
+        let genesis = founders(&config);
         let ties = RngPurpose::Ties.rng(config.seed);
         Context {
             verifier: Verifier::new(checkers, &genesis, slowest),
@@ -175,6 +168,18 @@ impl Context {
     pub(crate) fn broke(&mut self, checker: &'static str, what: impl Into<String>) {
         self.verifier.broke(Violation { checker, at: self.now, what: what.into() });
     }
+}
+
+/// The members with which a cluster begins.
+pub(crate) fn founders(config: &SeedConfig) -> Vec<Member> {
+    let founder = |n| Member {
+        id: member_id(n),
+        name: format!("m{n}"),
+        peer_urls: vec![format!("http://m{n}:2380")],
+        client_urls: Vec::new(),
+        is_learner: false,
+    };
+    (0..config.members).map(founder).collect()
 }
 
 /// Prints a line of a trace. Ends the program if the reader has gone, as after `| head`.

@@ -128,6 +128,7 @@ impl Rig {
             engine: EngineOptions::default(),
             force_new: false,
             archives: false,
+            advertised: None,
         };
         let booted = boot(disk.clone(), &config, Instant(0)).expect("an empty folder");
         let edge = EdgeConfig {

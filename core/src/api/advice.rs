@@ -10,8 +10,6 @@
 //! Worked example: a member contradicts the two others. If they serve, the operator replaces the member.
 //! To keep the member's data instead, the operator starts a new cluster from them.
 
-use crate::store::Fault;
-
 /// Something that shows a broken assumption, or keeps a cluster from serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
@@ -53,6 +51,7 @@ pub enum Case {
     IsCopy,
     NewFolderIsWanted,
     MembersAreDown,
+    IsLastCopy,
     Otherwise,
 }
 
@@ -64,6 +63,7 @@ pub enum Step {
     MoveAside,
     PutDataBack,
     RestoreSame,
+    RestoreFromThis,
     Replace,
     UpdateUrls,
     StopPeers,
@@ -71,6 +71,7 @@ pub enum Step {
     StartOthers,
     StopAll,
     Force,
+    CorrectUrls,
     RejoinOthers,
 }
 
@@ -96,17 +97,18 @@ const REPLACE: Remedy = (Case::OthersServe, &[Step::Stop, Step::MoveAside, Step:
 const PUT_BACK: Remedy = (Case::DataAreElsewhere, &[Step::Stop, Step::PutDataBack, Step::Start]);
 const START_OTHERS: Remedy = (Case::MembersAreDown, &[Step::StartOthers]);
 const BEGIN_ANEW: Remedy = (Case::NewOnPurpose, &[Step::StopPeers, Step::Stop, Step::Start]);
-const REBUILD: Remedy = (Case::Otherwise, &[Step::StopAll, Step::Force, Step::RejoinOthers]);
+const REBUILD: Remedy =
+    (Case::Otherwise, &[Step::StopAll, Step::Force, Step::CorrectUrls, Step::RejoinOthers]);
 
 impl Finding {
     pub const ALL: [Finding; 13] = {
         use Finding::*;
         [
             Contradicted,
+            PeerContradicts,
             Empty,
             Elsewhere,
             Misplaced,
-            PeerContradicts,
             PeersAreEmpty,
             AwaitsData,
             NoLeader,
@@ -118,9 +120,9 @@ impl Finding {
         ]
     };
 
-    /// The finding with which a member has exited, if the fault is one.
-    pub fn of(fault: &Fault) -> Option<Finding> {
-        Finding::ALL.into_iter().find(|finding| finding.message() == fault.what)
+    /// The finding with this message.
+    pub fn named(message: &str) -> Option<Finding> {
+        Finding::ALL.into_iter().find(|finding| finding.message() == message)
     }
 
     /// The message of the log line.
@@ -148,6 +150,41 @@ impl Finding {
         }
     }
 
+    /// The usual cause, for the manual.
+    pub fn cause(self) -> &'static str {
+        match self {
+            Finding::Contradicted => {
+                "Disks were rolled back to different moments, or were swapped."
+            }
+            Finding::Empty => {
+                "Members without data have founded a new cluster beside one with data."
+            }
+            Finding::Elsewhere => {
+                "The machine was cloned or moved, or has the disk of another member."
+            }
+            Finding::Misplaced => {
+                "A folder was moved, swapped or deleted, or a volume was mounted over it."
+            }
+            Finding::PeerContradicts => {
+                "The same, but no majority contradicts this member. It ignores that peer."
+            }
+            Finding::PeersAreEmpty => "Peers have lost their data, and have founded a new cluster.",
+            Finding::AwaitsData => "It has met a member with data, which does not lead.",
+            Finding::NoLeader => "No majority is connected and agrees.",
+            Finding::OtherHistory => {
+                "Only some members were restored, or from different snapshots."
+            }
+            Finding::LostData => "The member has started with an empty directory.",
+            Finding::FoundedTwice => {
+                "It has founded its cluster again with an empty directory, and has taken writes."
+            }
+            Finding::OldCopy => "Its disk is a copy from the time when it had the only vote.",
+            Finding::Removed => {
+                "It was removed or replaced, or another member was forced to go on alone."
+            }
+        }
+    }
+
     pub fn consequence(self) -> Consequence {
         use Finding::*;
         match self {
@@ -157,23 +194,33 @@ impl Finding {
         }
     }
 
+    /// Whether it fences the member, or makes it ignore a peer.
+    pub fn accuses(self) -> bool {
+        self.consequence() == Consequence::Fenced || self == Finding::PeerContradicts
+    }
+
     /// The remedies, the most harmless one first.
     pub fn remedies(self) -> &'static [Remedy] {
         use Step::*;
         match self {
-            Finding::Contradicted | Finding::Removed => &[REPLACE, REBUILD],
+            Finding::Contradicted => &[REPLACE, REBUILD],
+            Finding::Removed => &[REPLACE, (Case::IsLastCopy, &[RestoreFromThis]), REBUILD],
             Finding::Empty | Finding::FoundedTwice => &[PUT_BACK, BEGIN_ANEW, REPLACE, REBUILD],
-            Finding::Elsewhere => {
-                &[(Case::IsCopy, &[Stop]), (Case::HasMoved, &[UpdateUrls]), REBUILD]
-            }
+            Finding::Elsewhere => &[
+                (Case::IsCopy, &[Stop]),
+                (Case::HasMoved, &[UpdateUrls]),
+                PUT_BACK,
+                REPLACE,
+                REBUILD,
+            ],
             Finding::Misplaced => &[
                 (Case::NewFolderIsWanted, &[Stop, Start]),
                 (Case::DataAreElsewhere, &[PutDataBack]),
             ],
             Finding::PeerContradicts | Finding::PeersAreEmpty => {
-                &[(Case::ThisServes, &[ReplacePeers]), REBUILD]
+                &[(Case::ThisServes, &[ReplacePeers]), REPLACE, REBUILD]
             }
-            Finding::AwaitsData => &[START_OTHERS, BEGIN_ANEW, REBUILD],
+            Finding::AwaitsData => &[START_OTHERS, BEGIN_ANEW, REPLACE, REBUILD],
             Finding::NoLeader => &[START_OTHERS, REPLACE, REBUILD],
             Finding::OtherHistory => {
                 &[(Case::OthersWereRestored, &[MoveAside, RestoreSame, Start]), REPLACE, REBUILD]
@@ -205,10 +252,13 @@ impl Case {
             }
             Case::NewOnPurpose => "If the cluster was founded anew on purpose",
             Case::OthersWereRestored => "If the others were restored, and this member was left out",
-            Case::HasMoved => "If the member has moved, and the other members serve",
-            Case::IsCopy => "If this process runs on a copy, and the original still exists",
+            Case::HasMoved => {
+                "If the member has moved here with its newest data, and the other members serve"
+            }
+            Case::IsCopy => "If another process runs under this member's id",
             Case::NewFolderIsWanted => "If the folder that now has the path is the right one",
             Case::MembersAreDown => "If members are down or cut off",
+            Case::IsLastCopy => "If this directory has the last copy of the data",
             Case::Otherwise => {
                 "Otherwise go on from one member, and give up the writes that it lacks"
             }
@@ -225,6 +275,7 @@ impl Step {
             Step::MoveAside => format!("move {data_dir}/member aside"),
             Step::PutDataBack => format!("mount or move these data to {data_dir}"),
             Step::RestoreSame => "restore the same snapshot here".into(),
+            Step::RestoreFromThis => format!("make a new cluster with `holdfast util snapshot restore {data_dir}`"),
             Step::Replace => format!(
                 "run `holdfast ctl member replace {name} --peer-urls {peer_urls}` against the \
                  others, and start the member when the command says so"
@@ -232,13 +283,14 @@ impl Step {
             Step::UpdateUrls => {
                 format!("run `holdfast ctl member update {id} --peer-urls {peer_urls}` against them")
             }
-            Step::StopPeers => "stop the peers that the message names".into(),
+            Step::StopPeers => "stop the members of the other cluster".into(),
             Step::ReplacePeers => "stop each peer that the message names, move its folder `member` \
                                    aside, and replace it with `holdfast ctl member replace`"
                 .into(),
             Step::StartOthers => "start them, and check the network".into(),
             Step::StopAll => "stop all members".into(),
             Step::Force => "start the chosen one once with `--force-new-cluster`".into(),
+            Step::CorrectUrls => "run `holdfast ctl member update` if its peer URLs have changed".into(),
             Step::RejoinOthers => "for one other member at a time, move its folder `member` aside, \
                                    run `holdfast ctl member add`, and start it with the printed flags"
                 .into(),

@@ -41,6 +41,8 @@ pub enum Condition {
     ReplacesState,
     /// Its log ends before an entry that it may have acknowledged (`raft/older_copy.rs`).
     LacksEntries,
+    /// A peer has committed entries that its log lacks (`node/members/comparisons.rs`).
+    Defers,
     /// It installs a snapshot in place of its log.
     Installs,
     /// Its log has its own removal, and a voter refuses it (`raft/membership.rs`).
@@ -58,13 +60,14 @@ pub enum Condition {
 }
 
 /// The duties that each condition forbids.
-const FORBIDDEN: [(Condition, &[Duty]); 10] = {
+const FORBIDDEN: [(Condition, &[Duty]); 11] = {
     use Duty::*;
     [
         // An empty store must not reach the archive.
         (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive]),
         (Condition::ReplacesState, &[Lead, Apply, SaveState]),
         (Condition::LacksEntries, &[Lead]),
+        (Condition::Defers, &[Lead]),
         (Condition::Installs, &[TakePart, Lead]),
         (Condition::StandsAside, &[Lead]),
         // Raft counts a removed member as a learner, and the errors of a learner do not apply to it.

@@ -116,6 +116,15 @@ pub struct Started {
     pub version: Version,
 }
 
+/// What the flags of a process say about its member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Advertised {
+    /// `--name`.
+    pub name: String,
+    /// `--initial-advertise-peer-urls`.
+    pub peer_urls: Vec<String>,
+}
+
 /// All members, as one member's state knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
@@ -159,4 +168,6 @@ pub enum PeerRefusal {
     Reborn,
     /// A restore or a forced start has separated the two ([`crate::history`]).
     OtherHistory,
+    /// Another process runs for its member, and answers at the addresses of that member.
+    Twin,
 }

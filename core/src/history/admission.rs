@@ -13,6 +13,7 @@
 //!  3. A peer of another history is refused.
 //!  4. After a forced start, a peer that the state does not list must show the same history. The
 //!     old cluster may have added members that the forced member has never heard of.
+//!  5. A member is one process. While one answers at a peer's address, any other with its id is refused.
 //!
 //! Price: a member that has been down since before the record of a birth cannot tell a reset member
 //! from one that starts late. The two can then form a majority that lacks acknowledged writes. A
@@ -24,10 +25,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::newcomer::Listing;
-use super::{History, Introduction, ListedMember, Standing};
+use super::{Contents, History, Introduction, ListedMember, Standing};
 use crate::api::membership::{Membership, PeerRefusal};
 use crate::api::response::Member;
-use crate::id::{ClusterId, MemberId};
+use crate::id::{ClusterId, Incarnation, MemberId};
 
 /// What a member's log shows beyond its applied state. A member meets its peers while it still
 /// applies its log after a start.
@@ -45,6 +46,9 @@ pub struct LogFacts {
     pub(crate) has_entries: bool,
     /// The entry of a forced start of this member is not applied yet.
     pub(crate) is_forcing: bool,
+    pub(crate) contents: Contents,
+    /// See [`Admission::listed_urls`].
+    pub(crate) listed_urls: Option<Vec<String>>,
 }
 
 /// What a member knows of itself and of its cluster.
@@ -123,12 +127,22 @@ pub struct Admission {
     own: OwnView,
     /// The birth and the history that each peer has named first in this run.
     met: BTreeMap<MemberId, (u64, Option<History>)>,
+    /// The process that answers on the open connection to each peer.
+    reached: BTreeMap<MemberId, Reached>,
+}
+
+#[derive(Debug)]
+struct Reached {
+    run: Incarnation,
+    /// The last other process that has named this member's id, and the answers of `run` since then.
+    rival: Option<(Incarnation, u8)>,
 }
 
 impl Admission {
     /// The rules for a member that knows no others yet.
     pub fn new(member: MemberId, birth: u64) -> Admission {
-        Admission { own: OwnView { member, birth, ..OwnView::default() }, met: BTreeMap::new() }
+        let own = OwnView { member, birth, ..OwnView::default() };
+        Admission { own, met: BTreeMap::new(), reached: BTreeMap::new() }
     }
 
     /// The members in the applied state.
@@ -155,7 +169,50 @@ impl Admission {
             is_learner: member.is_learner,
             birth: self.own.birth_of(member.id).unwrap_or(0),
         });
-        Standing { history: self.own.history(), members: members.collect() }
+        Standing {
+            history: self.own.history(),
+            members: members.collect(),
+            contents: Some(self.own.log.contents),
+        }
+    }
+
+    /// The peer URLs to name in a handshake in place of the advertised ones. Only a process that may be a
+    /// clone has some.
+    #[doc(hidden)]
+    pub fn listed_urls(&self) -> Option<&[String]> {
+        self.own.log.listed_urls.as_deref()
+    }
+
+    /// A connection that this member has dialled has opened with a process, or has closed.
+    #[doc(hidden)]
+    pub fn set_reached(&mut self, peer: MemberId, run: Option<Incarnation>) {
+        match run {
+            Some(run) => self.reached.insert(peer, Reached { run, rival: None }),
+            None => self.reached.remove(&peer),
+        };
+    }
+
+    /// Law 5.
+    #[doc(hidden)]
+    pub fn is_twin(&self, peer: MemberId, run: Incarnation) -> bool {
+        self.reached.get(&peer).is_some_and(|reached| reached.run != run)
+    }
+
+    /// Notes a twin, and returns whether both processes run. After a power failure, the connection to the
+    /// earlier process stays open for some seconds. One answer may have been under way, so two are needed.
+    #[doc(hidden)]
+    pub fn is_proven_twin(&mut self, peer: MemberId, run: Incarnation) -> bool {
+        let Some(Reached { rival, .. }) = self.reached.get_mut(&peer) else { return false };
+        rival.take_if(|(known, _)| *known != run);
+        rival.get_or_insert((run, 0)).1 >= 2
+    }
+
+    /// The process that this member has reached has answered a ping.
+    #[doc(hidden)]
+    pub fn note_answer(&mut self, peer: MemberId) {
+        if let Some(Reached { rival: Some((_, answers)), .. }) = self.reached.get_mut(&peer) {
+            *answers = answers.saturating_add(1);
+        }
     }
 
     /// What this member tells a process without data. A joining member begins with the first

@@ -75,6 +75,7 @@ pub fn mark_restored(store: &mut dyn Store) {
     let key = key_of(history::restore_marker(store.mark().revision));
     batch.push(Change::Set { table: Table::Removed, key, value: Bytes::new() });
     store.absorb(&mut batch);
+    history::lineage::begin_restored(store);
 }
 
 /// Carries out a change, or refuses it.

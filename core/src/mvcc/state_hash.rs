@@ -6,7 +6,7 @@
 //!
 //! Law: the hash covers the revision, the compacted revision, the newest version of every key (with
 //! the deletions since the compaction), every version that can be read at the compacted revision or
-//! later, and all tables but the compaction cursor. The length of each item comes before it.
+//! later, and all tables but the compaction cursor and the lineage. The length of each item comes before it.
 //!
 //! It is not for secrets, and differs from etcd's hashes.
 //!
@@ -20,6 +20,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::history::lineage::LINEAGE_KEY;
 use crate::id::RevSub;
 use crate::machine::PROGRESS_KEY;
 use crate::mvcc::decode;
@@ -51,7 +52,7 @@ pub fn state_hash(view: &dyn View) -> Result<u64, Fault> {
     for table in Table::ALL {
         hash.number(table as u64);
         view.table_scan(table, b"", &mut |key, value| {
-            if table != Table::Meta || key != PROGRESS_KEY {
+            if table != Table::Meta || ![PROGRESS_KEY, LINEAGE_KEY].contains(&key) {
                 hash.bytes(key);
                 hash.bytes(value);
             }

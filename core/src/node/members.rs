@@ -49,6 +49,7 @@ use std::time::Duration;
 use super::proposer::{IfLost, Proposer};
 use super::requests::Requests;
 use super::{Node, NodeConfig, NodeContext};
+use crate::api::advice::Finding;
 use crate::api::membership::{MemberChange, Membership, Started};
 use crate::api::request::Op;
 use crate::api::status::Role;
@@ -65,8 +66,10 @@ use crate::store::{Fault, Store, View};
 use crate::time::Instant;
 
 mod checks;
+pub(super) mod comparisons;
 pub(super) mod disputes;
 pub(super) mod fence;
+pub(super) mod placement;
 pub(super) mod replacements;
 
 use checks::{ChangeError, Reconfiguration};
@@ -619,38 +622,27 @@ fn refuse(waiting: AskedChange, error: ChangeError, requests: &mut Requests, out
     }
 }
 
-const REBORN: &str = "this member's data directory is not the one the cluster knows it by";
-const REMOVED: &str = "the member has been permanently removed from the cluster";
-
 /// Whether a fault means that the member was removed. That is no failure.
 pub fn is_removal(fault: &Fault) -> bool {
-    fault.what == REMOVED
+    Finding::named(&fault.what) == Some(Finding::Removed)
 }
 
 /// The fault with which a removed member halts, no matter how it has learned of the removal.
 pub fn removed(member: MemberId) -> Fault {
-    Fault::new(
-        REMOVED,
-        member.to_string(),
-        "it must not come back under this id: remove its data directory, and add a new member if \
-         there shall be one",
-    )
+    let cause = "it must not come back under this id";
+    Fault::new(Finding::Removed.message(), member.to_string(), cause)
 }
 
 /// Whether a fault means that the cluster knows the member by another birth. Its present data must
 /// not be used again.
 pub fn is_rebirth(fault: &Fault) -> bool {
-    fault.what == REBORN
+    Finding::named(&fault.what) == Some(Finding::LostData)
 }
 
 /// The fault with which a member halts that has come back without its former data directory.
 pub fn reborn(member: MemberId) -> Fault {
-    Fault::new(
-        REBORN,
-        member.to_string(),
-        "what it had promised is lost with its data: remove the member from the cluster and add a \
-         new one, with an empty data directory. `ctl member replace NAME` does both",
-    )
+    let cause = "what it had promised is lost with its data, so it needs a new id";
+    Fault::new(Finding::LostData.message(), member.to_string(), cause)
 }
 
 #[cfg(test)]

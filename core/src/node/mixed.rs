@@ -17,6 +17,7 @@ use crate::api::request::{Ask, Request};
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, codec};
+use crate::history::lineage::Lineage;
 use crate::id::{Index, MemberId, Position};
 use crate::limits::Limits;
 use crate::machine::mixed::{self, Note};
@@ -48,6 +49,10 @@ impl Node {
     /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
     pub(super) fn follow_rules(&mut self, view: &dyn View) {
         self.raft.log_mut().switched = mixed::switched_at(view).unwrap_or_default();
+        let at =
+            if self.lacks_state() { self.raft.log().checkpoint().at } else { view.mark().applied };
+        self.raft
+            .set_lineage((!self.machine.is_mixed()).then(|| Lineage::load(view, at)), at.index);
         if let Some(own) = self.own_limits.take() {
             self.config.limits = own;
         }

@@ -80,6 +80,9 @@ impl Node {
             if message.kind == RaftKind::Heartbeat {
                 self.raft.add_lost_entry(&mut message);
             }
+            if !self.raft.prove(&mut message) {
+                continue;
+            }
             match message.snapshot {
                 Some(meta) if message.kind == RaftKind::Snapshot => {
                     // The term of the message: this member may have stepped down since, in the same

@@ -38,6 +38,7 @@ pub(super) fn config() -> NodeConfig {
         seed: 1,
         started: None,
         tells_entries: false,
+        advertised: None,
     }
 }
 

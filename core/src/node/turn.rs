@@ -228,6 +228,7 @@ impl Node {
         self.proposer.dater.tick(&mut self.raft);
         self.disputes.tick();
         self.findings.is_due = true;
+        self.tend_comparisons(now, out);
         self.tend_repairs(now, out);
         self.tick_full_disks(now, out);
         self.expire_requests(now, out);

@@ -30,11 +30,21 @@ const NUMBERS_END: u64 = 1 << 62;
 
 /// Whether the crate may see a message; `last` is the end of this member's log.
 pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
+    let is_within = match message.kind {
+        RaftKind::Heartbeat => message.commit <= last,
+        RaftKind::AppendResponse => message.reject || message.log.index <= last,
+        _ => true,
+    };
+    is_within && is_possible(message)
+}
+
+/// All laws but law 3, which a delay or a loss of entries can break. A message that breaks one of these is
+/// evidence about its sender (`raft/proofs.rs`).
+pub(super) fn is_possible(message: &RaftMessage) -> bool {
     let forwarded = matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex);
     let said = match message.kind {
-        RaftKind::Heartbeat => message.commit <= last && message.log.term <= message.term,
+        RaftKind::Heartbeat => message.log.term <= message.term,
         RaftKind::Append => attaches(message),
-        RaftKind::AppendResponse => message.reject || message.log.index <= last,
         RaftKind::ReadIndex | RaftKind::ReadIndexResponse => message.entries.len() == 1,
         RaftKind::Propose => !message.entries.is_empty(),
         _ => true,

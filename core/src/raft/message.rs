@@ -49,6 +49,7 @@ pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
         snapshot,
         context: message.context,
         priority: message.priority,
+        proof: None,
     }
 }
 

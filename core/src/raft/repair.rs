@@ -22,6 +22,7 @@ impl Raft {
     pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
         let entries: Vec<_> = entries.into_iter().map(message::entry_to_raft).collect();
         self.raw.raft.raft_log.append(&entries);
+        self.follow_log();
         // A leader proposes a change of the members only when the one before is committed. A member
         // that had forgotten this could be elected by voters that are two changes behind.
         if let [.., committed, _] = &self.unapplied_changes()[..] {

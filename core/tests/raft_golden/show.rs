@@ -167,7 +167,7 @@ fn message_words(message: &Message) -> Option<String> {
         Message::ChangeRefused(refused) => Some(format!("refuses: {}", refused.why)),
         Message::HashAsk(ask) => Some(format!("asks for the hash at {}", ask.revision)),
         Message::HashAnswer(answer) => Some(format!("tells its hash {:?}", answer.outcome)),
-        Message::Transfer(_) | Message::Repair(_) | Message::Space(_) => None,
+        Message::Transfer(_) | Message::Repair(_) | Message::Space(_) | Message::Summary(_) => None,
     }
 }
 

@@ -187,6 +187,7 @@ impl World {
             seed: 7,
             started: self.tells.then_some(Started { birth: slot.birth, version: Version::OWN }),
             tells_entries: false,
+            advertised: None,
         };
         let force_new = self.force_new.take_if(|forced| *forced == id).is_some();
         let boot = Boot { force_new, ..slot.disk.boot() };

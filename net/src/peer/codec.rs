@@ -20,6 +20,7 @@ use holdfast_core::message::{
 use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
 
 mod hash;
+mod lineage;
 mod repair;
 mod space;
 
@@ -35,6 +36,7 @@ const RAFT_BYTES: usize = 2 + 10 * 8 + 4 + 4;
 
 const FLAG_REJECT: u8 = 1;
 const FLAG_SNAPSHOT: u8 = 2;
+const FLAG_PROOF: u8 = 4;
 
 /// Appends a message as a complete frame.
 pub fn encode_frame(message: &Message, out: &mut BytesMut) {
@@ -57,6 +59,9 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
         }
         Message::Repair(message) => write_frame(Kind::Repair, out, |out| repair::put(message, out)),
         Message::Space(note) => write_frame(Kind::Space, out, |out| space::put(*note, out)),
+        Message::Summary(summary) => {
+            write_frame(Kind::Summary, out, |out| lineage::put_summary(summary, out))
+        }
     }
 }
 
@@ -66,8 +71,10 @@ pub fn frame_len(message: &Message) -> usize {
         Message::Raft(raft) => {
             let entries = raft.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len());
             let snapshot = raft.snapshot.as_ref().map_or(0, meta_len);
-            RAFT_BYTES + entries.sum::<usize>() + raft.context.len() + snapshot
+            let proof = raft.proof.map_or(0, |_| lineage::PROOF_BYTES);
+            RAFT_BYTES + entries.sum::<usize>() + raft.context.len() + snapshot + proof
         }
+        Message::Summary(summary) => lineage::summary_len(summary),
         Message::LeaseAsk(_) | Message::ChangeRefused(_) => 17,
         Message::LeaseAnswer(LeaseAnswer { outcome: LeaseOutcome::Alive { .. }, .. }) => 33,
         Message::LeaseAnswer(_) => 9,
@@ -103,6 +110,7 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
         Kind::HashAnswer => Message::HashAnswer(hash::take_answer(&mut fields)?),
         Kind::Repair => Message::Repair(repair::take(&mut fields)?),
         Kind::Space => Message::Space(space::take(&mut fields)?),
+        Kind::Summary => Message::Summary(lineage::take_summary(&mut fields)?),
     };
     fields.end()?;
     Ok(message)
@@ -111,7 +119,8 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
 fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u8(raft.kind as u8);
     let reject = if raft.reject { FLAG_REJECT } else { 0 };
-    out.put_u8(reject | if raft.snapshot.is_some() { FLAG_SNAPSHOT } else { 0 });
+    let proof = if raft.proof.is_some() { FLAG_PROOF } else { 0 };
+    out.put_u8(reject | proof | if raft.snapshot.is_some() { FLAG_SNAPSHOT } else { 0 });
     out.put_u64_le(raft.from.0);
     out.put_u64_le(raft.to.0);
     out.put_u64_le(raft.term.0);
@@ -127,12 +136,15 @@ fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     if let Some(meta) = &raft.snapshot {
         put_meta(meta, out);
     }
+    if let Some(proof) = &raft.proof {
+        lineage::put_proof(proof, out);
+    }
 }
 
 fn take_raft(fields: &mut Fields) -> Result<RaftMessage, FrameError> {
     let kind = RaftKind::from_wire(fields.u8()?).ok_or(fields.bad("raft kind"))?;
     let flags = fields.u8()?;
-    if flags & !(FLAG_REJECT | FLAG_SNAPSHOT) != 0 {
+    if flags & !(FLAG_REJECT | FLAG_SNAPSHOT | FLAG_PROOF) != 0 {
         return Err(fields.bad("flag"));
     }
     let mut raft = RaftMessage {
@@ -150,11 +162,15 @@ fn take_raft(fields: &mut Fields) -> Result<RaftMessage, FrameError> {
         snapshot: None,
         context: Bytes::new(),
         priority: fields.u64()? as i64,
+        proof: None,
     };
     raft.entries = take_entries(fields, &raft)?;
     raft.context = fields.bytes()?;
     if flags & FLAG_SNAPSHOT != 0 {
         raft.snapshot = Some(take_meta(fields)?);
+    }
+    if flags & FLAG_PROOF != 0 {
+        raft.proof = Some(lineage::take_proof(fields)?);
     }
     Ok(raft)
 }

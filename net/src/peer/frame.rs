@@ -54,6 +54,9 @@ pub enum Kind {
     HashAnswer = 24,
     /// `Message::Repair`, from protocol 6 on
     Repair = 25,
+    /// `Message::Summary`, from protocol 8 on
+    #[doc(hidden)]
+    Summary = 26,
     /// `Message::Space`, from protocol 8 on
     #[doc(hidden)]
     Space = 27,
@@ -79,6 +82,7 @@ impl Kind {
             HashAnswer,
             Repair,
             Space,
+            Summary,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)

@@ -98,6 +98,11 @@ pub enum Refusal {
     OtherBirth,
     /// A restore or `--force-new-cluster` has separated the two members.
     OtherHistory,
+    /// Another process answers at the addresses of the other member.
+    Twin {
+        /// That process has answered since the refused one first called, so both run.
+        is_proven: bool,
+    },
 }
 
 impl Refusal {
@@ -134,6 +139,13 @@ impl Refusal {
             Refusal::OtherHistory => format!(
                 "{who} has another history than the other; only one of the two was restored or has gone \
                  through --force-new-cluster, or they were restored from different snapshots"
+            ),
+            Refusal::Twin { is_proven: false } => format!(
+                "{who} is still connected to another process with the other's member id; that is normal \
+                 for seconds after a power failure"
+            ),
+            Refusal::Twin { is_proven: true } => format!(
+                "{who} reaches another process with the other's member id; a data directory was copied"
             ),
         }
     }
@@ -227,6 +239,7 @@ pub struct Link {
     expect: Option<MemberId>,
     phase: Phase,
     met: Option<MemberId>,
+    peer_run: Incarnation,
     reader: FrameReader,
     output: BytesMut,
     frame_max: usize,
@@ -279,6 +292,7 @@ impl Link {
             expect,
             phase,
             met: None,
+            peer_run: Incarnation(0),
             reader,
             output: BytesMut::new(),
             frame_max,
@@ -304,6 +318,12 @@ impl Link {
     /// The member that the link was opened with, also after the link has closed.
     pub fn met(&self) -> Option<MemberId> {
         self.met
+    }
+
+    /// The run of the process that the link was opened with.
+    #[doc(hidden)]
+    pub fn peer_run(&self) -> Incarnation {
+        self.peer_run
     }
 
     /// The history and the members in the other side's Hello. `None` before protocol 5.
@@ -345,7 +365,13 @@ impl Link {
         if codec::frame_len(message) > self.frame_max {
             return Err(SendError::TooLarge);
         }
-        codec::encode_frame(message, &mut self.output);
+        match message {
+            Message::Raft(raft) if self.protocol < 8 => {
+                let plain = RaftMessage { proof: None, ..raft.clone() };
+                codec::encode_frame(&Message::Raft(plain), &mut self.output);
+            }
+            _ => codec::encode_frame(message, &mut self.output),
+        }
         Ok(())
     }
 
@@ -371,7 +397,8 @@ impl Link {
     pub fn refuse(&mut self, why: Refusal) {
         if self.phase != Phase::Closed {
             self.phase = Phase::Closed;
-            put_refusal(why, &mut self.output);
+            let is_too_new = matches!(why, Refusal::Twin { .. }) && self.protocol < 8;
+            put_refusal(if is_too_new { Refusal::Unknown } else { why }, &mut self.output);
         }
     }
 
@@ -448,7 +475,7 @@ impl Link {
             self.greet(greeting.from);
         }
         self.phase = Phase::Open(greeting.from);
-        self.met = Some(greeting.from);
+        (self.met, self.peer_run) = (Some(greeting.from), greeting.hello.incarnation);
         self.protocol = greeting.newest.min(PROTOCOLS.1);
         self.reader.set_max(self.frame_max);
         let Greeting { from: peer, hello, urls, standing, .. } = greeting;
@@ -520,7 +547,7 @@ fn protocol_of(message: &Message) -> u16 {
         | Message::ChangeRefused(_) => 1,
         Message::HashAsk(_) | Message::HashAnswer(_) => 2,
         Message::Repair(_) => 6,
-        Message::Space(_) => 8,
+        Message::Space(_) | Message::Summary(_) => 8,
     }
 }
 
@@ -577,6 +604,7 @@ fn put_refusal(why: Refusal, out: &mut BytesMut) {
         Refusal::Removed => (7, 0, 0),
         Refusal::OtherBirth => (8, 0, 0),
         Refusal::OtherHistory => (9, 0, 0),
+        Refusal::Twin { is_proven } => (10, is_proven.into(), 0),
     };
     write_frame(Kind::Refuse, out, |out| {
         out.put_u16_le(code);
@@ -598,6 +626,7 @@ fn take_refusal(frame: &Frame) -> Result<Refusal, FrameError> {
         7 => Refusal::Removed,
         8 => Refusal::OtherBirth,
         9 => Refusal::OtherHistory,
+        10 => Refusal::Twin { is_proven: first != 0 },
         _ => return Err(fields.bad("reason")),
     })
 }

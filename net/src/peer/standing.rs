@@ -1,19 +1,22 @@
-//! The fields that protocol 5 appends to a Hello: the sender's history, and its members.
+//! The fields that protocol 5 appends to a Hello: the sender's history, and its members. Protocol 8 adds
+//! what the sender has committed.
 //!
 //! Law: the fields never make a Hello larger than earlier releases accept. Members that do not fit
 //! are left out.
 //!
-//! Worked example: a joining member that knows one other sends 21 bytes, and 17 for that member.
+//! Worked example: a joining member that knows one other sends 22 bytes, and 17 for that member.
 
 use bytes::{BufMut, BytesMut};
-use holdfast_core::history::{History, ListedMember, Standing};
+use holdfast_core::history::{Contents, History, ListedMember, Standing};
 use holdfast_core::id::MemberId;
 
 use super::codec::{Fields, put_len};
 use super::frame::FrameError;
 
-/// The flag, the history, and the number of members.
-const HEAD_BYTES: usize = 1 + 8 + 8 + 4;
+/// The flag, the history, the number of members, and the contents.
+const HEAD_BYTES: usize = 1 + 8 + 8 + 4 + 1;
+
+const CONTENTS: [Contents; 3] = [Contents::Nothing, Contents::Entries, Contents::Keys];
 
 /// Id, flag and birth.
 const MEMBER_BYTES: usize = 8 + 1 + 8;
@@ -32,6 +35,7 @@ pub(super) fn put(standing: &Standing, room: usize, out: &mut BytesMut) {
         out.put_u8(u8::from(member.is_learner));
         out.put_u64_le(member.birth);
     }
+    out.extend(standing.contents.map(|contents| contents as u8));
 }
 
 /// Reads the fields. `None` if the Hello ends before them.
@@ -47,7 +51,8 @@ fn read(fields: &mut Fields) -> Result<Standing, FrameError> {
         Ok(ListedMember { id, is_learner, birth: fields.u64()? })
     });
     let members = members.collect::<Result<_, FrameError>>()?;
-    Ok(Standing { history: is_known.then_some(history), members })
+    let contents = fields.u8().ok().and_then(|number| CONTENTS.get(usize::from(number)).copied());
+    Ok(Standing { history: is_known.then_some(history), members, contents })
 }
 
 #[cfg(test)]
@@ -74,10 +79,14 @@ mod tests {
 
     #[test]
     fn a_standing_arrives_as_far_as_a_hello_has_room() {
-        for (count, fit) in [(3, 3), (400, 235)] {
+        for (count, fit) in [(3, 3), (400, 234)] {
             let member = |id| ListedMember { id: MemberId(id), is_learner: id == 2, birth: id + 7 };
             let history = Some(History { restored: 5, forced: 6 });
-            let mut standing = Standing { history, members: (1..=count).map(member).collect() };
+            let mut standing = Standing {
+                history,
+                members: (1..=count).map(member).collect(),
+                contents: Some(Contents::Keys),
+            };
             let mut link = Link::with_standing(Role::Dialer, local(2), None, standing.clone());
             standing.members.truncate(fit);
             assert_eq!(received(&link.take_output()), Some(standing));

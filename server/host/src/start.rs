@@ -16,6 +16,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::membership::Advertised;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
@@ -381,6 +382,9 @@ fn member_config(
     let (quota_bytes, quota_shown) = quota(config.quota_backend_bytes, disk.space());
     let limits = Limits { quota_bytes, ..budget.limits(config) };
     let cache = budget.fixed_cache();
+    let texts = |urls: &[MemberUrl]| urls.iter().map(MemberUrl::to_string).collect();
+    let advertised =
+        Advertised { name: config.name.clone(), peer_urls: texts(&config.initial_advertise_peer) };
     Ok(MemberConfig {
         answers: AnswerMemory::new(limits.answer_bytes_max),
         boot: BootConfig {
@@ -393,14 +397,15 @@ fn member_config(
             genesis,
             force_new: config.force_new_cluster,
             archives: config.archive.is_some(),
+            advertised: Some(advertised.clone()),
             wal: WalOptions::default(),
             engine: EngineOptions { seed, cache, ..EngineOptions::default() },
         },
-        name: config.name.clone(),
+        name: advertised.name,
         data_dir: config.data_dir.display().to_string(),
         reported_members: members,
-        peer_urls: config.initial_advertise_peer.iter().map(|url| url.to_string()).collect(),
-        client_urls: config.advertise_client.iter().map(|url| url.to_string()).collect(),
+        peer_urls: advertised.peer_urls,
+        client_urls: texts(&config.advertise_client),
         listen_clients: addresses(&config.listen_client),
         listen_peers: addresses(&config.listen_peer),
         connections: config.connections.clone(),

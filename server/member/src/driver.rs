@@ -322,7 +322,7 @@ impl Driver {
             }
             DriverInput::Expelled(PeerRefusal::Removed) => self.step(now, Input::Removed),
             DriverInput::Expelled(PeerRefusal::Reborn) => return Err(node::reborn(self.member)),
-            DriverInput::Expelled(PeerRefusal::Unknown) => {} // the member may be new to the peer
+            DriverInput::Expelled(PeerRefusal::Unknown | PeerRefusal::Twin) => {} // neither is for good
         }
         Ok(())
     }

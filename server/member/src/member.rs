@@ -122,13 +122,15 @@ impl<R: Runtime> Member<R> {
         warn_of(&booted.notes, &*observer);
         let state = booted.engine.snapshot();
         check_name(&machine::members(&state), &config)?;
-        let wake = disks.wake.clone();
+        let (birth, wake) = (booted.engine.birth(), disks.wake.clone());
         let ring: Rc<dyn Fn()> = Rc::new(move || wake.notify_one());
+        let hello = PeerHello { incarnation: booted.incarnation, birth, ..PeerHello::default() };
+        let cluster = config.boot.cluster;
         let peers = Peers::new(
             LocalPeer {
-                cluster: config.boot.cluster,
+                cluster,
                 member: config.boot.member,
-                hello: PeerHello { birth: booted.engine.birth(), ..PeerHello::default() },
+                hello,
                 urls: config.peer_urls.clone(),
             },
             machine::initial_members(&state).unwrap_or_default(),
@@ -151,10 +153,8 @@ impl<R: Runtime> Member<R> {
             edge,
             sessions_config(&config, &runtime, streams.clone(), ring),
         )));
-        let archive = disks.archive.take();
-        let archive = archive.map(|one| Archive::new(one, config.boot.cluster, &state.mark()));
-        let spans = config.spans.clone();
-        let spans = spans.map(|sink| Spans::new(sink, config.boot.seed, &streams));
+        let archive = disks.archive.take().map(|it| Archive::new(it, cluster, &state.mark()));
+        let spans = config.spans.clone().map(|sink| Spans::new(sink, config.boot.seed, &streams));
         let member = Member {
             services: Traced::around(spans.as_ref(), &streams, sessions.clone()),
             sessions,
@@ -171,7 +171,7 @@ impl<R: Runtime> Member<R> {
             config: Rc::new(config),
             observer,
             disk: disks.disk.clone(),
-            has_birth: booted.engine.birth() != 0,
+            has_birth: birth != 0,
             archive: archive.map(|archive| Rc::new(RefCell::new(archive))),
             log_end: Rc::default(),
             wake: disks.wake.clone(),
@@ -340,6 +340,7 @@ impl<R: Runtime> Member<R> {
             self.runtime.sleep(PUBLISH_RETRY / 20).await;
         }
         loop {
+            self.ready.set_fenced(self.sessions.borrow().view().status().fence.is_some());
             let op = Op::Publish {
                 member: self.config.boot.member,
                 name: self.config.name.clone(),

@@ -340,6 +340,7 @@ impl Peers {
         queue.tally.sent_failures.add(dropped as u64);
         queue.bytes.set(0);
         self.set_active(peer, queue, false);
+        self.admission.borrow_mut().set_reached(peer, None);
         let was_open = queue.connected.replace(false);
         if was_open {
             queue.tally.lost.add(1);
@@ -452,6 +453,9 @@ impl Peers {
                 LinkEvent::Opened { peer, hello, urls } => {
                     let objection = self.objection(link, peer, hello.birth);
                     if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
+                        if why == (Refusal::Twin { is_proven: true }) {
+                            self.complain(peer, &format!("refused a process: {why}"));
+                        }
                         link.refuse(why);
                         closed = true;
                     }
@@ -463,6 +467,10 @@ impl Peers {
                 // A removed peer may send nothing but pings. It stops sooner if it is refused.
                 LinkEvent::Alive if link.peer().is_some_and(|peer| self.is_removed(peer)) => {
                     link.refuse(Refusal::Removed);
+                    closed = true;
+                }
+                LinkEvent::Alive | LinkEvent::Message(_) if self.is_twin(link) => {
+                    link.refuse(Refusal::Twin { is_proven: false });
                     closed = true;
                 }
                 LinkEvent::Alive => {}
@@ -598,6 +606,7 @@ impl Peers {
                         let cluster = self.local.borrow().cluster;
                         return Err(LinkError::Refused { why, cluster, peer });
                     }
+                    self.admission.borrow_mut().set_reached(peer, Some(hello.incarnation));
                     queue.connected.set(true);
                     // Its answer shows that the peer has accepted this member.
                     link.ping();
@@ -606,7 +615,10 @@ impl Peers {
                 }
                 LinkEvent::Alive => {
                     queue.tally.ponged(runtime.now());
-                    link.met().into_iter().for_each(|peer| self.set_active(peer, queue, true));
+                    if let Some(peer) = link.met() {
+                        self.set_active(peer, queue, true);
+                        self.admission.borrow_mut().note_answer(peer);
+                    }
                 }
                 // Peers send these only on the connections that they have dialled.
                 LinkEvent::Message(_) | LinkEvent::Inquired => {}

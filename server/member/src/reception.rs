@@ -213,7 +213,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         first: Bytes,
         mut is_page: impl FnMut(&[u8]) -> bool,
     ) -> Option<Bytes> {
-        if self.ready.is_ready() {
+        if self.ready.answers() {
             return Some(first);
         }
         let (mut bytes, mut seen) = (BytesMut::from(first), 0);

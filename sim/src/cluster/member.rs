@@ -243,6 +243,7 @@ impl Slot {
             engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,
             archives: swarm.archives,
+            advertised: None,
         }
     }
 

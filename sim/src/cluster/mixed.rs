@@ -10,6 +10,7 @@ use super::Cluster;
 use super::member::Slot;
 
 /// The work that an event leaves for the take-over.
+#[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
 pub(crate) enum BorderWork {
     /// A member of Holdfast has sent a message to an etcd.
     Sent { from: usize, to: usize, message: Message },

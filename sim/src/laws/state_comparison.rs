@@ -13,7 +13,7 @@ use holdfast_core::store::{Row, Table, View};
 use crate::model::{Model, encode};
 
 /// All keys.
-pub(super) fn all_keys() -> KeyRange {
+pub(crate) fn all_keys() -> KeyRange {
     KeyRange { start: Bytes::from_static(b"\0"), end: RangeEnd::Open }
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
     for table in Table::ALL {
         view.table_scan(table, b"", &mut |key, value| {
             // The progress of a compaction differs between members.
-            let may_differ = table == Table::Meta && key == b"compaction"
+            let may_differ = table == Table::Meta && (key == b"compaction" || key == b"lineage")
                 || is_from_etcd && depends_on_import(table, key);
             if !may_differ {
                 bytes.push(table as u8);

@@ -5,15 +5,20 @@ use std::ops::Range;
 use std::time::Duration;
 
 use holdfast_core::api::request::{Op, Put};
-use holdfast_core::id::LeaseId;
-use holdfast_core::store::View;
+use holdfast_core::api::response::Member;
+use holdfast_core::id::{LeaseId, Position};
+use holdfast_core::machine;
+use holdfast_core::message::SnapshotMeta;
+use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::store::{Store, View};
 use holdfast_core::time::Instant;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::edge::{Edge, HashChecks};
+use holdfast_member::restore::{NewState, copy};
 
 use super::report::Report;
 use super::{RunOptions, World};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::member::{OWN_CALL, Slot};
 use crate::config::{SeedConfig, WorkMix, member_id};
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::Latency;
@@ -67,6 +72,36 @@ pub(super) fn put(key: &str) -> Op {
         ignore_value: false,
         ignore_lease: false,
     })
+}
+
+/// The entry that a restored state counts as.
+const RESTORED_AT: Position = Position::new(1, 1);
+
+fn import(from: &dyn View, into: &mut dyn Store, members: &[Member]) {
+    let target = NewState { at: RESTORED_AT, members, removed: &[], bump: None };
+    copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
+}
+
+/// A backup of a state.
+pub(super) fn backup_of(state: &dyn View, founders: &[Member]) -> MemoryStore {
+    let mut backup = MemoryStore::default();
+    import(state, &mut backup, founders);
+    backup
+}
+
+/// Restores a backup onto the empty disk of one of the founders.
+pub(super) fn restore_onto(
+    slot: &mut Slot,
+    backup: &MemoryStore,
+    (config, founders): (&SeedConfig, &[Member]),
+) {
+    let mut store = slot.begin_restored(config, RESTORED_AT);
+    import(backup, &mut store, founders);
+    machine::mark_restored(&mut store);
+    let voters = founders.iter().map(|member| member.id).collect();
+    store
+        .finish(SnapshotMeta { at: RESTORED_AT, voters, learners: Vec::new() })
+        .expect("the disk works");
 }
 
 impl Scenario {

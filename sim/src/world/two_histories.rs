@@ -21,16 +21,13 @@ use std::time::Duration;
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
-use holdfast_core::id::Position;
-use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::store::{Store, View};
-use holdfast_core::{machine, node};
-use holdfast_member::restore::{NewState, copy};
+use holdfast_core::node;
+use holdfast_core::store::View;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, quiet};
+use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, backup_of, quiet, restore_onto};
 use crate::config::member_id;
 use crate::faults::links_around;
 use crate::faults::schedule::Direction;
@@ -256,15 +253,7 @@ impl Scenario {
 
     fn backup(&self, member: usize) -> Result<MemoryStore, String> {
         let process = self.world.cluster[member].process.as_ref().ok_or("the member is down")?;
-        let mut backup = MemoryStore::default();
-        self.restore(&process.driver.engine().snapshot(), &mut backup);
-        Ok(backup)
-    }
-
-    fn restore(&self, from: &dyn View, into: &mut dyn Store) {
-        let target =
-            NewState { at: RESTORED_AT, members: &self.world.cx.genesis, removed: &[], bump: None };
-        copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
+        Ok(backup_of(&process.driver.engine().snapshot(), &self.world.cx.genesis))
     }
 
     /// Gives a member that is down a new disk, restores a backup onto it, and starts the member
@@ -276,17 +265,9 @@ impl Scenario {
         slot.disk = Arc::new(SimDisk::new(rng, latency, self.world.cx.config.storage.capacity));
         (slot.halt, slot.failures) = (None, 0);
         if let Some(backup) = backup {
-            let mut store = slot.begin_restored(&self.world.cx.config, RESTORED_AT);
-            self.restore(backup, &mut store);
-            machine::mark_restored(&mut store);
-            let voters = self.world.cx.genesis.iter().map(|member| member.id).collect();
-            let meta = SnapshotMeta { at: RESTORED_AT, voters, learners: Vec::new() };
-            store.finish(meta).expect("the disk works");
+            restore_onto(slot, backup, (&self.world.cx.config, &self.world.cx.genesis));
         }
         let delay = Duration::from_millis(self.world.cx.chance.below(6_000));
         self.world.cluster.schedule_boot(member, delay, &mut self.world.cx);
     }
 }
-
-/// The entry that a restored state counts as.
-const RESTORED_AT: Position = Position::new(1, 1);

@@ -68,6 +68,7 @@ fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
         engine: EngineOptions { seed: run, ..EngineOptions::default() },
         force_new: false,
         archives: false,
+        advertised: None,
     };
     let booted = boot(disk.clone(), &config, now).unwrap_or_else(|fault| panic!("{fault}"));
     Driver::new(booted, now)

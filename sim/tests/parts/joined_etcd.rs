@@ -23,6 +23,7 @@ fn it_starts_with_a_lost_log_and_waits_for_its_entries() {
         engine: drawn.engine_options(run),
         force_new: false,
         archives: false,
+        advertised: None,
     };
     boot(disk.clone(), &config(1), Instant(1)).expect("the first start works");
     for (file, _) in disk.list("wal").expect("the disk works") {

@@ -72,6 +72,7 @@ impl Node {
             results = self.apply_change(&entry, context)?;
             self.machine.end_entry(entry.at, context.store);
         }
+        self.raft.lineage().inspect(|lineage| lineage.save(entry.at, context.store));
         budget.spend(1, 0);
         self.entry_applied(&entry, results, context);
         Ok(true)
@@ -276,7 +277,7 @@ impl Node {
             return false;
         }
         let Some(snapshot) = self.applier.take_staged() else { return false };
-        if self.fence().is_some() {
+        if !self.listens_to(snapshot.from) {
             out.effects.push(Effect::Discard { at: snapshot.meta.at });
             return true;
         }

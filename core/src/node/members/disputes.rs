@@ -17,6 +17,9 @@
 //!     its own log has its present birth. It must not vote before a majority has answered.
 //!  5. The only voter stops at once if a peer has a later configuration of its own history. That
 //!     cannot happen without the only voter, so its disk is an old copy.
+//!  6. Empty members never outvote a member with data that they reach. A member with an empty log elects no
+//!     empty log once a peer has shown committed entries. With `--experimental-auto-replace` it first hears all
+//!     voters. A peer without keys does not count for law 2 against a member with keys, but is fenced itself.
 //!
 //! Laws 4 and 5 also hold for a member that leads alone.
 //!
@@ -33,12 +36,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::advice::Finding;
 use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
 use crate::api::request::Op;
+use crate::api::response::Member;
 use crate::api::status::Role;
 use crate::entry::{EntryKind, codec};
-use crate::history::{History, Introduction, ListedMember, LogFacts, OwnView};
+use crate::history::{Contents, History, Introduction, ListedMember, LogFacts, OwnView};
 use crate::id::{Index, MemberId, Revision};
 use crate::machine;
 use crate::message::{Message, RaftKind};
@@ -73,6 +78,8 @@ struct Contact {
 enum Dispute {
     /// It has another history.
     Foreign { is_restored: bool },
+    /// It has another history, and no keys (law 6).
+    Empty,
     /// It says that this member was removed.
     Removed { is_trusted: bool },
 }
@@ -108,6 +115,10 @@ pub(in crate::node) struct Disputes {
     forced: Index,
     /// The newest revision that the data directory had at the start.
     found: Revision,
+    /// This member as the state and the log have listed it at the start.
+    listed: Option<Member>,
+    /// A peer has shown committed entries.
+    has_met_data: bool,
 }
 
 impl Disputes {
@@ -116,6 +127,7 @@ impl Disputes {
         let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
         let (member, committed) = (config.member, boot.hard_state.commit);
         let (mut births, mut forced) = (BTreeMap::new(), Index(0));
+        let mut listed = known.members.get(&member).cloned();
         for entry in boot.entries.iter().filter(|entry| entry.at.index > checkpoint) {
             // An entry that cannot be decoded halts the member when it is applied.
             let commands = match entry.kind {
@@ -132,7 +144,7 @@ impl Disputes {
                     {
                         forced = entry.at.index;
                     }
-                    _ => {}
+                    op => follow_listing(&mut listed, member, op),
                 }
             }
         }
@@ -142,6 +154,8 @@ impl Disputes {
             is_imported: checkpoint > Index(0) && known.births.is_empty(),
             has_entries: boot.last().index > checkpoint,
             is_forcing: forced > checkpoint,
+            contents: contents(view.mark().revision, committed.max(checkpoint)),
+            listed_urls: None,
         };
         let birth = config.started.map_or(0, |started| started.birth);
         Disputes {
@@ -155,11 +169,61 @@ impl Disputes {
             committed,
             forced,
             found: view.mark().revision,
+            listed,
+            has_met_data: false,
         }
     }
 
     pub fn log_facts(&self) -> &LogFacts {
         &self.own.log
+    }
+
+    /// This member as the state and the log have listed it at the start.
+    pub fn listed(&self) -> Option<&Member> {
+        self.listed.as_ref()
+    }
+
+    /// Sets the peer URLs that this member names in place of its own.
+    pub fn name_urls(&mut self, urls: Option<&Vec<String>>) {
+        if self.own.log.listed_urls.as_ref() != urls {
+            self.own.log.listed_urls = urls.cloned();
+        }
+    }
+
+    pub fn has_keys(&self) -> bool {
+        self.own.log.contents == Contents::Keys
+    }
+
+    /// Whether the state has no keys, although it has all entries that were committed at the start.
+    pub fn is_empty(&self, state: Mark) -> bool {
+        state.revision <= Revision::EMPTY
+            && state.applied.index >= self.committed.max(self.checkpoint)
+    }
+
+    /// Law 6: whether this member must not help an empty log to win an election.
+    pub fn awaits_data(&self, auto_replace: bool) -> bool {
+        let is_heard = |id| {
+            id == self.own.member || self.contacts.get(&id).is_some_and(|it| it.intro.is_some())
+        };
+        self.own.log.contents == Contents::Nothing
+            && (self.has_met_data
+                || auto_replace && !self.own.known.voters().all(|it| is_heard(it.id)))
+    }
+
+    /// The listed peers of another history that have lately shown these contents.
+    pub fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
+        let is_wanted = |peer: &&MemberId| match self.dispute(node, peer) {
+            Some(Dispute::Empty) => !has_keys,
+            Some(Dispute::Foreign { .. }) => {
+                has_keys && self.contents_of(peer) == Some(Contents::Keys)
+            }
+            _ => false,
+        };
+        self.own.known.members.keys().filter(is_wanted).copied().collect()
+    }
+
+    fn contents_of(&self, peer: &MemberId) -> Option<Contents> {
+        self.contacts.get(peer)?.intro.as_ref()?.contents()
     }
 
     /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
@@ -191,6 +255,8 @@ impl Disputes {
 
     /// A peer has introduced itself, whether this member has accepted it or not.
     pub fn met(&mut self, now: Instant, intro: Introduction) {
+        self.has_met_data |=
+            intro.contents() > Some(Contents::Nothing) && self.own.lists(intro.peer);
         let Some(contact) = self.contact(intro.peer) else { return };
         if contact.intro.as_ref().is_some_and(|before| before.birth != intro.birth) {
             *contact = Contact::default();
@@ -247,6 +313,7 @@ impl Disputes {
     ) -> Option<Verdict> {
         self.own.log.has_entries = durable > self.checkpoint;
         self.own.log.is_forcing = state.applied.index < self.forced;
+        self.own.log.contents = contents(state.revision, raft.commit());
         if self.own.log.is_forcing || !std::mem::take(&mut self.is_due) {
             return None;
         }
@@ -398,6 +465,12 @@ impl Disputes {
             .is_some_and(|intro| own.is_foreign(intro) || own.is_mistaken_by(intro))
             || (has_known_birth == Some(false) && is_established)
             || matches!(refusal, Some(PeerRefusal::Reborn | PeerRefusal::OtherHistory));
+        if is_foreign
+            && self.has_keys()
+            && self.contents_of(peer).is_some_and(|it| it < Contents::Keys)
+        {
+            return Some(Dispute::Empty);
+        }
         if is_foreign {
             return Some(Dispute::Foreign { is_restored });
         }
@@ -408,17 +481,37 @@ impl Disputes {
     }
 }
 
-const OLD_COPY: &str = "this member's data directory is an old copy: its cluster has gone on";
+fn contents(revision: Revision, committed: Index) -> Contents {
+    match committed {
+        _ if revision > Revision::EMPTY => Contents::Keys,
+        Index(0) => Contents::Nothing,
+        _ => Contents::Entries,
+    }
+}
+
+/// Applies a command of the log to the entry of this member in the list of members.
+fn follow_listing(listed: &mut Option<Member>, own: MemberId, op: Op) {
+    match (op, listed) {
+        (Op::Member(MemberChange::Add { id, peer_urls, .. }), listed @ None) if id == own => {
+            *listed = Some(Member { id, peer_urls, ..Member::default() });
+        }
+        (Op::Member(MemberChange::Update { id, peer_urls }), Some(listed)) if id == own => {
+            listed.peer_urls = peer_urls;
+        }
+        (Op::Publish { member, name, .. }, Some(listed)) if member == own => listed.name = name,
+        _ => {}
+    }
+}
 
 /// Whether a fault means that the only voter has met a later configuration of its own history. It
 /// must not serve from its present data again.
 pub fn is_old_copy(fault: &Fault) -> bool {
-    fault.what == OLD_COPY
+    Finding::named(&fault.what) == Some(Finding::OldCopy)
 }
 
 /// The fault for which [`is_old_copy`] holds.
 pub fn old_copy(place: String, cause: String) -> Fault {
-    Fault::new(OLD_COPY, place, cause)
+    Fault::new(Finding::OldCopy.message(), place, cause)
 }
 
 /// The fault with which the only voter halts when `peer` has a later configuration. It has started
@@ -431,9 +524,7 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
     let cause = format!(
         "the data say that this member has the only vote, but member {peer} has a later list of members. \
          This member has started at revision {}, and has written {written} alone since. The cluster never \
-         gets these writes, nor those of earlier starts from this copy. Start the member with its newest \
-         data directory, or remove it from the cluster and add a new one. --force-new-cluster goes on with \
-         the copy as a separate cluster",
+         gets these writes, nor those of earlier starts from this copy.",
         found.0
     );
     old_copy(member.to_string(), cause)
@@ -442,25 +533,15 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
 /// The fault with which a lone founder that has keys halts when a peer knows it by another birth.
 /// Only the operator knows which of the two clusters is wanted.
 fn founded_twice(member: MemberId) -> Fault {
-    Fault::new(
-        "a peer belongs to an earlier cluster that this member has founded",
-        member.to_string(),
-        "the peer knows this member with another data directory. Nothing was changed. If the cluster was \
-         founded anew on purpose, stop the members of the earlier one, and start this member again. If \
-         this member has lost its data, the earlier cluster lacks all that was written here: do not start \
-         this member again, but remove it from that cluster and add a new one",
-    )
+    let cause = "the peer knows this member with another data directory. Nothing was changed. If this member \
+                 has lost its data, the earlier cluster lacks all that was written here";
+    Fault::new(Finding::FoundedTwice.message(), member.to_string(), cause)
 }
 
 /// The fault with which a member halts whose voters have another history.
 pub fn left_behind(member: MemberId) -> Fault {
-    Fault::new(
-        "the other members have another history than this one",
-        member.to_string(),
-        "either they were restored or founded anew without this member, or only this member was restored. \
-         Nothing was changed, and the others go on. To join them after their restore, move this data \
-         directory aside and restore the same snapshot here; or remove this member from their cluster \
-         and add a new one. If this member has the restored data, stop the others, restore them from the \
-         same snapshot, and start this member again",
-    )
+    let cause = "either they were restored or founded anew without this member, or only this member was \
+                 restored. Nothing was changed, and the others go on. If they have lost their data, this \
+                 member may have the last copy";
+    Fault::new(Finding::OtherHistory.message(), member.to_string(), cause)
 }

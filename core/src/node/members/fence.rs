@@ -19,13 +19,17 @@ use crate::api::duties::Condition;
 use crate::api::rejection::Rejection;
 use crate::api::request::Request;
 use crate::id::MemberId;
-use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::Output;
+use crate::node::{Node, NodeContext};
+use crate::raft::Relation;
 use crate::time::Instant;
 
 /// Election timeouts between two reports of a finding.
 const REPORT_TIMEOUTS: u32 = 30;
+
+/// Election timeouts without a leader after which a member reports that.
+const LEADERLESS_TIMEOUTS: u32 = 10;
 
 /// A finding, with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,14 +43,26 @@ pub struct Found {
 }
 
 /// The present finding, and the causes that no other part of the node keeps.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::node) struct Findings {
     /// How the path of the data directory differs from the folder that was opened.
-    pub misplacement: Option<String>,
+    misplacement: Option<String>,
     present: Option<Found>,
     next_report: Instant,
     /// A cause may have changed.
     pub is_due: bool,
+    /// When this member has last had a leader.
+    led_at: Instant,
+}
+
+impl Findings {
+    pub fn new(now: Instant) -> Findings {
+        Findings { misplacement: None, present: None, next_report: now, is_due: false, led_at: now }
+    }
+
+    pub fn set_misplacement(&mut self, seen: Option<String>) {
+        (self.misplacement, self.is_due) = (seen, true);
+    }
 }
 
 impl Node {
@@ -61,6 +77,11 @@ impl Node {
         if !std::mem::take(&mut self.findings.is_due) {
             return;
         }
+        // A start applies earlier configurations again, and a change may be pending among them.
+        if self.raft.leads_alone() && !self.raft.change_pending() {
+            self.placement.confirm();
+        }
+        self.disputes.name_urls(self.placement.urls_in_doubt());
         let (found, was_fenced) = (self.gravest_finding(now), self.fence().is_some());
         let before = std::mem::replace(&mut self.findings.present, found.clone());
         let finding = |found: &Option<Found>| found.as_ref().map(|found| found.finding);
@@ -76,9 +97,99 @@ impl Node {
         }
     }
 
-    fn gravest_finding(&mut self, _now: Instant) -> Option<Found> {
-        let seen = self.findings.misplacement.clone()?;
-        Some(Found { finding: Finding::Misplaced, peers: Vec::new(), seen })
+    fn gravest_finding(&mut self, now: Instant) -> Option<Found> {
+        let about_itself = |finding, seen| Found { finding, peers: Vec::new(), seen };
+        // The time without a leader begins again when a fence ends.
+        if self.is_led() || self.fence().is_some() {
+            self.findings.led_at = now;
+        }
+        let misplaced =
+            self.findings.misplacement.clone().map(|seen| about_itself(Finding::Misplaced, seen));
+        misplaced
+            .or_else(|| {
+                self.placement.evidence(now).map(|seen| about_itself(Finding::Elsewhere, seen))
+            })
+            .or_else(|| self.finding_about_peers(now))
+            .or_else(|| self.lack_of_leader(now))
+    }
+
+    /// Whether this member has a leader that has committed an entry.
+    fn is_led(&self) -> bool {
+        self.raft.leader().is_some() && self.raft.last_committed().term == self.raft.term()
+    }
+
+    fn finding_about_peers(&self, now: Instant) -> Option<Found> {
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        let compared = || self.comparisons.peers.iter();
+        let contradicting = |is_wanted: &dyn Fn(Option<bool>) -> bool| -> Vec<MemberId> {
+            let all = compared().filter(|(peer, it)| {
+                self.comparisons.is_contradicted_by(**peer) && is_wanted(it.has_keys)
+            });
+            all.map(|(peer, _)| *peer).collect()
+        };
+        let about = |finding, peers: Vec<MemberId>, seen: &str| {
+            let names: Vec<String> = peers.iter().map(|peer| format!("{:x}", peer.0)).collect();
+            (!peers.is_empty()).then(|| Found {
+                finding,
+                peers,
+                seen: format!("{seen}: {}", names.join(", ")),
+            })
+        };
+        let has_keys_nearby =
+            compared().any(|(_, it)| it.relation == Relation::Agrees && it.has_keys == Some(true));
+        if self.disputes.is_empty(self.applier.published()) && !has_keys_nearby {
+            let mut peers = self.disputes.foreign_peers(&node, true);
+            peers.extend(contradicting(&|has_keys| has_keys == Some(true)));
+            if let Some(found) =
+                about(Finding::Empty, peers, "these peers have keys, in another history")
+            {
+                return Some(found);
+            }
+        }
+        let is_outweighed = |has_keys| has_keys == Some(false) && self.disputes.has_keys();
+        let against = contradicting(&|has_keys| !is_outweighed(has_keys));
+        let at = compared().find_map(|(_, it)| match it.relation {
+            Relation::Contradicts(at) => Some(at),
+            _ => None,
+        });
+        if let Some(at) = at.filter(|_| !against.is_empty()) {
+            let voters = self.raft.voters();
+            let is_majority =
+                against.iter().filter(|peer| voters.contains(peer)).count() > voters.len() / 2;
+            let finding =
+                if is_majority { Finding::Contradicted } else { Finding::PeerContradicts };
+            let seen = format!(
+                "disks were rolled back or copied, and these peers have other entries up to index {at}"
+            );
+            return about(finding, against, &seen);
+        }
+        let mut empty = self.disputes.foreign_peers(&node, false);
+        empty.extend(contradicting(&is_outweighed));
+        about(Finding::PeersAreEmpty, empty, "these peers have no keys, and another history")
+    }
+
+    fn lack_of_leader(&self, now: Instant) -> Option<Found> {
+        let patience = self.config.limits.election_timeout * LEADERLESS_TIMEOUTS;
+        // A repair has reports of its own, and a removed member needs no leader.
+        let is_explained =
+            self.lost_tail().is_some() || self.lacks_state() || self.members.is_leaving();
+        if now.since(self.findings.led_at) < patience || is_explained {
+            return None;
+        }
+        let voters = self.raft.voters();
+        let is_up = |id: &&MemberId| **id == self.config.member || self.members.is_connected(**id);
+        let mut seen = format!(
+            "{} of {} voters are connected",
+            voters.iter().filter(is_up).count(),
+            voters.len()
+        );
+        if self.comparisons.peers.values().any(|compared| compared.relation == Relation::Conflicts)
+        {
+            seen += ", and one of them has other entries where another has committed ones";
+        }
+        let awaits_data = self.disputes.awaits_data(false) && self.raft.last().index.0 == 0;
+        let finding = if awaits_data { Finding::AwaitsData } else { Finding::NoLeader };
+        Some(Found { finding, peers: Vec::new(), seen })
     }
 
     /// Refuses a client's request to a fenced member.

@@ -45,6 +45,7 @@ pub struct Start {
 
 /// What travels from one member to another.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
 pub enum Parcel {
     Message(Message),
     Snapshot(Term, Arc<Checkpoint>),
@@ -169,6 +170,7 @@ impl Member {
             seed: 1,
             started: started.filter(|_| records_birth),
             tells_entries: false,
+            advertised: None,
         };
         let (store, now) = (disk.checkpoint.store.clone(), Instant(0));
         let losses = Losses { tail: disk.tail, ..Losses::default() };

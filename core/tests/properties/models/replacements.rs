@@ -19,6 +19,10 @@ use super::{Bounds, Scenario, Search, chosen};
 
 const ONE_VOTE: &str = "a machine votes once in a term";
 
+/// Connections that carry no votes.
+const MEETING: [Step; 2] =
+    [Step::Repair { machine: 1, peer: 3 }, Step::Repair { machine: 2, peer: 3 }];
+
 /// The log is too short for a replacement.
 const REBIRTH: Bounds = Bounds {
     openings: &[&[Step::elect(1, 3)]],
@@ -48,9 +52,14 @@ fn scenario(rules: Rules, bounds: Bounds, mut properties: Vec<Property<Search>>)
         }),
     ]);
     let (second, third) = ([Step::replicate(1, 2); 5], [Step::replicate(1, 3); 5]);
-    let all_births = [&[Step::elect(1, 2)], &second[..], &third, &second].concat();
-    // n2 has never met n3, and lacks its birth.
-    let one_is_behind = [&[Step::elect(1, 2)], &second[..], &third].concat();
+    // With automatic replacement, founders hold their first election only when all have met.
+    let (meeting, forgetting): (&[Step], &[Step]) = match rules {
+        Rules::AutomaticReplacement => (&MEETING, &[Step::Restart(2)]),
+        _ => (&[], &[]),
+    };
+    let all_births = [meeting, &[Step::elect(1, 2)], &second[..], &third, &second].concat();
+    // n2 does not know the birth of n3.
+    let one_is_behind = [meeting, &[Step::elect(1, 2)], &second[..], forgetting, &third].concat();
     Scenario { rules, foundings: vec![all_births, one_is_behind], bounds, properties }
 }
 

@@ -2,6 +2,7 @@
 
 use super::super::frame::FrameReader;
 use super::*;
+use holdfast_core::history::lineage::{Lineage, Point, Proof, Summary};
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::message::HashAsk;
 use holdfast_core::message::SpaceNote;
@@ -47,27 +48,45 @@ fn entries_after(log: Position) -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
+fn point() -> impl Strategy<Value = Point> {
+    (position(), 0..3u64).prop_map(|(at, sum)| Point { at, fingerprint: sum.try_into().ok() })
+}
+
+fn summary() -> impl Strategy<Value = Summary> {
+    (vec(point(), 0..5), any::<(u64, u64, bool, bool)>()).prop_map(|(mut points, rest)| {
+        (1..).zip(&mut points).for_each(|(index, it)| it.at = Position::new(index, index / 2));
+        let (committed, last, has_keys, wants_answer) = rest;
+        let lineage = Lineage::of(points).expect("they are in order");
+        Summary { lineage, committed: Index(committed), last: Index(last), has_keys, wants_answer }
+    })
+}
+
 fn raft() -> impl Strategy<Value = RaftMessage> {
     let kind = (1u8..=14).prop_map(|n| RaftKind::from_wire(n).expect("1 to 14 are all kinds"));
     let log = position().prop_flat_map(|log| (Just(log), entries_after(log)));
     let numbers = any::<[u64; 7]>();
     let snapshot = proptest::option::of(meta());
-    (kind, log, numbers, any::<(bool, i64)>(), snapshot, data()).prop_map(
-        |(kind, (log, entries), numbers, (reject, priority), snapshot, context)| RaftMessage {
-            kind,
-            from: MemberId(numbers[0]),
-            to: MemberId(numbers[1]),
-            term: Term(numbers[2]),
-            log,
-            entries,
-            commit: Index(numbers[3]),
-            commit_term: Term(numbers[4]),
-            reject,
-            reject_hint: Index(numbers[5]),
-            request_snapshot: Index(numbers[6]),
-            snapshot,
-            context,
-            priority,
+    let proof = (point(), point()).prop_map(|(committed, entry)| Proof { committed, entry });
+    let rest = (any::<(bool, i64)>(), proptest::option::of(proof));
+    (kind, log, numbers, rest, snapshot, data()).prop_map(
+        |(kind, (log, entries), numbers, ((reject, priority), proof), snapshot, context)| {
+            RaftMessage {
+                kind,
+                from: MemberId(numbers[0]),
+                to: MemberId(numbers[1]),
+                term: Term(numbers[2]),
+                log,
+                entries,
+                commit: Index(numbers[3]),
+                commit_term: Term(numbers[4]),
+                reject,
+                reject_hint: Index(numbers[5]),
+                request_snapshot: Index(numbers[6]),
+                snapshot,
+                context,
+                priority,
+                proof,
+            }
         },
     )
 }
@@ -180,6 +199,7 @@ fn message() -> impl Strategy<Value = Message> {
             .prop_map(|(number, outcome)| Message::LeaseAnswer(LeaseAnswer { number, outcome })),
         2 => transfer().prop_map(Message::Transfer),
         3 => repair().prop_map(Message::Repair),
+        1 => summary().prop_map(Message::Summary),
         1 => space_note().prop_map(Message::Space),
     ]
 }

@@ -204,7 +204,7 @@ fn a_message_over_the_bound_is_not_sent() {
 }
 
 #[test]
-fn a_message_of_protocol_2_does_not_go_to_a_member_of_protocol_1() {
+fn a_peer_gets_nothing_that_its_protocol_lacks() {
     let hash =
         Message::HashAsk(HashAsk { number: 1, revision: Revision(9), compacted: Revision(-1) });
     for (newest, taken) in [(1, Err(SendError::TooOld)), (2, Ok(())), (3, Ok(()))] {
@@ -226,6 +226,13 @@ fn a_message_of_protocol_2_does_not_go_to_a_member_of_protocol_1() {
         assert_eq!(acceptor.send(&repair), Err(SendError::TooOld));
         let note = Message::Space(holdfast_core::message::SpaceNote::HasRoom);
         assert_eq!(acceptor.send(&note), Err(SendError::TooOld));
+        assert_eq!(acceptor.send(&Message::Summary(Default::default())), Err(SendError::TooOld));
         assert_eq!(acceptor.send(&ask(1)), Ok(()));
+        let plain = RaftMessage::new(RaftKind::Heartbeat, MemberId(2), MemberId(1), Term(1));
+        let proven = RaftMessage { proof: Some(Default::default()), ..plain.clone() };
+        let (mut expected, _) = (BytesMut::new(), acceptor.take_output());
+        codec::encode_frame(&Message::Raft(plain), &mut expected);
+        assert_eq!(acceptor.send(&Message::Raft(proven)), Ok(()));
+        assert_eq!(acceptor.take_output(), expected, "it would not know the flag of a proof");
     }
 }

@@ -101,6 +101,7 @@ pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
         | Message::HashAnswer(_)
         | Message::ChangeRefused(_)
         | Message::Space(_)
+        | Message::Summary(_)
         | Message::Repair(_) => {}
     }
 }

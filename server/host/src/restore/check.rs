@@ -149,6 +149,7 @@ impl Start {
             engine: engine_options(),
             force_new: false,
             archives: false,
+            advertised: None,
         };
         match boot(Arc::new(files.disk()), &config, Instant(0)) {
             Err(fault) => Start::Refused(fault.to_string()),

@@ -198,11 +198,8 @@ fn refuse_started(own: &Member) -> Result<(), String> {
 }
 
 fn bootstrapped(member: MemberId) -> String {
-    format!(
-        "member {} has already been bootstrapped: its data directory is lost or another one; start it with its own, or \
-         remove the member and add a new one. `ctl member replace NAME` does both",
-        Hex(member.0)
-    )
+    let id = Hex(member.0);
+    format!("member {id} has already been bootstrapped: its data directory is lost or another one")
 }
 
 /// Whether a peer dials these listeners for this member of this cluster. A member that founds a

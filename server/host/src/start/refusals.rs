@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_core::node;
+use holdfast_core::api::advice::{Addressee, Finding};
 use holdfast_core::store::Fault;
 use holdfast_storage::disk::quotes_other_error;
 use holdfast_storage::wal::Wal;
@@ -84,12 +84,11 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
     let folder = fault.place.split(['/', ' ']).next();
     let is_about_files =
         matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]);
-    if node::is_removal(fault) {
-        Some(format!(
-            "`holdfast ctl member add {name} --peer-urls URL` adds the new member. If the cluster \
-             lists another {name} whose data is lost, {replace}. In both cases, first move \
-             {dir}/member aside"
-        ))
+    if let Some(finding) = finding_of(fault) {
+        let urls: Vec<String> =
+            config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();
+        let (data_dir, peer_urls) = (&dir.to_string(), &urls.join(","));
+        Some(finding.advice(&Addressee { name, data_dir, peer_urls, ..Addressee::ANY }))
     } else if says(&["this program reads"]) {
         None
     } else if says(&["No space left on device", "Disk quota exceeded"]) {
@@ -99,7 +98,7 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
             "This error is no sign of damage. Check the owner, the permissions and the mount of {dir}, and \
              the limits of the process. Then start the member again"
         ))
-    } else if node::is_old_copy(fault) || says(&["may not be used again"]) {
+    } else if says(&["may not be used again"]) {
         Some(replace)
     } else if is_about_files {
         Some(format!(
@@ -107,13 +106,18 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
              `holdfast util salvage {dir}` saves what can be read, and `holdfast util snapshot restore` \
              makes a new data directory from that file, a backup or an archive"
         ))
-    } else if node::is_rebirth(fault)
-        || says(&["already been bootstrapped", "add it again", "add a new one"])
-    {
+    } else if says(&["add it again"]) {
         Some(format!(
             "{replace}. `holdfast util snapshot restore` makes a data directory from a backup"
         ))
     } else {
         None
     }
+}
+
+/// The finding that has ended this start, or an earlier one that has marked the data.
+fn finding_of(fault: &Fault) -> Option<Finding> {
+    let quoted = || Finding::ALL.into_iter().find(|it| fault.cause.contains(it.message()));
+    let is_bootstrapped = fault.cause.contains("already been bootstrapped");
+    Finding::named(&fault.what).or_else(quoted).or(is_bootstrapped.then_some(Finding::LostData))
 }

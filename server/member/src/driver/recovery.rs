@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_core::api::membership::{Started, Version};
+use holdfast_core::api::membership::{Advertised, Started, Version};
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::limits::Limits;
@@ -50,6 +50,8 @@ pub struct BootConfig {
     pub force_new: bool,
     /// Whether the member has an archive.
     pub archives: bool,
+    /// The name and the URLs of this process.
+    pub advertised: Option<Advertised>,
 }
 
 /// An opened member.
@@ -116,6 +118,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
             .filter(|birth| *birth != 0)
             .map(|birth| Started { birth, version: Version::OWN }),
         tells_entries: config.archives,
+        advertised: config.advertised.clone(),
     };
     engine.publish();
     let mut node = Node::with_losses(node, boot, losses, &engine, now)?;

@@ -116,9 +116,9 @@ fn is_open(message: &Message) -> bool {
             | RaftKind::TimeoutNow
             | RaftKind::TransferLeader => false,
         },
-        Message::Repair(Repair::AskEntries { .. }) => true,
         // A member with a full disk may lack the entry that adds its leader.
         Message::Space(SpaceNote::Spared | SpaceNote::Needed) => true,
+        Message::Repair(Repair::AskEntries { .. }) | Message::Summary(_) => true,
         // The entries that add the sender may be among those that this member has lost.
         Message::Repair(Repair::Entries { .. })
         | Message::Transfer(
@@ -170,6 +170,7 @@ mod tests {
                 let (incarnation, why) = (Incarnation(1), ChangeRefused::REASONS[0]);
                 closed(Message::ChangeRefused(ChangeRefused { sequence: 1, incarnation, why }))
             }
+            Kind::Summary => vec![(Message::Summary(Default::default()), true)],
             Kind::Space => {
                 let all = [
                     (SpaceNote::Full { clear_below_bytes: 1 }, false),

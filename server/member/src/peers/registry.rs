@@ -88,8 +88,9 @@ impl Peers {
 
     /// This member's end of a new connection.
     pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
-        let standing = self.admission.borrow().standing();
-        Link::with_standing(role, self.local.borrow().clone(), expect, standing)
+        let (admission, mut local) = (self.admission.borrow(), self.local.borrow().clone());
+        local.urls = admission.listed_urls().map_or(local.urls, <[_]>::to_vec);
+        Link::with_standing(role, local, expect, admission.standing())
     }
 
     /// Tells the core of a peer's Hello. Returns the reason to refuse the peer, if there is one.
@@ -97,20 +98,31 @@ impl Peers {
         let told = Introduction { peer, birth, standing: link.peer_standing().cloned() };
         let objection = self.admission.borrow_mut().objection(&told);
         self.tell(DriverInput::Met(told));
-        objection.map(|why| match why {
+        objection.or(self.is_twin(link).then_some(PeerRefusal::Twin)).map(|why| match why {
             PeerRefusal::Unknown => Refusal::Unknown,
             PeerRefusal::Removed => Refusal::Removed,
             PeerRefusal::Reborn => Refusal::OtherBirth,
             PeerRefusal::OtherHistory => Refusal::OtherHistory,
+            PeerRefusal::Twin => Refusal::Twin {
+                is_proven: self.admission.borrow_mut().is_proven_twin(peer, link.peer_run()),
+            },
         })
     }
 
-    /// Tells the core if a peer has closed a connection because it refuses this member for good.
+    /// Whether the other end is not the process that answers at the addresses of its member.
+    pub(super) fn is_twin(&self, link: &Link) -> bool {
+        link.peer().is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
+    }
+
+    /// Tells the core if a peer has closed a connection because it refuses this member or this process.
     pub(super) fn closed(&self, peer: MemberId, error: &LinkError) {
         let why = match error {
             LinkError::RefusedBy(Refusal::Removed) => PeerRefusal::Removed,
             LinkError::RefusedBy(Refusal::OtherBirth) => PeerRefusal::Reborn,
             LinkError::RefusedBy(Refusal::OtherHistory) => PeerRefusal::OtherHistory,
+            LinkError::RefusedBy(Refusal::Twin { is_proven: true }) => {
+                return self.tell(DriverInput::Refused { peer, why: PeerRefusal::Twin });
+            }
             _ => return,
         };
         self.admission.borrow_mut().refused_by(peer);

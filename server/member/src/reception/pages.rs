@@ -63,7 +63,7 @@ pub(super) struct WhenReady {
 impl Services for WhenReady {
     fn handle(&mut self, event: FromClient) {
         match event {
-            FromClient::Call(call) if !self.ready.is_ready() => {
+            FromClient::Call(call) if !self.ready.answers() => {
                 let message = "this member does not serve clients yet".to_owned();
                 let status = GrpcStatus { code: Code::Unavailable, message };
                 self.streams.reply(Reply::End { stream: call.stream, status });

@@ -12,13 +12,14 @@ use tokio::sync::Notify;
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     is_ready: Rc<Cell<bool>>,
+    is_fenced: Rc<Cell<bool>>,
     changed: Rc<Notify>,
 }
 
 impl Readiness {
     /// For a server that is ready from its start.
     pub fn at_once() -> Readiness {
-        Readiness { is_ready: Rc::new(Cell::new(true)), changed: Rc::default() }
+        Readiness { is_ready: Rc::new(Cell::new(true)), ..Readiness::default() }
     }
 
     /// The member is ready from now on.
@@ -32,9 +33,22 @@ impl Readiness {
         self.is_ready.get()
     }
 
-    /// Returns when the member is ready.
+    /// A member that is fenced before it is ready refuses calls, so that its clients learn the reason.
+    pub(crate) fn set_fenced(&self, is_fenced: bool) {
+        self.is_fenced.set(is_fenced);
+        if is_fenced {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Whether calls get an answer now.
+    pub(crate) fn answers(&self) -> bool {
+        self.is_ready() || self.is_fenced.get()
+    }
+
+    /// Returns when the member is ready, or fenced.
     pub async fn wait(&self) {
-        if !self.is_ready() {
+        if !self.answers() {
             self.changed.notified().await;
         }
     }

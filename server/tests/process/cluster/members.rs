@@ -17,6 +17,7 @@ use crate::telemetry::metrics;
 
 mod histories;
 mod late_volumes;
+mod mistakes;
 mod pods;
 mod replacement;
 

@@ -52,7 +52,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
     let link = |role| {
         let urls = vec![format!("http://{}", listener.local_addr().expect("it listens"))];
         let (cluster, hello) = (ClusterId(header.cluster_id), PeerHello::default());
-        let standing = Standing { history: Some(History::default()), members: Vec::new() };
+        let standing = Standing { history: Some(History::default()), ..Standing::default() };
         let local = LocalPeer { cluster, member: MemberId(4711), hello, urls };
         Link::with_standing(role, local, None, standing)
     };
@@ -70,7 +70,11 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
         asking.send(&question).expect("the link is open");
     }
     out.write_all(&asking.take_output()).expect("the member reads");
-    match wait(&mut hearing, &mut back, |event| Some(event).filter(|it| *it != LinkEvent::Alive)) {
+    // A summary has only positions and their fingerprints.
+    let is_answer = |event: &LinkEvent| {
+        !matches!(event, LinkEvent::Alive | LinkEvent::Message(Message::Summary(_)))
+    };
+    match wait(&mut hearing, &mut back, |event| Some(event).filter(is_answer)) {
         LinkEvent::Message(Message::Repair(Repair::Entries { answer, .. })) => {
             assert_eq!(answer.fragments, []);
         }

@@ -109,8 +109,9 @@ impl Replacement {
         }
         let urls = given.unwrap_or_else(|| old.peer_ur_ls.clone());
         let mut others = members.iter().filter(|member| member.id != old.id);
-        if others.any(|other| other.peer_ur_ls.iter().any(|url| urls.contains(url))) {
-            return refuse(format!("another member has a peer URL of {}", urls.join(",")));
+        if let Some(other) = others.find(|it| it.peer_ur_ls.iter().any(|url| urls.contains(url))) {
+            let urls = urls.join(",");
+            return refuse(format!("another member has a peer URL of {urls}. {}", moved(other)));
         }
         self.remove(old.id, &urls).await?;
         self.add(&urls).await
@@ -177,8 +178,13 @@ impl Replacement {
         if is(&failure, Rejection::PeerUrlExists) {
             let members = self.list().await?.members;
             let has_urls = |one: &&pb::Member| one.peer_ur_ls.iter().any(|url| urls.contains(url));
-            let learner = members.iter().find(has_urls).filter(|member| member.is_learner);
-            return learner.map(|learner| learner.id).ok_or_else(|| failure.into());
+            return match members.iter().find(has_urls) {
+                Some(member) if member.is_learner => Ok(member.id),
+                Some(member) => {
+                    refuse(format!("{}. {}", error_text(&failure.status), moved(member)))
+                }
+                None => Err(failure.into()),
+            };
         }
         let mut remedy = "remove the cause".to_owned();
         if is(&failure, Rejection::TooManyLearners) {
@@ -282,4 +288,9 @@ fn is(failure: &Failure, why: Rejection) -> bool {
 
 fn refuse<T>(why: String) -> Result<T, Exit> {
     Err(Exit::new(Exit::ERROR, why))
+}
+
+/// The advice for a listed member that has the peer URL of the new one.
+fn moved(pb::Member { id, name, .. }: &pb::Member) -> String {
+    format!("If {name} has moved, first run member update {id:x} with its new --peer-urls")
 }

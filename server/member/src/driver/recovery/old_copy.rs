@@ -63,8 +63,7 @@ pub(super) fn refuse(
     let mut text = vec![0; BLOCK];
     drop(disk.read(&file, 0, &mut text));
     let cause = match String::from_utf8_lossy(&text).trim_end_matches('\0') {
-        "" => "remove the member from the cluster and add a new one, or use --force-new-cluster"
-            .into(),
+        "" => "an earlier start has found a peer with a later list of members".into(),
         text => format!("an earlier start has found: {text}"),
     };
     Err(node::old_copy(file.to_string(), cause))

@@ -72,7 +72,7 @@ async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns()
     cluster.start_in(0, &[0], "new", &[]);
     cluster.put(0, "anew").await;
     cluster.start_in(1, &[0, 1], "existing", &[]);
-    has_all(&cluster.ends(0, 1), &["stop the members of the earlier one"]);
+    has_all(&cluster.ends(0, 1), &["founded anew on purpose: stop the members of the other"]);
     cluster.kill(1);
     cluster.start_in(0, &[0], "new", &[]);
     assert!(cluster.has(0, "anew").await);

@@ -1,0 +1,70 @@
+//! Notices that this process is not the one that its peers know as their member.
+//!
+//! A clone has the id and the birth of its original. Peers send only over the connections that they dial, and
+//! dial the address that a process names if the listed one fails. So a clone that named its own address would
+//! take the place of the original whenever that is down.
+//!
+//! Laws:
+//!  1. A process is *in doubt* if neither its name nor its peer URLs are the listed ones. A member that has a
+//!     new address, or stands behind a proxy, keeps its name.
+//!  2. A process is also in doubt once a peer has shown that another one runs for its member
+//!     ([`crate::history::Admission::is_proven_twin`]).
+//!  3. A process in doubt names only the listed URLs. The doubt ends with the first message of a peer, because
+//!     that peer has reached the process at an address of its member.
+//!  4. A lasting doubt fences the process.
+//!
+//! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
+//!
+//! Worked example: the disk of m2 starts as m4 on another machine, and is fenced. The operator runs
+//! `member update`. The peers dial the new URL, and the fence ends.
+
+use std::time::Duration;
+
+use crate::api::membership::Advertised;
+use crate::api::response::Member;
+use crate::time::Instant;
+
+/// How long a doubt lasts before it fences. Peers may need five seconds to give up an earlier connection.
+const PATIENCE: Duration = Duration::from_secs(8);
+
+const MOVED: &str = "the data belong to a member with another name and other URLs";
+const TWIN: &str = "another process runs under this member's id";
+
+#[derive(Debug, Default)]
+pub(in crate::node) struct Placement {
+    /// The peer URLs of this member in its state and its log, as of the start.
+    listed: Vec<String>,
+    /// When the doubt has begun, and its reason.
+    doubt: Option<(Instant, &'static str)>,
+}
+
+impl Placement {
+    /// `own` is this member as its state and its log list it.
+    pub fn new(now: Instant, own: Option<&Member>, advertised: Option<&Advertised>) -> Placement {
+        let Some((own, flags)) = own.zip(advertised) else { return Placement::default() };
+        let is_listed = own.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
+        let has_moved = own.name != flags.name && !is_listed;
+        Placement { listed: own.peer_urls.clone(), doubt: has_moved.then_some((now, MOVED)) }
+    }
+
+    /// Law 3: the URLs to name in place of the advertised ones.
+    pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
+        Some(&self.listed).filter(|listed| self.doubt.is_some() && !listed.is_empty())
+    }
+
+    /// A peer has reached this process, or nobody else has a vote.
+    pub fn confirm(&mut self) {
+        self.doubt = None;
+    }
+
+    /// Law 2.
+    pub fn meet_twin(&mut self, now: Instant) {
+        self.doubt.get_or_insert((now, TWIN)).1 = TWIN;
+    }
+
+    /// Law 4: what this process has seen, if that fences it.
+    pub fn evidence(&self, now: Instant) -> Option<String> {
+        let (_, reason) = self.doubt.filter(|(since, _)| now.since(*since) > PATIENCE)?;
+        Some(format!("{reason}, and no peer has reached this one at {}", self.listed.join(",")))
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests with real processes of an operator who clones, rolls back and wipes disks.
+//!
+//! The simulator tries many orders of these mistakes (O1 to O5). These tests cover the handshake, the
+//! probes, the messages and the advised commands.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use holdfast_storage::disk::rename_file;
+
+use super::pb::KvClient;
+use crate::rig::{Cluster, has_all, http_get, put, run};
+
+const ALL: &[usize] = &[0, 1, 2];
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("runs").success());
+}
+
+impl Cluster {
+    async fn acknowledges(&self, at: usize) -> bool {
+        let mut kv = KvClient::new(self.channel(at).await);
+        let answer = tokio::time::timeout(Duration::from_secs(2), kv.put(put("probe", "v")));
+        matches!(answer.await, Ok(Ok(_)))
+    }
+
+    /// Waits for the message of a fence, and returns the log.
+    async fn is_fenced(&self, at: usize, message: &str) -> String {
+        let said = self.says(at, message).await;
+        let page = |path| http_get(self.layout.ports[at].0, path);
+        has_all(&page("/readyz"), &[" 503 ", "this member is fenced"]);
+        has_all(&page("/livez"), &[" 200 "]);
+        has_all(&page("/metrics"), &["holdfast_fenced 1\n"]);
+        has_all(&self.ctl(at, &["get", "a", "--consistency", "s"]).0, &["this member is fenced"]);
+        said
+    }
+}
+
+#[tokio::test]
+async fn a_clone_makes_no_quorum_until_the_operator_gives_it_the_place_of_its_original() {
+    let mut cluster = Cluster::begin("clone", 4, 3);
+    cluster.put(2, "before").await;
+    let id = format!("{:x}", cluster.id(2).await);
+    cluster.kill_together(&[1, 2]);
+    copy(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
+    cluster.start_in(3, &[0, 1, 3], "new", &[]);
+    let (said, url) =
+        (cluster.is_fenced(3, "do not reach this process").await, cluster.peer_url(3));
+    assert!(!cluster.acknowledges(0).await);
+
+    has_all(&said, &[&format!("member update {id} --peer-urls {url}")]);
+    cluster.start_in(1, ALL, "new", &[]);
+    cluster.change(0, &["member", "update", &id, "--peer-urls", &url], "updated");
+    cluster.put(3, "moved").await;
+    has_all(&http_get(cluster.layout.ports[3].0, "/metrics"), &["holdfast_fenced 0\n"]);
+}
+
+#[tokio::test]
+async fn a_disk_that_was_rolled_back_less_far_is_fenced_and_keeps_its_writes() {
+    let mut cluster = Cluster::begin("rollback", 3, 3);
+    let saved = |cluster: &Cluster, at| cluster.layout.data_dir(at).with_extension("saved");
+    cluster.put(2, "before").await;
+    cluster.kill_together(ALL);
+    (0..2).for_each(|at| copy(&cluster.layout.data_dir(at), &saved(&cluster, at)));
+    (0..3).for_each(|at| cluster.start_in(at, ALL, "new", &[]));
+    for key in ["undone", "makes the commit durable"] {
+        cluster.put(2, key).await;
+    }
+    cluster.kill_together(ALL);
+    for at in 0..2 {
+        let data = cluster.layout.data_dir(at);
+        fs::remove_dir_all(&data)
+            .and_then(|()| rename_file(&saved(&cluster, at), &data))
+            .expect("they are ours");
+        cluster.start_in(at, ALL, "new", &[]);
+    }
+    cluster.put(0, "new").await;
+    cluster.start_in(2, ALL, "new", &[]);
+    cluster.is_fenced(2, "contradicts that of the majority").await;
+    cluster.says(0, "a peer's log contradicts").await;
+    cluster.put(0, "the majority goes on").await;
+    cluster.kill(1);
+    assert!(!cluster.acknowledges(0).await);
+
+    cluster.kill_together(&[0, 2]);
+    cluster.start_in(2, ALL, "new", &["--force-new-cluster"]);
+    cluster.put(2, "forced").await;
+    assert!(cluster.has(2, "undone").await && !cluster.has(2, "new").await);
+}
+
+#[tokio::test]
+async fn empty_members_are_fenced_when_the_last_copy_returns() {
+    let mut cluster = Cluster::begin("last-copy", 3, 3);
+    for at in [0, 1, 2] {
+        cluster.put(at, "real").await;
+    }
+    cluster.kill_together(ALL);
+    for at in 0..2 {
+        fs::remove_dir_all(cluster.layout.data_dir(at)).expect("its data can be removed");
+        cluster.start_in(at, ALL, "new", &[]);
+    }
+    assert_eq!(cluster.members(0).await.len(), 3);
+    cluster.start_in(2, ALL, "new", &[]);
+    for at in 0..2 {
+        cluster.is_fenced(at, "this member is empty, and a peer has data").await;
+    }
+    has_all(&cluster.says(2, "may have the last copy").await, &["--force-new-cluster"]);
+    let url = cluster.client_url(0);
+    has_all(
+        &run("ctl", &["endpoint", "status", "--endpoints", &url]).1,
+        &["fenced: this member is empty"],
+    );
+}
