@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::MemberId;
-use holdfast_core::message::repair::{LogAnswer, Repair};
+use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
@@ -234,10 +234,13 @@ impl Cluster {
         if let Message::Raft(raft) = &message {
             slot.reads.note(raft, (from, connection, frame));
         }
-        // A new member cannot recognise a wiped peer yet. An answer without entries changes nothing.
-        let is_empty = |answer: &LogAnswer| answer.tail.index.0 == 0;
-        let is_harmless = process.driver.node().durable_last().index.0 == 0
-            && matches!(&message, Message::Repair(Repair::Entries { answer, .. }) if is_empty(answer));
+        // A new member cannot recognise a wiped peer yet. The description of an empty log changes nothing.
+        let describes_empty_log = match &message {
+            Message::Repair(Repair::Entries { answer, .. }) => answer.tail.index.0 == 0,
+            Message::Summary(summary) => summary.last.0 == 0,
+            _ => false,
+        };
+        let is_harmless = process.driver.node().durable_last().index.0 == 0 && describes_empty_log;
         if self.members[from].wiped && !is_harmless {
             cx.see(&Seen::AcceptedFromWiped { member: to, from });
         }
