@@ -28,6 +28,12 @@
 //! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
 //! | R23 | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
 //! | R24 | With `--experimental-auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
+//! | O0 | No member is fenced unless an operator has made a mistake. | `world/committed_log.rs` |
+//! | O1 | No entry is committed with the help of a member whose history contradicts the leader's. | `world/clumsy/clients.rs` |
+//! | O2 | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `world/clumsy/clients.rs` |
+//! | O3 | No running member loses or changes a write that it has applied. | `world/clumsy/clients.rs` |
+//! | O4 | If the operator does what the messages say, the cluster serves all writes of the chosen member. | `world/clumsy/remedies.rs` |
+//! | O5 | No member serves an empty store while it reaches one of its peers that has keys. | `world/clumsy/clients.rs` |
 //! | T1 | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
 //! | T2 | The steps of a take-over end, keep three voters, and raise no CORRUPT alarm. No etcd is left at the switch. | `world/takeover.rs` |
 //! | T3 | The other laws hold during a take-over, and after its switch. | `world/takeover.rs` |
@@ -555,10 +561,10 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 32] = [
-    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "O6", "O7", "P0", "P1", "P2",
-    "W0", "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5",
-    "V6",
+const LAWS_WITHOUT_CHECKER: [&str; 38] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "P0", "P1", "P2", "W0",
+    "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
+    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7",
 ];
 
 /// All checkers of a run.

@@ -34,6 +34,7 @@ use report::Report;
 
 mod archive;
 mod boot;
+mod clumsy;
 mod committed_log;
 #[cfg(test)]
 mod damage;
@@ -82,6 +83,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             let mut scripted = two_histories::LAWS
                 .iter()
                 .chain(&replacement::LAWS)
+                .chain(&clumsy::LAWS)
                 .chain(&takeover::LAWS)
                 .chain([&flood::LAW, &archive::rollback::LAW, &full_disk::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
@@ -89,6 +91,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             two_histories::follow(&options, &mut report);
             lost_disk::follow(&options, &mut report);
             replacement::follow(&options, &mut report);
+            clumsy::follow(&options, &mut report);
             flood::follow(&options, &mut report);
             archive::rollback::follow(&options, &mut report);
             full_disk::follow(&options, &mut report);

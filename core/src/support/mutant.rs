@@ -170,6 +170,12 @@ pub enum Bug {
     SwitchIgnoresMembers = 296,
     ArchiveTrustsTerms = 400,
     FullMemberAlwaysNeeded = 410,
+    UncommittedEntryAccuses = 420,
+    ContentsNotCompared = 421,
+    CloneAccepted = 422,
+    ContradictedMemberFollows = 423,
+    LastCopyToldToGo = 424,
+    EmptyMembersOutvote = 425,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -9,7 +9,7 @@ use super::Mutant;
 
 /// All planted bugs.
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 154] = [
+pub const MUTANTS: [Mutant; 160] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 387_000_000_000_739, "messages are sent before the log is flushed"),
@@ -358,6 +358,18 @@ pub const MUTANTS: [Mutant; 154] = [
     row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
     // The other two voters have room, and refuse puts because of the alarm.
     row(Bug::FullMemberAlwaysNeeded, "O7", 9, "one full disk raises NOSPACE although a majority has room"),
+    // A leader is cut off with entries that its successor replaces.
+    row(Bug::UncommittedEntryAccuses, "O0", 0, "an entry that is not committed counts as a contradiction"),
+    // Disks go back to different moments, and the member that is ahead acknowledges its own entries.
+    row(Bug::ContentsNotCompared, "O1", 139, "members take an index and a term for proof of one history"),
+    // A clone makes a quorum while its original is down, and the original returns.
+    row(Bug::CloneAccepted, "O2", 89, "a process at another address counts as the member"),
+    // The leader sends a snapshot to the member that has the only copy of some writes.
+    row(Bug::ContradictedMemberFollows, "O3", 43, "a member takes a snapshot from a peer that contradicts it"),
+    // The operator chooses that member, and no remedy keeps its data.
+    row(Bug::LastCopyToldToGo, "O4", 11, "a member of another history is only advised to replace itself"),
+    // Two wiped members serve an empty store beside the member with the keys.
+    row(Bug::EmptyMembersOutvote, "O5", 937, "empty members elect each other, and are not fenced"),
 ];
 
 /// The bugs in code that only the madsim world runs.

@@ -52,6 +52,9 @@ impl World {
                     self.cx.counts.damage_found += 1;
                     self.faults().noticed_damage(member);
                 }
+                Fact::Found(found) if found.finding.accuses() => {
+                    self.cx.broke("O0", format!("member {member} says: {fact}"));
+                }
                 Fact::Unrepaired { .. } => self.cx.counts.damage_unrepaired += 1,
                 Fact::LeaseExpired { .. } => self.cx.counts.leases_expired += 1,
                 Fact::CheckpointSaved { .. } => self.cx.counts.checkpoints += 1,

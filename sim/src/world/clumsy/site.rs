@@ -1,0 +1,364 @@
+//! Machines with addresses, on which any disk can be started.
+//!
+//! A process that exits stays down until the operator starts it. The operator sees only what a process has
+//! logged last, and why it has exited.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::advice::Finding;
+use holdfast_core::api::membership::{Advertised, MemberChange};
+use holdfast_core::api::response::Member;
+use holdfast_core::history::Admission;
+use holdfast_core::id::{Incarnation, MemberId};
+use holdfast_core::machine;
+use holdfast_core::message::Message;
+use holdfast_core::node::fact::Fact;
+use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
+use holdfast_core::time::Instant;
+use holdfast_member::driver::recovery::{BootConfig, boot};
+use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
+use holdfast_storage::disk::Token;
+use holdfast_storage::engine::Engine;
+
+use super::clients::{Clients, Observed};
+use super::first_start::Waiting;
+use super::links::Links;
+use crate::cluster::member::Slot;
+use crate::config::SeedConfig;
+use crate::context::{founders, print_trace};
+use crate::hardware::clock::{Moment, RATE_TRUE};
+use crate::hardware::disk::SimDisk;
+use crate::laws::Violation;
+
+/// The period in which processes dial, and clients send requests.
+const ROUND: Duration = Duration::from_millis(100);
+
+pub(super) enum Event {
+    Round,
+    Turn { at: usize },
+    Disk { at: usize, run: Incarnation, token: Token },
+    Arrive { from: (usize, Incarnation), to: (usize, Incarnation), message: Box<Message> },
+}
+
+pub(super) struct Process {
+    pub id: MemberId,
+    pub run: Incarnation,
+    pub driver: Driver,
+    pub admission: Admission,
+    pub inbox: Vec<DriverInput>,
+    pub links: Links,
+    pub observed: Observed,
+    turn_at: Moment,
+}
+
+pub(super) struct Machine {
+    /// Its disk, and the settings of its starts.
+    pub slot: Slot,
+    pub process: Option<Box<Process>>,
+    /// A process that runs, and has no id yet.
+    pub waiting: Option<Waiting>,
+    /// Its own disk, while the volume is not mounted.
+    pub unmounted: Option<Arc<SimDisk>>,
+    /// Whether the operator starts it with all others.
+    pub is_in_use: bool,
+    /// The last finding of its process, and the peers that the message names.
+    pub message: Option<(Finding, Vec<MemberId>)>,
+    /// The id and the history of the last process on its present disk.
+    pub last_seen: Option<(MemberId, Vec<u32>)>,
+    /// Machines reach each other if they are on the same side.
+    pub side: bool,
+}
+
+pub(super) struct Site {
+    pub config: SeedConfig,
+    pub genesis: Vec<Member>,
+    pub machines: Vec<Machine>,
+    pub clients: Clients,
+    pub rng: Rng,
+    pub now: Moment,
+    /// The ids whose removal any member has applied.
+    pub removed: BTreeSet<MemberId>,
+    pub trace: u64,
+    pub compared: BTreeMap<&'static str, u64>,
+    /// The first violation of each law.
+    pub broken: Vec<Violation>,
+    queue: BTreeMap<(Moment, u64), Event>,
+    scheduled: u64,
+    is_verbose: bool,
+}
+
+pub(super) fn peer_url(machine: usize) -> String {
+    format!("http://m{machine}:2380")
+}
+
+/// What the flags of a machine say.
+pub(super) fn advertised(machine: usize) -> Advertised {
+    Advertised { name: format!("m{machine}"), peer_urls: vec![peer_url(machine)] }
+}
+
+impl Site {
+    pub fn new(config: SeedConfig, mut rng: Rng, is_verbose: bool) -> Site {
+        let machines = (0..config.members + config.spares).map(|number| {
+            let (disk, clocks) = (empty_disk(&config, &mut rng), rng.fork(number as u64));
+            Machine {
+                slot: Slot::new(number, disk, clocks, RATE_TRUE, config.seed),
+                process: None,
+                waiting: None,
+                unmounted: None,
+                is_in_use: false,
+                message: None,
+                last_seen: None,
+                side: false,
+            }
+        });
+        Site {
+            machines: machines.collect(),
+            genesis: founders(&config),
+            clients: Clients::default(),
+            config,
+            rng,
+            now: Moment(0),
+            removed: BTreeSet::new(),
+            trace: 0,
+            compared: BTreeMap::new(),
+            broken: Vec::new(),
+            queue: BTreeMap::from([((Moment(0), 0), Event::Round)]),
+            scheduled: 0,
+            is_verbose,
+        }
+    }
+
+    pub fn founders(&self) -> usize {
+        self.config.members
+    }
+
+    pub fn process(&self, at: usize) -> Option<&Process> {
+        self.machines[at].process.as_deref()
+    }
+
+    /// The machines that run a member.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|at| self.process(*at).is_some()).collect()
+    }
+
+    pub fn instant(&self) -> Instant {
+        Instant(1 + self.now.0)
+    }
+
+    pub fn say(&self, line: impl FnOnce() -> String) {
+        if self.is_verbose {
+            print_trace(self.now, &line());
+        }
+    }
+
+    pub fn broke(&mut self, checker: &'static str, what: String) {
+        if self.broken.iter().all(|broken| broken.checker != checker) {
+            self.say(|| format!("{checker} is broken: {what}"));
+            self.broken.push(Violation { checker, at: self.now, what });
+        }
+    }
+
+    /// Counts a comparison of a law.
+    pub fn count(&mut self, law: &'static str) {
+        *self.compared.entry(law).or_default() += 1;
+    }
+
+    pub fn after(&mut self, delay: Duration, event: Event) {
+        self.scheduled += 1;
+        self.queue.insert((self.now.after(delay), self.scheduled), event);
+    }
+
+    pub fn run_for(&mut self, time: Duration) {
+        let end = self.now.after(time);
+        while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= end) {
+            let ((now, number), event) = first.remove_entry();
+            self.now = now;
+            self.trace = (self.trace ^ now.0 ^ number).wrapping_mul(0x0100_0000_01b3);
+            self.handle(event);
+        }
+        self.now = end;
+    }
+
+    /// Returns whether the condition has come true in time.
+    pub fn wait(&mut self, most: Duration, is_done: impl Fn(&Site) -> bool) -> bool {
+        let end = self.now.after(most);
+        while !is_done(self) && self.now < end {
+            self.run_for(ROUND);
+        }
+        is_done(self)
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Round => {
+                self.after(ROUND, Event::Round);
+                for at in 0..self.machines.len() {
+                    self.seek_identity(at);
+                    self.dial_peers(at);
+                }
+                self.send_requests();
+            }
+            Event::Turn { at } => self.turn(at),
+            Event::Disk { at, run, token } => {
+                if self.process(at).is_some_and(|process| process.run == run)
+                    && let Some(completion) = self.machines[at].slot.disk.finish(token)
+                {
+                    self.tell(at, DriverInput::Completed(completion));
+                }
+            }
+            Event::Arrive { from, to, message } => self.arrive(from, to, *message),
+        }
+    }
+
+    /// Gives a running process an input.
+    pub fn tell(&mut self, at: usize, input: DriverInput) {
+        if let Some(process) = &mut self.machines[at].process {
+            process.inbox.push(input);
+            self.wake(at, Duration::from_micros(50));
+        }
+    }
+
+    fn wake(&mut self, at: usize, delay: Duration) {
+        let when = self.now.after(delay);
+        if let Some(process) = self.machines[at].process.as_mut().filter(|it| when < it.turn_at) {
+            process.turn_at = when;
+            self.after(delay, Event::Turn { at });
+        }
+    }
+
+    fn turn(&mut self, at: usize) {
+        let (now, instant) = (self.now, self.instant());
+        let Some(process) = self.machines[at].process.as_mut().filter(|it| it.turn_at == now)
+        else {
+            return;
+        };
+        process.turn_at = Moment::NEVER;
+        process.driver.set_wall_clock(holdfast_archive::time::Time(1 + now.0 / 1_000_000));
+        if let Err(fault) = process.driver.turn(instant, &mut process.inbox) {
+            return self.exit(at, &fault);
+        }
+        process.admission.set_log_facts(process.driver.node().log_facts());
+        let next = process.driver.deadline().max(instant).since(instant);
+        let output = std::mem::take(&mut process.driver.output);
+        self.observe_turn(at, &output);
+        output.facts.iter().for_each(|fact| self.log(at, fact));
+        for order in output.orders {
+            self.carry_out(at, order);
+        }
+        self.wake(at, next.max(Duration::from_micros(100)));
+    }
+
+    fn carry_out(&mut self, at: usize, order: DriverOrder) {
+        let Machine { slot, process: Some(process), .. } = &mut self.machines[at] else { return };
+        match order {
+            DriverOrder::Disk(token, op) => {
+                let (takes, run) = (slot.disk.begin(token, op), process.run);
+                self.after(takes, Event::Disk { at, run, token });
+            }
+            DriverOrder::Send { to, message } => self.send(at, to, message),
+            DriverOrder::Membership(membership) => process.admission.set_membership(membership),
+        }
+    }
+
+    fn log(&mut self, at: usize, fact: &Fact) {
+        match fact {
+            Fact::Applied { .. } | Fact::Committed { .. } => return,
+            Fact::Found(it) => self.machines[at].message = Some((it.finding, it.peers.clone())),
+            Fact::Resolved(_) => self.machines[at].message = None,
+            Fact::MembersChanged { change: MemberChange::Remove { id }, .. } => {
+                self.removed.insert(*id);
+            }
+            _ => {}
+        }
+        self.say(|| format!("m{at}: {fact}"));
+    }
+
+    /// Starts the process of a machine, unless it runs.
+    pub fn start(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        machine.is_in_use = true;
+        if machine.process.is_some() || machine.waiting.is_some() {
+            return;
+        }
+        machine.message = None;
+        match Engine::exists(&*machine.slot.disk).expect("the disk works") {
+            true => {
+                let found = Engine::identity(&*machine.slot.disk).expect("the disk works");
+                self.start_as(at, found.member, &[]);
+            }
+            false => self.wait_for_identity(at),
+        }
+    }
+
+    /// Ends all partitions, and starts all machines that are in use.
+    pub fn start_all(&mut self) {
+        self.machines.iter_mut().for_each(|machine| machine.side = false);
+        for at in 0..self.machines.len() {
+            if self.machines[at].is_in_use {
+                self.start(at);
+            }
+        }
+    }
+
+    /// Starts a member. Peers have told it of the members `reported`.
+    pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
+        let (now, machine) = (self.instant(), &mut self.machines[at]);
+        let config = machine.slot.config(&self.config, &self.genesis);
+        let config = BootConfig { member: id, advertised: Some(advertised(at)), ..config };
+        machine.waiting = None;
+        let booted = match boot(machine.slot.disk.clone(), &config, now) {
+            Ok(booted) => booted,
+            Err(fault) => return self.exit(at, &fault),
+        };
+        let mut admission = Admission::new(id, booted.engine.birth());
+        admission.set_membership(machine::membership(&booted.engine));
+        admission.set_log_facts(booted.node.log_facts());
+        machine.process = Some(Box::new(Process {
+            id,
+            run: config.incarnation,
+            driver: Driver::new(booted, now),
+            admission,
+            inbox: Vec::new(),
+            links: Links::new(reported),
+            observed: Observed::default(),
+            turn_at: Moment::NEVER,
+        }));
+        self.say(|| format!("m{at} starts as {id}"));
+        self.wake(at, Duration::ZERO);
+    }
+
+    pub fn stop(&mut self, at: usize) {
+        self.machines[at].waiting = None;
+        if self.machines[at].process.take().is_some() {
+            self.say(|| format!("m{at} stops"));
+            self.machines[at].slot.disk.kill();
+            self.machines[at].message = None;
+            self.close_broken_links();
+        }
+    }
+
+    /// A process ends by itself. Only a finding has advice that O4 could follow.
+    pub fn exit(&mut self, at: usize, fault: &Fault) {
+        self.say(|| format!("m{at} exits: {fault}"));
+        self.stop(at);
+        match Finding::named(&fault.what) {
+            Some(finding) => self.machines[at].message = Some((finding, Vec::new())),
+            None => self.broke("O4", format!("m{at} exits without advice: {fault}")),
+        }
+    }
+
+    /// Stops a machine, and gives it another disk, or an empty one. Returns the disk that it has had.
+    pub fn change_disk(&mut self, at: usize, disk: Option<Arc<SimDisk>>) -> Arc<SimDisk> {
+        self.stop(at);
+        let disk = disk.unwrap_or_else(|| empty_disk(&self.config, &mut self.rng));
+        (self.machines[at].last_seen, self.machines[at].message) = (None, None);
+        std::mem::replace(&mut self.machines[at].slot.disk, disk)
+    }
+}
+
+fn empty_disk(config: &SeedConfig, rng: &mut Rng) -> Arc<SimDisk> {
+    Arc::new(SimDisk::new(Rng::new(rng.next()), config.latency.clone(), config.storage.capacity))
+}
