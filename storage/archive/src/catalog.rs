@@ -13,8 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::history::is_marker;
-use holdfast_core::id::{Index, MemberId, Revision};
+use holdfast_core::id::{Index, Revision};
 
 use crate::history::dates::FAR_MS;
 use crate::history::{History, Object, Plan, Retention, Target};
@@ -23,6 +22,9 @@ use crate::time::Time;
 
 /// A timeline that begins this many revisions after another one was restored from it.
 const RAISED_MIN: i64 = 100_000_000;
+
+/// The upper half of the signature of a restored cluster ([`holdfast_core::history`]).
+const RESTORED: u64 = 0xffff_ff01;
 
 /// The archive's objects in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,8 +132,9 @@ impl Catalog {
     /// Whether the cluster of `timeline` was not restored, and has no member of the cluster of an
     /// `earlier` timeline. It has probably started empty.
     fn is_stranger(&self, timeline: Timeline, earlier: Timeline) -> bool {
-        let is_heir = |birth| {
-            is_marker(MemberId(birth)) || self.owners.contains(&Owner { timeline: earlier, birth })
+        // The signature of a forced start proves nothing: an empty cluster can be forced, too.
+        let is_heir = |birth: u64| {
+            birth >> 32 == RESTORED || self.owners.contains(&Owner { timeline: earlier, birth })
         };
         let mut owners = self.owners_of(timeline).peekable();
         earlier < timeline && owners.peek().is_some() && !owners.any(is_heir)
@@ -282,6 +285,13 @@ mod tests {
         }
         assert_eq!(judge(4, &[1, 2]), (None, 2), "a member was rolled back");
         assert_eq!(judge(4, &[2, 0xffff_ff01_0000_0004]), (None, 2), "it was restored");
+        let forced = 0xffff_ff02_0000_0004;
+        assert_eq!(
+            judge(4, &[2, forced]),
+            (Some(Timeline(1)), 0),
+            "it began empty, and was forced"
+        );
+        assert_eq!(judge(4, &[1, forced]), (None, 2), "one of its members was forced");
         assert_eq!(judge(1_000_000_004, &[2]), (None, 0), "an earlier release has restored it");
     }
 
