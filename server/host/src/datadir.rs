@@ -32,6 +32,7 @@ pub(crate) mod layout;
 pub(crate) mod log;
 mod lost;
 pub(crate) mod origin;
+pub(crate) mod settling;
 mod steps;
 pub(crate) mod volumes;
 

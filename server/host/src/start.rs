@@ -144,7 +144,11 @@ pub async fn run_on(
         let is_return = loss.is_some();
         match attempt(loss.take()).await {
             Err(Failure::Refused(fault)) if fault.what == CHANGED && changes < CHANGES_MAX => {
-                warn!(seen = fault.cause, "the data directory has changed: the start begins again");
+                warn!(
+                    seen = fault.cause,
+                    "the data directory has changed: the start begins again when its files are at rest"
+                );
+                machine.await_rest(config, control).await?;
                 changes += 1;
             }
             Err(Failure::Refused(fault) | Failure::Halted(fault))

@@ -9,7 +9,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_core::store::Fault;
 use holdfast_member::config::MemberConfig;
@@ -29,8 +29,9 @@ use super::budget::Budget;
 use super::control::{Control, Failure};
 use super::observer::Log;
 use super::supervisor::{self, ProcessConfig};
-use super::{Hosting, addresses, takeover};
+use super::{Hosting, LOOK_PERIOD, addresses, takeover};
 use crate::config::{Config, HttpFlags, TracingFlags};
+use crate::datadir::settling::Settling;
 use crate::datadir::volumes::Volumes;
 use crate::datadir::{DataDir, log, mark_unusable};
 use crate::metrics::{MemorySources, Metrics};
@@ -59,6 +60,14 @@ pub trait Machine: Copy + Send + 'static {
         control: &Control,
         work: impl AsyncFnOnce(Self::Runtime) -> T + Send + 'static,
     ) -> Result<Option<T>, Fault>;
+
+    /// Waits until a data directory that has changed is at rest, or the member is told to stop.
+    ///
+    /// # Errors
+    /// Those of [`Machine::apart`].
+    async fn await_rest(self, _config: &Config, _control: &Arc<Control>) -> Result<(), Fault> {
+        Ok(())
+    }
 
     /// Opens and locks the data directory. It may block.
     ///
@@ -146,6 +155,17 @@ impl Machine for RealMachine {
         // The answer is the last thing that the thread does.
         drop(thread.join());
         done.map(Some)
+    }
+
+    async fn await_rest(self, config: &Config, control: &Arc<Control>) -> Result<(), Fault> {
+        let mut settling = Settling::new(&config.data_dir, config.wal_dir.as_deref());
+        let (orders, began) = (control.clone(), Instant::now());
+        let wait = async move |runtime: TokioRuntime| {
+            while !orders.is_stopping() && !settling.is_over(began.elapsed()) {
+                runtime.sleep(LOOK_PERIOD).await;
+            }
+        };
+        self.apart(config, control, wait).await.map(drop)
     }
 
     fn open_directory(self, config: &Config) -> Result<RealDirectory, Failure> {

@@ -99,3 +99,31 @@ async fn without_the_flag_the_advice_for_a_volume_of_a_replaced_member_works() {
     rename_file(&member, &member.with_extension("old")).expect("is moved");
     replace(&mut cluster, second).await;
 }
+
+#[tokio::test]
+async fn a_member_whose_files_arrive_one_by_one_keeps_its_id() {
+    let mut cluster = Cluster::quick("volume-copied", &[AUTO]);
+    cluster.fill().await;
+    let id = cluster.unmount().await;
+    cluster.kill_together(&[0, 1]);
+    cluster.start(2);
+    cluster.says(2, WAITS).await;
+    let (from, to) = (cluster.elsewhere().join("member"), cluster.layout.member_dir(2));
+    let bring = |folder: &str| {
+        fs::create_dir_all(to.join(folder)).expect("is made");
+        for file in fs::read_dir(from.join(folder)).expect("is listed").flatten() {
+            rename_file(&file.path(), &to.join(folder).join(file.file_name())).expect("is moved");
+        }
+    };
+    bring("data");
+    cluster.says(2, "the data directory has changed").await;
+    for step in 0..5 {
+        fs::write(to.join("progress"), "x".repeat(step)).expect("is written");
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    bring("wal");
+    cluster.start_missing();
+    cluster.says(2, READY).await;
+    assert_eq!(cluster.id(2).await, id);
+    assert!(!cluster.layout.log_text(2).contains("has lost its identity"));
+}
