@@ -257,6 +257,12 @@ pub trait Disk: Send + Sync {
         self.space()
     }
 
+    /// Whether the log is on another file system than the other files.
+    #[doc(hidden)]
+    fn is_log_apart(&self) -> bool {
+        false
+    }
+
     /// Whether overwriting a block may need free space ([`NoRoom`]), as far as that is known.
     fn overwrites_need_room(&self) -> bool {
         false

@@ -442,6 +442,10 @@ impl Disk for FileDisk {
         self.log_volume().space()
     }
 
+    fn is_log_apart(&self) -> bool {
+        self.log_apart.is_some()
+    }
+
     fn overwrites_need_room(&self) -> bool {
         // The question is about the log, which overwrites its files.
         let stat = rustix::fs::fstatfs(self.log_volume());

@@ -82,6 +82,12 @@ impl Wal {
         ends.take_while(|(last, _)| *last <= upto).collect()
     }
 
+    /// The bytes that [`Wal::purge`] would free for `upto`. Segments that become spares free none.
+    #[doc(hidden)]
+    pub fn freed_by_purge(&self, upto: Index) -> u64 {
+        self.spares.freed_by(self.purgeable(upto).into_iter().map(|(_, bytes)| bytes))
+    }
+
     /// Whether the log has a durable entry.
     pub fn has(&self, index: Index) -> bool {
         !self.locate(index, index.next(), 0).spans.is_empty()

@@ -67,6 +67,17 @@ impl Spares {
         geometry == self.geometry && self.ready.len() < READY_MAX
     }
 
+    /// The bytes that become free when files of these lengths are given up in this order.
+    pub fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
+        let mut wanted = READY_MAX.saturating_sub(self.ready.len());
+        let is_removed = |len: &u64| {
+            let is_kept = wanted > 0 && *len == self.geometry.len;
+            wanted -= usize::from(is_kept);
+            !is_kept
+        };
+        lengths.filter(is_removed).sum()
+    }
+
     /// Adds a spare.
     pub fn add(&mut self, spare: Spare) {
         self.ready.push(spare);

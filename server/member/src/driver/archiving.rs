@@ -79,6 +79,11 @@ impl Driver {
         std::mem::take(&mut self.core_output.is_confirmed)
     }
 
+    /// The last entry up to `upto` that the archive does not need from this log.
+    pub(super) fn archived_upto(&self, upto: Index) -> Index {
+        self.archiving.hold.map_or(upto, |(archived, _)| archived.min(upto))
+    }
+
     /// Carries out as much of the core's order as the archive allows.
     pub(super) fn purge(&mut self, ordered: Index) {
         let least = match self.archiving.hold {

@@ -1,6 +1,8 @@
 //! Acts when the disk has no room for the snapshot of a peer.
 //!
-//! Law: no file of the state is deleted for a snapshot, because it may be the only copy.
+//! Laws:
+//!  1. No file of the state is deleted for a snapshot, because it may be the only copy.
+//!  2. Entries are dropped only if the snapshot then fits, and the archive does not need them.
 //!
 //! Worked example: the key index is damaged, a snapshot needs 300 MiB, and 220 MiB are free. The log
 //! has 256 MiB of entries that the checkpoint includes. The member drops them, and takes the next
@@ -21,10 +23,10 @@ impl Driver {
     pub(super) fn lacks_room(&mut self, now: Instant, from: MemberId, needed: u64, free: u64) {
         // Each checkpoint shortens the log, but a member without a state makes none. The snapshot
         // includes these entries. They stay if that would not help, because a salvage can use them.
-        let saved = self.engine.checkpoint().0.at.index;
-        let old_log: u64 = self.wal.purgeable(saved).iter().map(|(_, bytes)| bytes).sum();
-        if self.node.lacks_state() && old_log > 0 && needed <= free.saturating_add(old_log) {
-            self.purge(saved);
+        let upto = self.archived_upto(self.engine.checkpoint().0.at.index);
+        let freed = if self.disk.is_log_apart() { 0 } else { self.wal.freed_by_purge(upto) };
+        if self.node.lacks_state() && free < needed && needed <= free.saturating_add(freed) {
+            self.wal.purge(upto, &mut self.ops);
         }
         if now >= self.next_room_warning {
             self.next_room_warning = now + WARNING_PAUSE;

@@ -165,3 +165,26 @@ fn what_is_purged_gives_room() {
     world.settle();
     assert_eq!(world.wal.synced(), WalSeq(41));
 }
+
+/// A log of 40 entries in several segments.
+fn long() -> World {
+    let mut world = World::new(SMALL, 2);
+    for index in 1..=40 {
+        world.append(vec![entry(index, 1, 6000)], hard_state(1, 0, 0));
+        world.settle();
+    }
+    world
+}
+
+#[test]
+fn a_purge_frees_the_bytes_that_were_predicted() {
+    for upto in [0, 8, 20, 40].map(Index) {
+        let mut world = long();
+        let free = |world: &World| world.disk.space().expect("is known").free;
+        let (before, predicted) = (free(&world), world.wal.freed_by_purge(upto));
+        world.wal.purge(upto, &mut world.waiting);
+        world.settle();
+        assert_eq!(free(&world) - before, predicted, "up to {upto}");
+        assert!(predicted > 0 || upto < Index(40));
+    }
+}
