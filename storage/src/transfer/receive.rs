@@ -8,7 +8,8 @@
 //!     and that the engine does not use yet.
 //!  3. These are the files of one offer, and the manifest of at most one earlier offer. They are
 //!     removed when the log has overtaken their snapshot, or after [`ABANDONED_PERIODS`].
-//!  4. An offer that does not fit on the disk is declined, so that it takes no room from the log.
+//!  4. An offer that does not fit on the disk is declined, so that it takes no room from the log. A
+//!     file system that may compress gets one attempt at each snapshot, because lengths prove nothing.
 //!
 //! Worked example: the leader fails while it sends file 3. Its successor offers the same files
 //! under another number. The first `Have` is for file 3.
@@ -49,6 +50,8 @@ pub(crate) struct Receiver {
     busy: Option<(u64, Order)>,
     /// The periods since the last message of a sender.
     quiet: u32,
+    /// The last snapshot that has filled the disk.
+    overflowed: Option<Position>,
 }
 
 /// The periods without a message after which a sender counts as gone.
@@ -183,6 +186,7 @@ impl Receiver {
             let incoming = self.incoming.as_ref();
             let room = incoming.map(|one| self.room_for(one, context).event(one.from));
             context.events.extend(room);
+            self.overflowed = incoming.map(|one| one.meta.at);
         }
         match (order, result) {
             (Order::Create(file), Err(error)) => {
@@ -256,7 +260,10 @@ impl Receiver {
             return context.stop(from, number);
         }
         let room = self.room_for(&offered, context);
-        if room.is_known && room.needed_bytes > room.free_bytes {
+        // The disk knows only the kind of the log's file system.
+        let may_compress = context.disk.overwrites_need_room() || context.disk.is_log_apart();
+        let is_certain = room.is_known && (!may_compress || self.overflowed == Some(at));
+        if is_certain && room.needed_bytes > room.free_bytes {
             context.events.push(room.event(from));
             return context.stop(from, number);
         }

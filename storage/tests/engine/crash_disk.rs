@@ -29,6 +29,8 @@ pub struct CrashDisk {
     reads: Mutex<u64>,
     /// Whether the disk is full. Then not even existing blocks can be written again.
     full: AtomicBool,
+    /// Whether the disk reports less free space than the files that it can take.
+    pub compresses: AtomicBool,
 }
 
 impl CrashDisk {
@@ -201,6 +203,11 @@ impl Disk for CrashDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { free: 1 << 40, total: 1 << 40 })
+        let free = if self.overwrites_need_room() { 4096 } else { 1 << 40 };
+        Ok(DiskSpace { free, total: 1 << 40 })
+    }
+
+    fn overwrites_need_room(&self) -> bool {
+        self.compresses.load(Ordering::Relaxed)
     }
 }

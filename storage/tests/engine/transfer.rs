@@ -32,6 +32,8 @@ struct Pair {
     shipped: Option<bool>,
     /// How often the receiver has reported an invalid snapshot.
     refused: usize,
+    /// How often it has reported that the snapshot does not fit.
+    lacked_room: usize,
 }
 
 impl Pair {
@@ -49,6 +51,7 @@ impl Pair {
             staged: None,
             shipped: None,
             refused: 0,
+            lacked_room: 0,
         }
     }
 
@@ -131,6 +134,7 @@ impl Pair {
                     assert_eq!(from, SENDER);
                     self.refused += 1;
                 }
+                EngineEvent::NoRoomForSnapshot { .. } => self.lacked_room += 1,
                 other => panic!("{other:?}"),
             }
         }
@@ -626,4 +630,26 @@ fn a_receiver_asks_for_an_index_file_that_has_rotted_on_its_own_disk() {
     }
     assert_eq!((pair.shipped, pair.refused), (Some(true), 0), "the sender is not blamed");
     pair.install();
+}
+
+#[test]
+fn a_disk_that_may_compress_gets_one_attempt_at_a_snapshot() {
+    for is_full in [false, true] {
+        let rng = &mut Rng::new(1);
+        let mut pair = Pair::new(rng);
+        pair.rigs[1].disk.compresses.store(true, std::sync::atomic::Ordering::Relaxed);
+        pair.rigs[1].disk.set_full(is_full);
+        pair.ship(1);
+        if !is_full {
+            pair.run_until_staged(rng);
+            assert_eq!(pair.lacked_room, 0);
+            continue;
+        }
+        (0..1000).for_each(|_| pair.step(rng));
+        let (chunks, reports) = (pair.chunks, pair.lacked_room);
+        assert!(chunks > 0 && reports > 0, "the first attempt fills the disk");
+        pair.ship(1);
+        (0..1000).for_each(|_| pair.step(rng));
+        assert!(pair.chunks == chunks && pair.lacked_room > reports, "the second is declined");
+    }
 }

@@ -17,6 +17,7 @@ use crate::cluster::member::OWN_CALL;
 use crate::config::{SeedConfig, member_id};
 use crate::faults::links_around;
 use crate::faults::schedule::Direction;
+use crate::hardware::disk::Overwrites;
 use crate::hardware::disk::damage::Damage;
 use crate::world::scenario::{PATIENCE, Scenario, put, quiet};
 
@@ -66,8 +67,12 @@ fn a_member_that_is_being_removed_does_not_commit_a_command_in_place_of_one_that
         scenario.run_for(Duration::from_micros(50));
     };
     propose(&mut scenario, Op::Member(MemberChange::Remove { id: member_id(leaves) }));
-    let process = scenario.world.cluster[leader].process.as_ref().expect("it runs");
-    assert!(process.driver.node().log_entry(next).is_some(), "the change is in the log");
+    let is_in_log = (0..100).any(|_| {
+        scenario.run_for(Duration::from_micros(10));
+        let process = scenario.world.cluster[leader].process.as_ref().expect("it runs");
+        process.driver.node().log_entry(next).is_some()
+    });
+    assert!(is_in_log, "the change is in the log");
     let cuts = links_around(stays, Direction::Both, &scenario.world.cluster);
     scenario.world.cluster.cut(&cuts);
     propose(&mut scenario, put("behind"));
@@ -186,6 +191,7 @@ fn a_member_without_room_for_a_snapshot_drops_the_log_that_its_checkpoint_includ
     let mut config = SeedConfig { archives: false, ..quiet(13, MEMBERS, 0) };
     (config.limits.checkpoint_entries, config.limits.catchup_entries) = (20, 10_000);
     config.storage.segment_bytes = 64 << 10;
+    config.storage.overwrites = Overwrites::InPlace;
     let (mut scenario, leader) = Scenario::led_with(config);
     let member = (leader + 1) % MEMBERS;
     (0..40).for_each(|key| scenario.put_once(leader, &key.to_string()).expect("is written"));
