@@ -19,7 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
@@ -31,12 +31,14 @@ use super::s3_transport::proxy::Proxies;
 use super::s3_transport::{Client, Network, Service};
 use credentials::Checked;
 pub use settings::Settings;
+use uploads::Uploads;
 
 mod credentials;
 mod download;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 /// How long a connection may move no byte.
 pub const STALL: Duration = Duration::from_secs(30);
@@ -50,6 +52,7 @@ const EMPTY_PAGES_MAX: usize = 10_000;
 /// The client for a bucket.
 pub struct Bucket {
     store: AmazonS3,
+    uploads: Uploads,
     /// S3 Express cannot begin a listing after a key.
     is_express: bool,
     stall: Duration,
@@ -77,8 +80,11 @@ impl Bucket {
         let identity_file = identity_file.filter(|_| has(Key::RoleArn) && !has(Key::AccessKeyId));
         let is_express = settings::is_on(&builder, Key::S3Express);
         let builder = builder.with_credentials(Arc::new(Checked { source, identity_file }));
-        let store = builder.with_http_connector(client(Service::Store)).build();
-        Ok(Bucket { store: store.map_err(|error| cause(&error))?, is_express, stall })
+        let builder = builder.with_http_connector(client(Service::Store));
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| cause(&error));
+        let summing = build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?;
+        let store = build(builder)?;
+        Ok(Bucket { uploads: Uploads::new(store.clone(), summing), store, is_express, stall })
     }
 
     /// The pages of a listing. The S3 client would follow page tokens in a circle for ever.
@@ -143,7 +149,7 @@ impl Listing {
 #[async_trait]
 impl ObjectStore for Bucket {
     async fn put_opts(&self, path: &Path, data: PutPayload, how: PutOptions) -> Result<PutResult> {
-        self.store.put_opts(path, data, how).await
+        self.uploads.put(path, data, how).await
     }
 
     async fn put_multipart_opts(
@@ -151,7 +157,7 @@ impl ObjectStore for Bucket {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.store.put_multipart_opts(path, options).await
+        self.uploads.begin(path, options).await
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Uri;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use tracing::warn;
 use url::Url;
 
@@ -47,11 +47,6 @@ impl Settings {
     /// A variable or the name of the bucket cannot be used.
     pub fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, String> {
         let mut builder = AmazonS3Builder::new();
-        // A bucket with Object Lock refuses an upload without a checksum.
-        let calculation = self.text("AWS_REQUEST_CHECKSUM_CALCULATION");
-        if !calculation.is_some_and(|when| when.eq_ignore_ascii_case("when_required")) {
-            builder = builder.with_checksum_algorithm(Checksum::SHA256);
-        }
         for name in self.0.keys().filter(|name| name.starts_with("AWS_")) {
             let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
             let value = checked(key, name, self.text(name).unwrap_or_default());

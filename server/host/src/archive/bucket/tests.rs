@@ -197,28 +197,38 @@ async fn the_token_of_a_pod_loses_its_line_end_and_avoids_the_proxy() {
     assert_eq!(answer.expect("it answers").into_body().bytes().await.expect("whole"), "t0ken");
 }
 
-#[tokio::test]
-async fn each_upload_has_a_checksum_as_object_lock_requires() {
-    let address = serve(|head, stream| {
-        let (status, body) = match head.split_once(' ') {
-            Some(("PUT", _)) if header(head, "x-amz-checksum-sha256").is_none() => (400, ""),
-            Some(("PUT", _)) => (200, ""),
-            _ if header(head, "x-amz-checksum-algorithm") == Some("SHA256") => {
-                (200, "<Result><UploadId>1</UploadId></Result>")
-            }
-            _ => (400, ""),
+/// A store that demands checksums or refuses them, and the number of its refusals.
+fn particular(demands: bool) -> (String, Arc<AtomicUsize>) {
+    let refusals = Arc::new(AtomicUsize::new(0));
+    let count = refusals.clone();
+    let address = serve(move |head, stream| {
+        let is_refused = match head.starts_with("PUT") {
+            true => header(head, "x-amz-checksum-sha256").is_some() != demands,
+            false => header(head, "x-amz-checksum-algorithm").is_some() && !demands,
         };
-        answer(head, stream, status, body)
+        count.fetch_add(is_refused.into(), Relaxed);
+        let status = if is_refused { 400 } else { 200 };
+        answer(head, stream, status, "<Result><UploadId>1</UploadId></Result>")
     });
-    let (bucket, path) = (open(&address, STALL), Path::from("a"));
-    for content in ["", "content"] {
-        bucket.put(&path, content.into()).await.expect("it has a checksum");
-    }
-    let mut upload = bucket.put_multipart(&path).await.expect("it names the algorithm");
-    upload.put_part("part".into()).await.expect("it has a checksum");
+    (address, refusals)
+}
 
-    let changes = [("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required")];
-    let variables = mock_s3::variables(&format!("http://{address}"), &changes);
-    let plain = Bucket::open("bucket", &Settings::new(variables.into_iter()), STALL);
-    assert!(plain.expect("they are valid").put(&path, "content".into()).await.is_err());
+#[tokio::test]
+async fn uploads_have_a_checksum_only_if_the_store_demands_it() {
+    let path = Path::from("a");
+    let part =
+        async |bucket: &Bucket| bucket.put_multipart(&path).await?.put_part("1".into()).await;
+    for demands in [false, true] {
+        let (address, refusals) = particular(demands);
+        let bucket = open(&address, STALL);
+        for content in ["", "content"] {
+            bucket.put(&path, content.into()).await.expect("it is written");
+        }
+        part(&bucket).await.expect("it is written");
+        assert_eq!(refusals.load(Relaxed), usize::from(demands), "the answer is remembered");
+
+        let restarted = open(&address, STALL);
+        assert_eq!(part(&restarted).await.is_err(), demands);
+        part(&restarted).await.expect("the second attempt succeeds");
+    }
 }

@@ -1,0 +1,114 @@
+//! Uploads with or without a SHA-256 checksum, as the store demands.
+//!
+//! A bucket with Object Lock refuses an upload without a checksum, and some stores refuse one with
+//! it. Their messages differ, so only the status of an answer counts.
+//!
+//! Laws:
+//!  1. Uploads have no checksum until the store refuses one.
+//!  2. A refused request is sent once more in the other way. If that succeeds, this way is kept.
+//!  3. A part cannot change its way, so a refused part changes that of the next upload.
+//!
+//! Worked example: the first write gets the status 400, and succeeds with a checksum. All later
+//! writes have one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use async_trait::async_trait;
+use futures_util::{FutureExt, TryFutureExt};
+use object_store::aws::AmazonS3;
+use object_store::path::Path;
+use object_store::{
+    Error, MultipartUpload, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    Result, UploadPart,
+};
+
+/// Two clients for one bucket.
+pub struct Uploads {
+    plain: AmazonS3,
+    summing: AmazonS3,
+    has_checksum: Arc<AtomicBool>,
+}
+
+impl Uploads {
+    pub fn new(plain: AmazonS3, summing: AmazonS3) -> Uploads {
+        Uploads { plain, summing, has_checksum: Arc::default() }
+    }
+
+    pub async fn put(&self, path: &Path, data: PutPayload, how: PutOptions) -> Result<PutResult> {
+        let put = self.either_way(|store| store.put_opts(path, data.clone(), how.clone()));
+        Ok(put.await?.0)
+    }
+
+    pub async fn begin(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let begin = self.either_way(|store| store.put_multipart_opts(path, options.clone()));
+        let (parts, has_checksum) = begin.await?;
+        Ok(Box::new(Upload { parts, way: Way { has_checksum, next: self.has_checksum.clone() } }))
+    }
+
+    /// Also returns whether the request had a checksum. If both ways fail, the first error counts.
+    async fn either_way<'s, T, F: Future<Output = Result<T>>>(
+        &'s self,
+        request: impl Fn(&'s AmazonS3) -> F,
+    ) -> Result<(T, bool)> {
+        let store = |has_checksum| if has_checksum { &self.summing } else { &self.plain };
+        let has_checksum = self.has_checksum.load(Relaxed);
+        match request(store(has_checksum)).await {
+            Err(error) if is_refusal(&error) => {
+                let done = request(store(!has_checksum)).await.map_err(|_| error)?;
+                self.has_checksum.store(!has_checksum, Relaxed);
+                Ok((done, !has_checksum))
+            }
+            result => Ok((result?, has_checksum)),
+        }
+    }
+}
+
+/// An upload in parts.
+#[derive(Debug)]
+struct Upload {
+    parts: Box<dyn MultipartUpload>,
+    way: Way,
+}
+
+/// Whether an upload has checksums, and whether the next one will.
+#[derive(Clone, Debug)]
+struct Way {
+    has_checksum: bool,
+    next: Arc<AtomicBool>,
+}
+
+impl Way {
+    fn failed(&self, error: &Error) {
+        if is_refusal(error) {
+            self.next.store(!self.has_checksum, Relaxed);
+        }
+    }
+}
+
+#[async_trait]
+impl MultipartUpload for Upload {
+    fn put_part(&mut self, data: PutPayload) -> UploadPart {
+        let way = self.way.clone();
+        self.parts.put_part(data).inspect_err(move |error| way.failed(error)).boxed()
+    }
+
+    async fn complete(&mut self) -> Result<PutResult> {
+        self.parts.complete().await.inspect_err(|error| self.way.failed(error))
+    }
+
+    async fn abort(&mut self) -> Result<()> {
+        self.parts.abort().await
+    }
+}
+
+/// The S3 client tells the status only in its text. A store that does not know a header may find
+/// the signature wrong, and answer with 403.
+fn is_refusal(error: &Error) -> bool {
+    let text = error.to_string();
+    [400, 403, 501].iter().any(|status| text.contains(&format!("status code: {status}")))
+}
