@@ -49,6 +49,9 @@ impl Folder {
             (timeline.folder() == format!("{folder}/")).then_some(timeline)
         };
         // Some stores list in no order, so only a listing of folders finds all without all objects.
+        // The price: a store may walk all keys to find the folders, and the next write waits for its
+        // answer. Only a search pays that: when a member takes the archive over or has lost its place,
+        // and once in each `Pace::clean`. Writes and looks name their timeline, and never come here.
         let listed = store.list_with_delimiter(Some(&self.path)).await;
         let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
         Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect())
