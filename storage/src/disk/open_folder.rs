@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
@@ -23,12 +24,18 @@ use rustix::io::Errno;
 
 use super::DiskSpace;
 
+/// The number of failed looks in a row that count as a misplacement. A single one may come from a
+/// network file system, or from a lack of memory.
+const FAILED_LOOKS: u32 = 8;
+
 /// A folder that stays the same, whatever happens to its path.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct OpenFolder {
     path: PathBuf,
     fd: OwnedFd,
+    /// The failed looks since the last one that found the folder at its path.
+    failures: AtomicU32,
 }
 
 impl OpenFolder {
@@ -37,7 +44,11 @@ impl OpenFolder {
     /// # Errors
     /// The system refuses.
     pub fn open(path: &Path) -> io::Result<OpenFolder> {
-        Ok(OpenFolder { path: path.to_path_buf(), fd: open_at(CWD, path, FOLDER)? })
+        Ok(OpenFolder::new(path.to_path_buf(), open_at(CWD, path, FOLDER)?))
+    }
+
+    fn new(path: PathBuf, fd: OwnedFd) -> OpenFolder {
+        OpenFolder { path, fd, failures: AtomicU32::new(0) }
     }
 
     /// The path at which the folder was opened.
@@ -65,7 +76,15 @@ impl OpenFolder {
 
     /// What the path names instead of this folder, as a sentence.
     pub fn misplacement(&self) -> Option<String> {
-        let seen = match self.is_at(&self.path) {
+        let look = self.is_at(&self.path);
+        let failures = match look {
+            Ok(true) => 0,
+            Ok(false) | Err(Errno::NOENT | Errno::NOTDIR | Errno::ACCESS) => FAILED_LOOKS,
+            Err(_) => FAILED_LOOKS.min(self.failures.load(Relaxed) + 1),
+        };
+        self.failures.store(failures, Relaxed);
+        let seen = match look {
+            Err(_) if failures < FAILED_LOOKS => return None,
             Ok(true) => return None,
             Ok(false) => "is another folder than the one that this member has opened".to_owned(),
             Err(Errno::NOENT) => "was moved, deleted or unmounted".to_owned(),
@@ -144,7 +163,7 @@ impl OpenTree {
             return Ok(folder.clone());
         }
         let (path, fd) = (self.root.path.join(name), self.root.open_file(name, FOLDER)?);
-        let opened = Arc::new(OpenFolder { path, fd });
+        let opened = Arc::new(OpenFolder::new(path, fd));
         Ok(self.below().entry(name.to_owned()).or_insert(opened).clone())
     }
 
@@ -245,5 +264,30 @@ mod tests {
         fs::remove_dir_all(scratch.path().join("data")).expect("it is removed");
         create(&disk, "data", "b").expect_err("its folder is gone");
         assert!(disk.misplacement().is_some() && !scratch.path().join("data").exists());
+    }
+
+    #[test]
+    fn an_error_that_proves_nothing_counts_only_if_it_lasts() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let [path, real] = ["link", "real"].map(|name| scratch.path().join(name));
+        let point_at = |target: &Path| {
+            drop(fs::remove_file(&path));
+            std::os::unix::fs::symlink(target, &path).expect("it is made");
+        };
+        fs::create_dir(&real).expect("it is made");
+        point_at(&real);
+        let folder = OpenFolder::open(&path).expect("it opens");
+        for _ in 0..2 {
+            // A link to itself gives ELOOP.
+            point_at(&path);
+            (1..FAILED_LOOKS).for_each(|_| assert_eq!(folder.misplacement(), None));
+            assert!(folder.misplacement().is_some_and(|seen| seen.contains("cannot be reached")));
+            point_at(&real);
+            assert_eq!(folder.misplacement(), None);
+        }
+        for target in [scratch.path(), &path] {
+            point_at(target);
+            assert!(folder.misplacement().is_some(), "an error does not end a misplacement");
+        }
     }
 }
