@@ -271,7 +271,8 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
         // The root of a file system may have the folder `lost+found`. A log of etcd stays here when
         // its data is taken over. `--wal-dir` may also be the data directory itself.
         let known = [MARK, "lost+found", REPLACED, "member", "holdfast"];
-        let may_stay = known.iter().chain(&super::lost::FOLDERS).any(|known| name == *known);
+        let may_stay =
+            name.to_str().is_some_and(|name| known.contains(&name) || super::lost::is_folder(name));
         if is_moved || may_stay || is_etcd_s(Path::new(&name)) {
             continue;
         }

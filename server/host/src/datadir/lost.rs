@@ -1,7 +1,8 @@
 //! Moves the files of a member aside that has lost its identity, so that it can start under a new id.
 //!
 //! The files go to `member/lost`. The files of the time before go to `member/lost.older`, and still
-//! older ones are deleted. A `data` or `wal` on another file system gets these folders itself.
+//! older ones to `lost.older.1`, `lost.older.2` and so on. Each set may be the last copy of some
+//! writes, so none is deleted. A `data` or `wal` on another file system gets these folders itself.
 //!
 //! Law: from the moment that `member/lost.new` exists, no start reads the files. Each start first
 //! finishes the move, because a part of a log would look like damage.
@@ -9,7 +10,7 @@
 //! Worked example: the process is killed when the log is in `member/lost.new/wal`. The next start
 //! moves the rest, renames the folder to `lost`, and finds an empty member.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::layout::{exists, is_mounted};
 use super::log;
@@ -20,6 +21,11 @@ pub(super) const FOLDERS: [&str; 2] = ["lost", "lost.older"];
 
 /// Collects the files while they are moved.
 const COLLECTING: &str = "lost.new";
+
+/// Whether this is the name of a folder with files that were moved aside.
+pub(super) fn is_folder(name: &str) -> bool {
+    name == FOLDERS[0] || name.starts_with(FOLDERS[1])
+}
 
 /// The step that gives up the files in `member`.
 pub(super) fn decision(member: &Path) -> Step {
@@ -56,10 +62,24 @@ fn rotation(home: &Path) -> Result<Vec<Step>, String> {
     let [newest, older] = FOLDERS.map(|name| home.join(name));
     let mut steps = Vec::new();
     if exists(&newest)? {
-        steps.extend([Step::Remove(older.clone()), Step::Rename(newest.clone(), older)]);
+        if exists(&older)? {
+            steps.push(Step::Rename(older.clone(), numbered(&older)?));
+        }
+        steps.push(Step::Rename(newest.clone(), older));
     }
     steps.push(Step::Rename(home.join(COLLECTING), newest));
     Ok(steps)
+}
+
+/// The path with the lowest number at its end that is not in use.
+fn numbered(path: &Path) -> Result<PathBuf, String> {
+    for number in 1..u32::MAX {
+        let free = path.with_added_extension(number.to_string());
+        if !exists(&free)? {
+            return Ok(free);
+        }
+    }
+    Err(format!("there are too many folders like {}: delete some", path.display()))
 }
 
 #[cfg(test)]
@@ -71,14 +91,15 @@ mod tests {
     use crate::scratch::Scratch;
 
     #[test]
-    fn a_move_that_is_interrupted_anywhere_keeps_the_last_two_sets_of_files() {
+    fn a_move_that_is_interrupted_anywhere_keeps_all_sets_of_files() {
         for done in 0..=12 {
             let scratch = Scratch::new("lost");
             let (member, log) = (scratch.path().join("member"), scratch.path().join("log"));
             scratch.write("log/log-id", "7");
             fs::create_dir(&member).expect("is made");
             std::os::unix::fs::symlink(&log, member.join("wal")).expect("is made");
-            for set in ["first", "second", "third"] {
+            let sets = ["lost.older.1", "lost.older.2", "lost.older", "lost"];
+            for set in sets {
                 scratch.write("member/data/superblock", set);
                 scratch.write("log/1.seg", set);
                 decision(&member).run().expect("is made");
@@ -86,13 +107,14 @@ mod tests {
                 run(&steps[..done.min(steps.len())]).expect("is moved");
                 run(&moving(&member).expect("is read")).expect("is moved");
             }
-            for (folder, set) in [("lost", "third"), ("lost.older", "second")] {
+            for folder in sets {
+                assert!(is_folder(folder));
                 for file in
                     [member.join(folder).join("data/superblock"), log.join(folder).join("1.seg")]
                 {
                     assert_eq!(
                         fs::read_to_string(&file).expect("is kept"),
-                        set,
+                        folder,
                         "{file:?}, {done}"
                     );
                 }

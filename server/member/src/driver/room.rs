@@ -34,7 +34,7 @@ impl Driver {
                 "the disk has no room for the snapshot of peer {from}: {needed} bytes are needed, and \
                  {free} are free. This member stays behind until the snapshot fits. Check that the \
                  right volume is mounted, and enlarge it or remove other files. `member/lost` and \
-                 `member/lost.older` may be deleted if the other members have all data"
+                 `member/lost.older*` may be deleted if the other members have all data"
             ));
         }
     }

@@ -96,8 +96,11 @@ fn member(args: &[String]) -> Result<Config, Failure> {
 /// moved aside are kept.
 fn move_member(from: &Path, to: &Path) -> io::Result<()> {
     let member = to.join("member");
-    for name in ["lost", "lost.older"].into_iter().filter(|name| member.join(name).exists()) {
-        rename_file(&member.join(name), &to.join(name))?;
+    for entry in member.exists().then(|| fs::read_dir(&member)).transpose()?.into_iter().flatten() {
+        let name = entry?.file_name();
+        if name == "lost" || name.to_string_lossy().starts_with("lost.older") {
+            rename_file(&member.join(&name), &to.join(&name))?;
+        }
     }
     remove(&member)?;
     rename_file(&from.join("member"), &member)?;
