@@ -339,19 +339,19 @@ impl RestoredState {
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<Position, String> {
         let replayed = self.replay(archived, plan, (until, true), (limits, progress));
-        replayed.map(|(last, _)| last).map_err(|error| error.to_string())
+        replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
     }
 
-    /// Like [`RestoredState::apply_log`], and also returns the time of the last entry.
+    /// Like [`RestoredState::apply_log`], with the results of [`Logs::replay`].
     pub(super) fn replay(
         &mut self,
         archived: &Archived,
         plan: &Plan,
-        (until, is_checked): (Until, bool),
+        (until, is_strict): (Until, bool),
         (limits, progress): (&Limits, &mut Progress<'_>),
-    ) -> Result<(Position, Time), ReplayError> {
+    ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
         let logs = Logs { segment: &|log| archived.piece(log), plan, until };
-        logs.replay((limits, RESTORED_AT, is_checked), &self.state, &mut self.store, progress)
+        logs.replay((limits, RESTORED_AT, is_strict), &self.state, &mut self.store, progress)
     }
 }
 

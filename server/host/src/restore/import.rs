@@ -91,15 +91,22 @@ impl Importer<'_> {
         directory: &DataDir,
     ) -> Result<Imported, String> {
         let Importer { config, mut new_state, store, progress } = self;
-        let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_checked } = *moment;
+        let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_strict } = *moment;
         let folder = directory.holdfast().join("past");
         let mut restored = archived.restore(&plan.base, &folder, progress)?;
         let replayed =
-            restored.replay(archived, plan, (until, is_checked), (&config.limits, progress));
-        let (_, time) = replayed.map_err(|error| match error {
+            restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
+        let (_, time, mixed_after) = replayed.map_err(|error| match error {
             ReplayError::EndsEarly { .. } => archived.refusal(&error.to_string()),
             ReplayError::Other(why) => why,
         })?;
+        if let Some(revision) = mixed_after.map(|revision| revision.0) {
+            eprintln!(
+                "Warning: the changes after revision {revision} belong to another history, as after \
+                 a rollback of a disk. The result mixes both. To avoid that, restore with \
+                 --to-revision {revision}."
+            );
+        }
         new_state.bump.get_or_insert_with(|| archived.raise(restored.store.mark().revision));
         let records = copy::import(&restored.store, &new_state, store, progress)?;
         drop(restored);

@@ -72,8 +72,8 @@ pub(super) struct ArchiveMoment {
     pub until: Until,
     /// See [`super::Restored::is_next_undated`].
     pub is_next_undated: bool,
-    /// Whether pieces must prove that they continue each other.
-    pub is_checked: bool,
+    /// Whether pieces of another history are an error. Otherwise they cause a warning.
+    pub is_strict: bool,
 }
 
 impl ArchiveMoment {
@@ -101,7 +101,7 @@ impl ArchiveMoment {
             plan,
             until,
             is_next_undated,
-            is_checked: !order.skip_hash_check,
+            is_strict: !order.skip_hash_check,
         })
     }
 }

@@ -3,7 +3,7 @@
 //! Laws:
 //!  1. Every request has the same outcome as in the old cluster.
 //!  2. An entry is applied once, even if several pieces have it. A gap, or a piece of another
-//!     history, is an error.
+//!     history, is an error. The caller may allow the latter.
 //!  3. No request after the wanted moment is applied, not even one from the same entry.
 //!
 //! Requests that concern only the old cluster are skipped: changes of its members, their versions,
@@ -54,19 +54,19 @@ impl Logs<'_> {
         progress: &mut Progress<'_>,
     ) -> Result<Position, String> {
         let replayed = self.replay((limits, at, true), state, store, progress);
-        replayed.map(|(last, _)| last).map_err(|error| error.to_string())
+        replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
     }
 
-    /// Like [`Logs::apply`], and also returns the time of the last entry. Unless `is_checked`,
-    /// indexes and terms alone decide whether a piece continues the log.
+    /// Like [`Logs::apply`], and also returns the time of the last entry. Unless `is_strict`,
+    /// entries of another history are applied, and the revision before the first one is returned.
     #[doc(hidden)]
     pub fn replay(
         &self,
-        (limits, at, is_checked): (&Limits, Position, bool),
+        (limits, at, is_strict): (&Limits, Position, bool),
         state: &State,
         store: &mut impl Store,
         progress: &mut Progress<'_>,
-    ) -> Result<(Position, Time), ReplayError> {
+    ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
         let Logs { segment: read_piece, plan, until } = *self;
         let base = plan.base.name.end();
         if (state.consistent_index, state.term) != (base.at.index.0, base.at.term.0) {
@@ -75,8 +75,8 @@ impl Logs<'_> {
         }
         let mut applier = Applier::new(limits, at, store);
         applier.raise_alarms(state)?;
-        let chain = is_checked.then(|| Chain::new(base));
-        let mut replay = LogReplay { chain, ..LogReplay::new(base.at, until) };
+        let chain = Some(Chain::new(base));
+        let mut replay = LogReplay { chain, is_strict, ..LogReplay::new(base.at, until) };
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
             let is_reached = replay.apply(&read_piece(log)?, &mut applier);
@@ -94,7 +94,7 @@ impl Logs<'_> {
         }
         applier.clear_alarms()?;
         applier.end()?;
-        Ok((replay.last, replay.time.unwrap_or(base.time)))
+        Ok((replay.last, replay.time.unwrap_or(base.time), replay.mixed_after))
     }
 }
 
@@ -149,12 +149,24 @@ pub struct LogReplay {
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
     chain: Option<Chain>,
+    /// Whether an entry of another history is an error.
+    is_strict: bool,
+    /// The revision before the first such entry.
+    mixed_after: Option<Revision>,
 }
 
 impl LogReplay {
     /// Begins after a snapshot that ends with the entry `last`.
     pub fn new(last: Position, until: Until) -> LogReplay {
-        LogReplay { until, last, time: None, granted: BTreeMap::new(), chain: None }
+        LogReplay {
+            until,
+            last,
+            time: None,
+            granted: BTreeMap::new(),
+            chain: None,
+            is_strict: true,
+            mixed_after: None,
+        }
     }
 
     /// The last entry that was applied, at least in part.
@@ -187,7 +199,7 @@ impl LogReplay {
                 if before == joint
                     && self.chain.as_mut().is_some_and(|chain| !chain.joins(piece, joint.index))
                 {
-                    return Err(mixed(applier.store()));
+                    self.found_other_history(applier.store())?;
                 }
                 self.last = at;
                 // Earlier releases have archived an entry with the time at which they applied it.
@@ -200,6 +212,11 @@ impl LogReplay {
             before = at;
         }
         Ok(false)
+    }
+
+    fn found_other_history(&mut self, store: &impl Store) -> Result<(), String> {
+        self.mixed_after.get_or_insert(store.mark().revision);
+        if self.is_strict { Err(mixed(store)) } else { Ok(()) }
     }
 
     /// Whether the wanted moment is before this entry.
@@ -231,7 +248,7 @@ impl LogReplay {
                 return Ok(true);
             }
             if self.chain.as_mut().is_some_and(|chain| !chain.admits(&command)) {
-                return Err(mixed(applier.store()));
+                self.found_other_history(applier.store())?;
             }
             let Some(op) = self.translated(command.op, applier.store()) else { continue };
             let lease = match op {

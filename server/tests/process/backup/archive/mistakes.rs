@@ -102,5 +102,5 @@ async fn an_archive_of_format_1_is_restored_up_to_the_other_history() {
     assert!(!succeeded && said.contains("another history"), "{said}");
     let mixed = format!("--data-dir={}", place.scratch.path().join("mixed").display());
     let said = util(&[&["snapshot", "restore", "--skip-hash-check", &mixed], &from[..]].concat());
-    assert!(said.contains("the state is that of revision 4"), "{said}");
+    has_all(&said, &["the state is that of revision 4", "Warning: the changes after revision 3"]);
 }
