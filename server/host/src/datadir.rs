@@ -19,6 +19,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_core::store::Fault;
@@ -128,9 +129,18 @@ impl DataDir {
     }
 
     /// Decides for good that the member's files are not used again. The next opening moves them
-    /// aside. `member` is the folder that the caller has locked.
-    pub(crate) fn give_up_files(&self, member: &OpenFolder) -> Result<(), String> {
-        member.within(|member| lost::decision(member).run())?;
+    /// aside. `disk` is the one that the caller has locked.
+    pub(crate) fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
+        disk.directory().within(|member| lost::decision(member).run())?;
+        match lost::room::make_room(&(disk as _)) {
+            Ok(0) => {}
+            Ok(bytes) => warn!(
+                bytes,
+                "the disk is too small for two copies of this member: removed the files of the former \
+                 log that the former checkpoint includes"
+            ),
+            Err(error) => warn!(%error, "the former log could not be shortened"),
+        }
         warn!(
             "the former files of this member move to {}: delete them when you do not need them \
              any more",

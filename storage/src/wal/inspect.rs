@@ -11,6 +11,8 @@
 //! Worked example: the batches have 5@1, 6@1 and 7@1, and a bit of 6@1 has flipped. The result has one
 //! finding, the entries 5 and 7, and the bytes of 6 as unverified.
 
+mod included;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

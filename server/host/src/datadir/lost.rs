@@ -10,6 +10,8 @@
 //! Worked example: the process is killed when the log is in `member/lost.new/wal`. The next start
 //! moves the rest, renames the folder to `lost`, and finds an empty member.
 
+pub(super) mod room;
+
 use std::path::{Path, PathBuf};
 
 use super::layout::{exists, is_mounted};

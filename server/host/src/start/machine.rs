@@ -323,7 +323,7 @@ impl Directory for RealDirectory {
 
     fn give_up_files(self) -> Result<(), Fault> {
         let refused = |cause| Fault::new("moving the files aside", self.folders.place(), cause);
-        self.folders.give_up_files(self.disk.directory()).map_err(refused)
+        self.folders.give_up_files(self.disk.clone()).map_err(refused)
     }
 
     fn mark_unusable(&self, why: &Fault) -> io::Result<()> {

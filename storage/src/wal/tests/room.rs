@@ -5,11 +5,11 @@
 //! ([`scenes`](super::scenes)).
 
 use holdfast_core::entry::Entry;
-use holdfast_core::id::{Index, WalSeq};
+use holdfast_core::id::{Index, Position, WalSeq};
 
 use super::world::{World, entry, hard_state, identity};
 use crate::disk::{Disk, DiskOp, DiskSpace, MemoryDisk};
-use crate::wal::{Wal, WalEvent};
+use crate::wal::{LogInspection, Wal, WalEvent};
 
 const SMALL: u64 = 64 << 10;
 
@@ -186,5 +186,29 @@ fn a_purge_frees_the_bytes_that_were_predicted() {
         world.settle();
         assert_eq!(free(&world) - before, predicted, "up to {upto}");
         assert!(predicted > 0 || upto < Index(40));
+    }
+}
+
+#[test]
+fn the_files_that_a_checkpoint_includes_have_no_later_entry() {
+    let image = long().disk.image();
+    let included = |disk: &MemoryDisk, at| LogInspection::included_in(disk, at).expect("is read");
+    for (index, has_witness) in (1..=40).flat_map(|index| [(index, true), (index, false)]) {
+        let mut image = image.clone();
+        image.retain(|file, _| has_witness || file.name() != "end");
+        let (disk, at) = (MemoryDisk::from_image(image), Position::new(index, 1));
+        for (file, _) in included(&disk, at) {
+            disk.perform(DiskOp::Remove { file }).expect("it is removed");
+        }
+        let log = LogInspection::new(&disk, &identity(2), Index(index + 1)..=Index(99));
+        let log = log.expect("is read");
+        assert_eq!((log.entries.len() as u64, log.last), (40 - index, Index(40)));
+        assert_eq!(log.has_end, has_witness);
+        let segments = disk.image().into_keys().filter(|file| file.name().ends_with(".seg"));
+        assert!(segments.count() == 1 || index < 40, "only the newest segment stays");
+    }
+    let disk = MemoryDisk::from_image(image);
+    for foreign in [Position::new(30, 2), Position::new(41, 1)] {
+        assert_eq!(included(&disk, foreign), [], "the log lacks {foreign}");
     }
 }
