@@ -195,9 +195,14 @@ impl Backlog {
             moment.revision == note.revision || (moment.revision < note.revision && is_same_time)
         };
         let note = self.note_at(moment.at.index);
-        let anchored = self.anchor(moment.at.index).ok().flatten().and_then(|anchor| anchor.time);
+        let fits = |anchor: Anchor| {
+            // A writer without the anchor has dated an entry without commands by its own clock,
+            // which is later. After a rollback, it is this member's anchor that is later.
+            let is_guess = |time| anchor.index < moment.at.index && time < moment.time;
+            anchor.time.is_none_or(|time| time == moment.time || is_guess(time))
+        };
         // Before the anchor was read, this member may have named a snapshot by its own clock.
-        let has_anchor = anchored.is_none_or(|time| time == moment.time)
+        let has_anchor = self.anchor(moment.at.index).ok().flatten().is_none_or(fits)
             || note.is_some_and(|note| note.time == Some(moment.time));
         self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
     }

@@ -80,3 +80,20 @@ fn a_gap_after_another_history_stays_open() {
     write_and_archive(&mut place, &mut with_log);
     assert_eq!((place.stretches()[0].1, place.restore()), (10, Some(35)));
 }
+
+#[test]
+fn a_snapshot_that_a_leader_without_a_log_has_dated_is_no_other_history() {
+    let mut place = Place::default();
+    (0..10).for_each(|_| write(&mut place));
+    let mut without_log = Member::new(10, &place);
+    append_empty(&mut place);
+    for _ in 0..5 {
+        without_log.turn(&mut place, true, &mut well);
+        place.seconds += 3;
+    }
+    assert_eq!(place.restore(), Some(11));
+    let mut with_log = Member::new(0, &place);
+    write_and_archive(&mut place, &mut with_log);
+    assert_eq!(with_log.archiver.take_fork(), None);
+    assert_eq!((with_log.archiver.timeline(), place.restore()), (Some(Timeline::FIRST), Some(21)));
+}
