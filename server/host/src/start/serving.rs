@@ -29,10 +29,6 @@ const DRAIN: Duration = Duration::from_secs(6);
 /// log.
 const SAVE: Duration = Duration::from_secs(5);
 
-/// How long a fenced member that stops waits for its archive. It cannot finish, because it gets no
-/// read index. But its folder may be deleted, so its last entries get time for one write.
-const ARCHIVE_FENCED: Duration = Duration::from_millis(500);
-
 /// The longest wait for one small write. A full disk may refuse it.
 const NOTE_LOG_END: Duration = Duration::from_secs(1);
 
@@ -144,8 +140,8 @@ async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     wait_until(SAVE, &|| status().is_saved() || status().fence.is_some()).await;
     // All members may be stopping, so each one writes the entries that the archive lacks. What is
     // left stays in the log until the next start.
-    let patience = if status().fence.is_some() { ARCHIVE_FENCED } else { SAVE };
-    wait_until(patience, &|| archive.is_none_or(|one| !one.borrow().delays_stop())).await;
+    let is_archived = || archive.is_none_or(|one| !one.borrow().delays_stop());
+    wait_until(SAVE, &|| is_archived() || status().fence.is_some()).await;
     archive.inspect(|archive| archive.borrow().warn_of_rest());
     member.log_end.set(LogEnd::Wanted);
     member.wake.notify_one();
