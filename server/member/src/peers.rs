@@ -149,6 +149,8 @@ pub struct Peers {
     inbox: RefCell<Vec<DriverInput>>,
     /// The requests of processes without data, until the next turn.
     claims: RefCell<Vec<Claim>>,
+    /// For each peer, the URLs of the last process that has run beside it under its id.
+    twin_urls: RefCell<BTreeMap<MemberId, Vec<String>>>,
     /// Number of accepted connections of members.
     accepted: Cell<usize>,
     strangers: Strangers,
@@ -181,6 +183,7 @@ impl Peers {
             genesis: genesis.into(),
             inbox: RefCell::new(Vec::new()),
             claims: RefCell::default(),
+            twin_urls: RefCell::default(),
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
             pages: OnceCell::new(),
@@ -452,6 +455,7 @@ impl Peers {
             match event {
                 LinkEvent::Opened { peer, hello, urls } => {
                     let objection = self.objection(link, peer, hello.birth);
+                    let objection = self.remember_twins(objection, peer, &urls);
                     if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
                         if why == (Refusal::Twin { is_proven: true }) {
                             self.complain(peer, &format!("refused a process: {why}"));

@@ -114,6 +114,26 @@ impl Peers {
         link.peer().is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
     }
 
+    /// Also refuses a process at the unlisted address of a proven twin. A clone forgets its doubt when it
+    /// starts again, and its original may be down by then.
+    pub(super) fn remember_twins(
+        &self,
+        objection: Option<Refusal>,
+        peer: MemberId,
+        urls: &[String],
+    ) -> Option<Refusal> {
+        let (admission, mut known) = (self.admission.borrow(), self.twin_urls.borrow_mut());
+        let listed = admission.membership().members.get(&peer);
+        if listed.is_none_or(|member| urls.iter().any(|url| member.peer_urls.contains(url))) {
+            return objection;
+        }
+        let twin = Refusal::Twin { is_proven: true };
+        if objection == Some(twin) {
+            known.insert(peer, urls.to_vec());
+        }
+        objection.or(known.get(&peer).filter(|known| *known == urls).map(|_| twin))
+    }
+
     /// Tells the core if a peer has closed a connection because it refuses this member or this process.
     pub(super) fn closed(&self, peer: MemberId, error: &LinkError) {
         let why = match error {
