@@ -24,7 +24,8 @@ use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::{
-    FrameError, Link, LinkEvent, LocalPeer, MemberList, MemberListRequest, Role, Seen,
+    FrameError, Link, LinkError, LinkEvent, LocalPeer, MemberList, MemberListRequest, Refusal,
+    Role, Seen,
 };
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -202,7 +203,7 @@ fn bootstrapped(member: MemberId) -> String {
     format!("member {id} has already been bootstrapped: its data directory is lost or another one")
 }
 
-/// Whether a peer dials these listeners for this member of this cluster. A member that founds a
+/// Whether a peer dials these listeners for a member of this cluster. A member that founds a
 /// cluster alone has no peers to ask. But if it has done so before and the cluster has grown since,
 /// the others dial it. So it waits for them first. Members on one machine lose their data together,
 /// so the caller does not wait there.
@@ -217,7 +218,14 @@ async fn is_dialled_by_peers<R: Runtime>(
         let (mut link, mut events) = (Link::new(Role::Acceptor, local.clone(), None), Vec::new());
         let wants = |bytes: &[u8]| {
             link.receive(bytes, &mut events);
-            Ok::<_, String>(events.first().map(|event| matches!(event, LinkEvent::Opened { .. })))
+            Ok::<_, String>(events.first().map(|event| {
+                // After `member replace`, the peers dial this address for the successor.
+                matches!(
+                    event,
+                    LinkEvent::Opened { .. }
+                        | LinkEvent::Closed(LinkError::Refused { why: Refusal::Member(_), .. })
+                )
+            }))
         };
         if receive(&mut stream, wants).await == Ok(true) {
             wanted.notify_one();

@@ -197,7 +197,7 @@ keys that were deleted before the start.";
 
 const REPLACE: &str = "\
 It removes the member, and adds a learner with the same peer URLs. Start that member with an empty data directory and
-its usual flags. The command waits until the member has caught up, and gives it a vote. It refuses if the old member
+the printed flags. The command waits until the member has caught up, and gives it a vote. It refuses if the old member
 still runs, if no majority of the voters answers, or if another member is a learner.
 
 After an interruption, run it again. It needs --peer-urls only if it was interrupted right after the removal, or if

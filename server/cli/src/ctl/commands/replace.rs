@@ -215,8 +215,10 @@ impl Replacement {
                 if !std::mem::replace(&mut is_told, true) {
                     complain(&format!(
                         "Member {id:x} is a learner at {}. Start {name} with an empty data \
-                         directory and its usual flags. Waiting for it\n",
-                        member.peer_ur_ls.join(",")
+                         directory and its usual flags, with --initial-cluster-state=existing \
+                         --initial-cluster={} at their end. Waiting for it\n",
+                        member.peer_ur_ls.join(","),
+                        initial_cluster(&members, id, name)
                     ));
                 }
             } else if member.name != *name {
@@ -293,4 +295,14 @@ fn refuse<T>(why: String) -> Result<T, Exit> {
 /// The advice for a listed member that has the peer URL of the new one.
 fn moved(pb::Member { id, name, .. }: &pb::Member) -> String {
     format!("If {name} has moved, first run member update {id:x} with its new --peer-urls")
+}
+
+/// The value of `--initial-cluster` for the learner `id`. Its usual value may be from a time when the cluster
+/// was smaller. With that of a lone founder, it would found a second cluster.
+fn initial_cluster(members: &[pb::Member], id: u64, name: &str) -> String {
+    let pairs = members.iter().flat_map(|member| {
+        let name = if member.id == id { name } else { member.name.as_str() };
+        member.peer_ur_ls.iter().map(move |url| format!("{name}={url}"))
+    });
+    pairs.collect::<Vec<_>>().join(",")
 }

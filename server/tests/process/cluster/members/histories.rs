@@ -12,7 +12,7 @@ use crate::rig::{Cluster, has_all, util};
 
 impl Cluster {
     /// Adds the voter `new` through the first of `all`, and waits until it serves.
-    async fn grow(&mut self, new: usize, all: &[usize]) {
+    pub(super) async fn grow(&mut self, new: usize, all: &[usize]) {
         let (name, url) = (self.layout.name(new), self.peer_url(new));
         let add = ["member", "add", &name, "--peer-urls", &url];
         self.change(all[0], &add, "Peer URLs already exists");

@@ -4,14 +4,15 @@
 //! probes, the messages and the advised commands.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use holdfast_storage::disk::rename_file;
 
 use super::pb::KvClient;
-use crate::rig::{Cluster, has_all, http_get, put, run};
+use crate::rig::{Cluster, binary, has_all, http_get, put, run};
 
 const ALL: &[usize] = &[0, 1, 2];
 
@@ -55,6 +56,43 @@ async fn a_clone_makes_no_quorum_until_the_operator_gives_it_the_place_of_its_or
     cluster.change(0, &["member", "update", &id, "--peer-urls", &url], "updated");
     cluster.put(3, "moved").await;
     has_all(&http_get(cluster.layout.ports[3].0, "/metrics"), &["holdfast_fenced 0\n"]);
+}
+
+#[tokio::test]
+async fn a_clone_with_the_name_of_its_original_stays_refused_when_it_starts_again() {
+    let mut cluster = Cluster::begin("twin", 4, 3);
+    cluster.put(2, "before").await;
+    cluster.kill(2);
+    copy(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
+    cluster.start_in(2, ALL, "new", &[]);
+    cluster.put(2, "original").await;
+    let flags = ["--name", "m3"];
+    cluster.start_in(3, ALL, "new", &flags);
+    cluster.says(0, "a data directory was copied").await;
+    cluster.kill_together(&[1, 2, 3]);
+    cluster.start_in(3, ALL, "new", &flags);
+    cluster.is_fenced(3, "do not reach this process").await;
+    assert!(!cluster.acknowledges(0).await);
+}
+
+#[tokio::test]
+async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_replace_prints() {
+    let mut cluster = Cluster::begin("founder", 3, 1);
+    cluster.put(0, "before").await;
+    cluster.grow(1, &[0, 1]).await;
+    cluster.grow(2, ALL).await;
+    cluster.kill(0);
+    fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    let mut command = Command::new(binary());
+    command.args(["ctl", "member", "replace", "m1", "--endpoints", &cluster.client_url(1)]);
+    let mut command = command.stderr(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(command.stderr.take().expect("is piped")).lines();
+    let line = lines.by_ref().map_while(Result::ok).find(|line| line.contains("Waiting for it"));
+    let line = line.expect("the command says when to start the member");
+    let flags = line.split(' ').filter(|word| word.starts_with("--initial-cluster"));
+    cluster.start_in(0, &[0], "new", &Vec::from_iter(flags));
+    cluster.put(0, "after").await;
+    assert!(cluster.has(0, "before").await && command.wait().expect("it ends").success());
 }
 
 #[tokio::test]
