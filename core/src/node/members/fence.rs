@@ -53,11 +53,19 @@ pub(in crate::node) struct Findings {
     pub is_due: bool,
     /// When this member has last had a leader.
     led_at: Instant,
+    reviewed_at: Instant,
 }
 
 impl Findings {
     pub fn new(now: Instant) -> Findings {
-        Findings { misplacement: None, present: None, next_report: now, is_due: false, led_at: now }
+        Findings {
+            misplacement: None,
+            present: None,
+            next_report: now,
+            is_due: false,
+            led_at: now,
+            reviewed_at: now,
+        }
     }
 
     pub fn set_misplacement(&mut self, seen: Option<String>) {
@@ -99,8 +107,9 @@ impl Node {
 
     fn gravest_finding(&mut self, now: Instant) -> Option<Found> {
         let about_itself = |finding, seen| Found { finding, peers: Vec::new(), seen };
-        // The time without a leader begins again when a fence ends.
-        if self.is_led() || self.fence().is_some() {
+        let pause = now.since(std::mem::replace(&mut self.findings.reviewed_at, now));
+        // The time without a leader begins again when a fence ends, and after a pause of the process.
+        if self.is_led() || self.fence().is_some() || pause > self.config.limits.election_timeout {
             self.findings.led_at = now;
         }
         let misplaced =
