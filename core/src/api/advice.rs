@@ -272,10 +272,11 @@ impl Step {
         match self {
             Step::Stop => "stop this process".into(),
             Step::Start => "start the member".into(),
-            Step::MoveAside => format!("move {data_dir}/member aside"),
+            Step::MoveAside => format!("move {data_dir}/member aside, out of {data_dir}"),
             Step::PutDataBack => format!("mount or move these data to {data_dir}"),
             Step::RestoreSame => "restore the same snapshot here".into(),
-            Step::RestoreFromThis => format!("make a new cluster with `holdfast util snapshot restore {data_dir}`"),
+            Step::RestoreFromThis => format!("move {data_dir} to OLD, and make a new cluster with `holdfast util snapshot restore OLD` \
+                 and the flags of each member"),
             Step::Replace => format!(
                 "run `holdfast ctl member replace {name} --peer-urls {peer_urls}` against the \
                  others, and start the member when the command says so"
@@ -289,10 +290,10 @@ impl Step {
                 .into(),
             Step::StartOthers => "start them, and check the network".into(),
             Step::StopAll => "stop all members".into(),
-            Step::Force => "start the chosen one once with `--force-new-cluster`".into(),
+            Step::Force => "start the chosen one, which must not be a removed member, once with `--force-new-cluster`".into(),
             Step::CorrectUrls => "run `holdfast ctl member update` if its peer URLs have changed".into(),
             Step::RejoinOthers => "for one other member at a time, move its folder `member` aside, \
-                                   run `holdfast ctl member add`, and start it with the printed flags"
+                                   repeat `holdfast ctl member add` until it succeeds, and start it with the printed flags"
                 .into(),
         }
     }
