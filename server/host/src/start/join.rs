@@ -371,18 +371,20 @@ mod tests {
             hello: PeerHello::default(),
             urls: Vec::new(),
         };
-        for (cluster, sought) in [(9, true), (8, false)] {
+        // Member 3 is the founder's successor.
+        for (cluster, dialled, sought) in [(9, 1, true), (9, 3, true), (8, 1, false), (8, 3, false)]
+        {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             let place = listener.local_addr().expect("it is bound");
             let _silent = TcpStream::connect(place).expect("it listens");
             let mut stream = TcpStream::connect(place).expect("it listens");
-            let mut link = Link::new(Role::Dialer, local(cluster, 2), Some(MemberId(1)));
+            let mut link = Link::new(Role::Dialer, local(cluster, 2), Some(MemberId(dialled)));
             stream.write_all(&link.take_output()).expect("it is connected");
             let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::default() };
             let listeners =
                 vec![PeerListener { listener: Listener::Tcp(listener), has_tls: false }];
             let found = is_dialled_by_peers(listeners, &local(9, 1), &network).await;
-            assert_eq!(found, sought, "cluster {cluster}");
+            assert_eq!(found, sought, "cluster {cluster}, member {dialled}");
         }
     }
 

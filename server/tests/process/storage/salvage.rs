@@ -180,7 +180,7 @@ fn keys(prefix: &str, numbers: std::ops::Range<u32>) -> impl Iterator<Item = Str
 }
 
 /// The newest values in a snapshot.
-fn pairs_of(snapshot: &Path) -> Pairs {
+pub(super) fn pairs_of(snapshot: &Path) -> Pairs {
     util(&["snapshot", "status", &text(snapshot)]);
     let file = File::open(snapshot).expect("is opened");
     let (database, mut pairs) = (Database::open(&file).expect("is a database"), Pairs::new());

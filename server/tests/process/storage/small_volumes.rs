@@ -9,6 +9,8 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::skipped;
 use tonic::Code;
 
+use super::member_folder::text;
+use super::salvage::pairs_of;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, delete, get, has_all, put, range, run, util};
@@ -117,6 +119,44 @@ async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
     compact(&mut kv).await;
     cluster.start(2);
     catches_up(&cluster, 2, &mut kv).await;
+}
+
+#[tokio::test]
+async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_every_key() {
+    let mut cluster = Cluster::with_flags("small-successor", 3, &["--experimental-auto-replace"]);
+    let (volume, member) = (cluster.layout.data_dir(2), cluster.layout.member_dir(2));
+    let Some(_small) = Small::mount(&volume, 160) else { return skipped(MAY_NOT_MOUNT) };
+    cluster.start_missing();
+    cluster.wait_until_ready().await.expect("they answer");
+    let mut kv = KvClient::new(cluster.channel(0).await);
+    for nth in 0..40 {
+        kv.put(noise(&format!("key-{nth}"), 1_000_000)).await.expect("is put");
+    }
+    cluster.says(2, "saved snapshot").await;
+    catches_up(&cluster, 2, &mut kv).await;
+    cluster.kill(2);
+    for name in ["data/superblock", "wal/end"] {
+        fs::remove_file(member.join(name)).expect("is removed");
+    }
+    // One MiB is missing for a second copy.
+    let mebibytes = (2 * (bytes_in(&member.join("data")) + bytes_in(&member.join("wal")))) >> 20;
+    let size = format!("remount,size={}m", mebibytes - 1);
+    assert!(
+        Command::new("mount").args(["-o", &size]).arg(&volume).status().expect("runs").success()
+    );
+
+    cluster.start(2);
+    cluster.says(2, "too small for two copies").await;
+    catches_up(&cluster, 2, &mut kv).await;
+    let salvaged = cluster.layout.dir.join("salvaged.db");
+    let (_, said) = run("util", &["salvage", &text(&member.join("lost")), "-o", &text(&salvaged)]);
+    assert!(salvaged.exists(), "{said}");
+    assert_eq!(pairs_of(&salvaged).len(), 41, "{said}");
+}
+
+fn bytes_in(folder: &Path) -> u64 {
+    let files = fs::read_dir(folder).expect("is listed");
+    files.map(|file| file.and_then(|file| file.metadata()).expect("is read").len()).sum()
 }
 
 #[tokio::test]

@@ -131,7 +131,12 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     fs::create_dir_all(&unfinished)
         .and_then(|()| fs::write(unfinished.join("end"), ""))
         .expect("ok");
+    let (data_dir, former) = (cluster.layout.data_dir(0), ["lost", "lost.older", "lost.older.1"]);
+    for name in former {
+        fs::create_dir_all(data_dir.join("member").join(name).join("wal")).expect("is made");
+    }
     has_all(&ends(&mut restore(0, "true"), 0), &["the state is that of revision"]);
+    assert!(former.iter().all(|name| data_dir.join(name).join("wal").is_dir()));
     has_all(&ends(&mut restore(0, "true"), 0), &["already has data"]);
     cluster.start_pod(0);
     ends(&mut cluster.scale(&[0, 1, 2], &[]), 0);
