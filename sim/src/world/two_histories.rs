@@ -144,6 +144,10 @@ impl Scenario {
         if how == 2 || self.world.cx.chance.chance(50) {
             self.know_births(fresh.clone())?;
         }
+        // An empty cluster must give way to a member with keys (O5).
+        if how == 2 {
+            self.write(0, "founded")?;
+        }
         stale.clone().for_each(|member| {
             self.world.cluster.schedule_boot(member, Duration::ZERO, &mut self.world.cx)
         });
