@@ -188,9 +188,10 @@ impl Surroundings for SimTurn<'_> {
         self.edges.first.with_edge(route)
     }
 
-    fn after_routing(&mut self, _: &TurnOutput, edge_warnings: &[String]) {
+    fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]) {
         let (cx, member) = (&mut self.world.cx, self.member);
         self.edges.end_routing(member, cx);
+        output.warnings.iter().for_each(|text| cx.say(|| format!("m{member} warns: {text}")));
         for text in edge_warnings {
             cx.say(|| format!("m{member} warns: {text}"));
             cx.see(&Seen::Warned { member, text });
