@@ -35,22 +35,22 @@ impl World {
         }
         let now = slot.clock.read(self.cx.now());
         let disk = slot.disk.clone();
-        let booted = catch_unwind(AssertUnwindSafe(|| boot(disk, &config, now)));
+        let start = || boot(disk, &config, now).map(|booted| Driver::new(booted, now));
+        let started = catch_unwind(AssertUnwindSafe(start));
         self.cluster.inspect_disk(member, &mut self.cx);
         let slot = &mut self.cluster[member];
-        match booted {
+        match started {
             // A recovery goes on after some failed reads, but no process runs without power.
             Ok(Ok(_)) if slot.disk.is_cut() => {
                 let fault = Fault::new("starting", "the machine", "the power is gone");
                 self.cluster.start_failed(member, &fault, &mut self.cx);
             }
-            Ok(Ok(booted)) => {
-                let state = booted.engine.snapshot();
-                slot.admission = Admission::new(config.member, booted.engine.birth());
+            Ok(Ok(driver)) => {
+                let state = driver.engine().snapshot();
+                slot.admission = Admission::new(config.member, driver.engine().birth());
                 slot.admission.set_membership(machine::membership(&state));
-                slot.admission.set_log_facts(booted.node.log_facts());
+                slot.admission.set_log_facts(driver.node().log_facts());
                 let (edges, inbox) = new_edges(member, now, (&config, &state), &self.cx);
-                let driver = Driver::new(booted, now);
                 let archive = self.archive.archive_of(member, &state, &self.cx);
                 let (router, open_requests) = (edges.new_router(), OpenRequests::default());
                 let process = Process { driver, router, edges, inbox, open_requests, archive };
