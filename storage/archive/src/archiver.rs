@@ -22,7 +22,8 @@
 //!  4. No write waits for a listing of the whole archive.
 //!  5. The member that writes the archive checks every [`Pace::look`] that it is still there.
 //!  6. A member continues a timeline only if its log has the timeline's last entry with the same
-//!     content, as far as the log reaches back. Otherwise it never writes there again.
+//!     content. If the content differs, it never writes there again. If its log does not reach back
+//!     that far, it goes on with a snapshot.
 //!
 //! Worked example: the bucket is away for an hour, and the member restarts meanwhile. Its log keeps
 //! the entries of that hour, although checkpoints contain them. Then a listing shows where the
@@ -218,8 +219,17 @@ impl Archiver {
         self.timelines.own()
     }
 
-    /// The log must keep the entries after this one for the archive.
+    /// The log must keep the entries after this one for the archive. They begin with an anchor, by
+    /// which the next start recognises the archive's end.
     pub fn kept_after(&self) -> Index {
+        let stored = self.stored_upto();
+        let anchor = self.backlog.anchor(stored).ok().flatten();
+        let first = anchor.map_or(stored, |anchor| anchor.index);
+        Index(first.0.saturating_sub(1))
+    }
+
+    /// The archive may lack the entries after this one.
+    fn stored_upto(&self) -> Index {
         let is_unsure = self.saving.is_some() && !self.has_base();
         if is_unsure { self.backlog.before().index } else { self.archived() }
     }
@@ -247,7 +257,7 @@ impl Archiver {
     /// The number of entries that a stopping member has not seen in the archive.
     #[doc(hidden)]
     pub fn entries_left(&self) -> u64 {
-        self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.kept_after().0))
+        self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.stored_upto().0))
     }
 
     /// Takes a question that [`Archiver::next`] has left.
@@ -516,6 +526,7 @@ impl Archiver {
             *charge = Charge { follows_saving: true, ..Charge::default() };
             self.archived = end;
         }
+        self.backlog.own_snapshot = Some(end);
         self.saving = Some(Base { at: seen.applied, made: seen.now, bytes: 0 });
         Order::Save(self.name(Content::Base(end)))
     }

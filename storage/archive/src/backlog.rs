@@ -62,6 +62,8 @@ pub(crate) struct Backlog {
     terms: VecDeque<Position>,
     notes: VecDeque<Note>,
     read: BTreeMap<Index, Read>,
+    /// The end of the last snapshot that this member has begun to write.
+    pub(crate) own_snapshot: Option<Moment>,
 }
 
 impl Backlog {
@@ -69,7 +71,12 @@ impl Backlog {
     pub(crate) fn new(before: Position, revision: Revision) -> Backlog {
         let (index, since) = (before.index, Instant::default());
         let note = Note { index, revision, time: None, has_own_time: false, anchor: None, since };
-        Backlog { terms: [before].into(), notes: [note].into(), read: BTreeMap::new() }
+        Backlog {
+            terms: [before].into(),
+            notes: [note].into(),
+            read: BTreeMap::new(),
+            own_snapshot: None,
+        }
     }
 
     /// Adds older entries, which wait from `now` on. `terms` has the entry before the first one of
@@ -205,6 +212,14 @@ impl Backlog {
         let has_anchor = self.anchor(moment.at.index).ok().flatten().is_none_or(fits)
             || note.is_some_and(|note| note.time == Some(moment.time));
         self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
+    }
+
+    /// Whether the log shows by content that it continues `moment`. It cannot if it begins after the
+    /// anchor, unless this member has dated the moment itself.
+    pub(crate) fn proves(&self, moment: &Moment) -> bool {
+        let time = self.note_at(moment.at.index).and_then(|note| note.time);
+        let is_own = time == Some(moment.time) || self.own_snapshot == Some(*moment);
+        self.follows(moment) && (is_own || self.anchor(moment.at.index) != Ok(None))
     }
 
     /// When the first entry after `index` began to wait.

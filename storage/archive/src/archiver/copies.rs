@@ -101,9 +101,9 @@ impl Archiver {
     }
 
     fn trim_copies(&mut self, now: Instant) {
-        let kept_after = self.kept_after();
+        let stored = self.stored_upto();
         let Some(copies) = &mut self.copies else { return };
-        copies.trim(kept_after);
+        copies.trim(stored);
         if copies.is_in_use {
             let before = Index(self.backlog.last().index.0 - copies.entries.len() as u64);
             self.lose(now, before);

@@ -8,8 +8,8 @@
 //! a survey has shown that. Only the removal of expired objects lists the whole archive.
 //!
 //! Law: a member skips entries that the archive lacks only if the archive also lacks the entry
-//! before them, or has that of another history. No restore could reach them. A timeline gets two
-//! histories if a member that was rolled back cannot compare them, and goes on after a gap.
+//! before them, or may have that of another history. No restore could safely reach them. A timeline
+//! gets two histories if a member that was rolled back cannot compare them, and goes on after a gap.
 //!
 //! Worked example: the log has the entries 600 to 1000. The archive has the entries up to 700, a
 //! snapshot at 900, and the entries up to 950. The member writes 701 to 900, and goes on with 951.
@@ -149,10 +149,12 @@ impl Archiver {
         (self.incomplete_since, self.is_gap_counted) = (None, false);
     }
 
-    /// Like [`reach`], but it never ends before a gap that follows another history.
+    /// Like [`reach`], but it never ends where the archive may have another history.
     fn reach(&self, history: &History, before: Index) -> Option<Moment> {
-        let foreign = history.loose_ends().into_iter().filter(|end| self.backlog.differs(end));
-        reach(history, foreign.map(|end| end.at.index.next()).fold(before, Index::max))
+        let is_doubtful =
+            |end: &Moment| self.backlog.at(end.at.index).is_some() && !self.backlog.proves(end);
+        let doubtful = history.loose_ends().into_iter().filter(is_doubtful);
+        reach(history, doubtful.map(|end| end.at.index.next()).fold(before, Index::max))
     }
 
     fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {

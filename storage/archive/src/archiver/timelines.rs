@@ -26,7 +26,7 @@ use holdfast_core::id::Index;
 use crate::backlog::Backlog;
 use crate::catalog::Catalog;
 use crate::history::History;
-use crate::name::{Owner, Timeline};
+use crate::name::{Moment, Owner, Timeline};
 
 /// A leader begins a new timeline after this number of listings, even if it has committed nothing,
 /// because its cluster may be idle. A leader without a majority steps down long before.
@@ -192,6 +192,8 @@ impl Timelines {
     /// The timeline that this member's log continues.
     fn continued(&self, catalog: &Catalog, backlog: &Backlog) -> Option<Timeline> {
         let before = backlog.before();
+        let is_before_log =
+            |end: &Moment| end.at.index < before.index && end.at.term <= before.term;
         let own = catalog.timelines().filter(|(timeline, _)| self.may_own(catalog, *timeline));
         let newest = own.clone().map(|(timeline, _)| timeline).max();
         let rank = |(timeline, history): (Timeline, &History)| {
@@ -199,9 +201,9 @@ impl Timelines {
             let is_owned = catalog.owners_of(timeline).next().is_some();
             let rank = match history.last() {
                 Some(_) if backlog.contradicts(history) => 0,
-                Some(end) if backlog.follows(&end) => 4,
-                // The member no longer has the timeline's last entry, and cannot compare it.
-                Some(end) if end.at.index < before.index && end.at.term <= before.term => {
+                Some(end) if backlog.proves(&end) => 4,
+                // The member no longer has the timeline's anchor, and cannot compare it.
+                Some(end) if is_before_log(&end) || backlog.follows(&end) => {
                     if is_known {
                         3
                     } else {

@@ -51,7 +51,7 @@ fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
     let mut leader = leader.restarted(301, &place);
     idle(&mut place, &mut leader, 2);
     assert_eq!((place.stretches(), leader.archiver.counts().gaps), (vec![(1, 301)], 0));
-    assert_eq!(leader.purged, 301, "the log is released");
+    assert_eq!(leader.purged, 300, "the log is released, except for the anchor");
     for revision in 2..=301 {
         let plan = place.history().plan(Target::Revision(Revision(revision))).expect("it is there");
         let last = plan.logs.last().expect("no snapshot has it").name.end();
@@ -98,7 +98,7 @@ fn a_gap_before_a_snapshot_is_reported_once() {
     (0..30).for_each(|_| place.append(1));
     let end = Moment { at: place.log[30].at, revision: Revision(31), time: place.time() };
     place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
-    let mut leader = Member::new(31, &place);
+    let mut leader = Member { purged: 30, ..Member::new(31, &place) };
     idle(&mut place, &mut leader, 150);
     assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
     assert_eq!(leader.archiver.counts().gaps, 1);

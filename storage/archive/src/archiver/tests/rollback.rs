@@ -82,6 +82,52 @@ fn a_gap_after_another_history_stays_open() {
 }
 
 #[test]
+fn a_log_that_begins_right_after_the_archive_does_not_continue_it() {
+    let (mut place, _) = begun(false);
+    place.log.truncate(5);
+    (0..10).for_each(|_| write(&mut place));
+    for checkpoint in [10, 15] {
+        let mut place = Place {
+            log: place.log.clone(),
+            objects: place.objects.clone(),
+            owners: place.owners.clone(),
+            ..place
+        };
+        let mut member = Member { purged: 10, ..Member::new(checkpoint, &place) };
+        write_and_archive(&mut place, &mut member);
+        assert_eq!((place.stretches()[0].1, place.restore()), (10, Some(25)));
+    }
+}
+
+#[test]
+fn a_log_that_begins_right_after_an_older_timeline_stays_with_the_newest() {
+    let (mut place, _) = begun(false);
+    place.log.truncate(5);
+    let mut member = Member::new(0, &place);
+    (0..5).for_each(|_| write(&mut place));
+    write_and_archive(&mut place, &mut member);
+    place.log.truncate(15);
+    (0..5).for_each(|_| write(&mut place));
+    let mut member = Member { purged: 10, ..Member::new(20, &place) };
+    write_and_archive(&mut place, &mut member);
+    assert_eq!((member.archiver.timeline(), place.restore()), (Some(Timeline(3)), Some(30)));
+}
+
+#[test]
+fn the_log_keeps_the_entry_that_proves_where_the_archive_ends() {
+    for ends_empty in [false, true] {
+        let (mut place, mut member) = begun(ends_empty);
+        member.turn(&mut place, true, &mut well);
+        (0..3).for_each(|_| write(&mut place));
+        let mut member = member.restarted(place.log.len() as u64, &place);
+        write_and_archive(&mut place, &mut member);
+        assert_eq!(place.stretches().len(), 1);
+        let mut pieces = place.objects.values().filter_map(|(_, piece)| piece.as_ref());
+        assert!(pieces.all(|piece| matches!(piece.link, Link::To(_))));
+    }
+}
+
+#[test]
 fn a_snapshot_that_a_leader_without_a_log_has_dated_is_no_other_history() {
     let mut place = Place::default();
     (0..10).for_each(|_| write(&mut place));
