@@ -204,7 +204,7 @@ impl Backlog {
         let note = self.note_at(moment.at.index);
         let fits = |anchor: Anchor| {
             // A writer without the anchor has dated an entry without commands by its own clock,
-            // which is later. After a rollback, it is this member's anchor that is later.
+            // which is later. That proves nothing, but it is no contradiction either.
             let is_guess = |time| anchor.index < moment.at.index && time < moment.time;
             anchor.time.is_none_or(|time| time == moment.time || is_guess(time))
         };
@@ -214,12 +214,14 @@ impl Backlog {
         self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
     }
 
-    /// Whether the log shows by content that it continues `moment`. It cannot if it begins after the
-    /// anchor, unless this member has dated the moment itself.
+    /// Whether the log shows by content that it continues `moment`. The moment must have the time of
+    /// the anchor in the log, or a time that this member has chosen.
     pub(crate) fn proves(&self, moment: &Moment) -> bool {
         let time = self.note_at(moment.at.index).and_then(|note| note.time);
         let is_own = time == Some(moment.time) || self.own_snapshot == Some(*moment);
-        self.follows(moment) && (is_own || self.anchor(moment.at.index) != Ok(None))
+        let is_same = |anchor: Anchor| anchor.time.is_none_or(|time| time == moment.time);
+        let has_anchor = self.anchor(moment.at.index).ok().flatten().is_some_and(is_same);
+        self.follows(moment) && (is_own || has_anchor)
     }
 
     /// When the first entry after `index` began to wait.

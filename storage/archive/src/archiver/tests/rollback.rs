@@ -114,6 +114,21 @@ fn a_log_that_begins_right_after_an_older_timeline_stays_with_the_newest() {
 }
 
 #[test]
+fn an_entry_without_commands_does_not_continue_a_later_history() {
+    let mut place = Place::default();
+    (0..9).for_each(|_| write(&mut place));
+    append_empty(&mut place);
+    let earlier = std::mem::take(&mut place.log);
+    let mut member = Member::new(0, &place);
+    write_and_archive(&mut place, &mut member);
+    place.log = earlier;
+    write(&mut place);
+    let mut member = Member { purged: 0, ..Member::new(11, &place) };
+    write_and_archive(&mut place, &mut member);
+    assert_eq!((place.stretches()[0].1, place.restore()), (10, Some(21)));
+}
+
+#[test]
 fn the_log_keeps_the_entry_that_proves_where_the_archive_ends() {
     for ends_empty in [false, true] {
         let (mut place, mut member) = begun(ends_empty);
