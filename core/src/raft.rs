@@ -471,9 +471,12 @@ impl Raft {
 
     /// The conditions that consensus knows of.
     pub(crate) fn conditions(&self) -> Conditions {
+        // Each request asks for the conditions, and the last term needs a search.
+        let defers =
+            self.least_candidate != Position::default() && self.least_candidate > self.last();
         self.conditions
             .with(Condition::LacksEntries, self.missing().is_some())
-            .with(Condition::Defers, self.least_candidate > self.last())
+            .with(Condition::Defers, defers)
             .with(Condition::Installs, self.is_installing())
     }
 
