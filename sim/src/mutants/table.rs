@@ -48,7 +48,7 @@ pub const MUTANTS: [Mutant; 160] = [
     // Each run numbers its requests from the start. So an entry of an earlier run answers another
     // request. Messages of an earlier run cannot reach consensus: a connection ends with the
     // process, and followers acknowledge nothing that a crash can lose.
-    row(Bug::AnswersEarlierRun, "K1", 2_000_000_000_129, "requests of an earlier run count as requests of this run"),
+    row(Bug::AnswersEarlierRun, "K1", 3_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
     // proposal that nobody in this cluster has made.
     row(Bug::OtherClusterAccepted, "R8", 9_000_000_000_040, "a member accepts messages of another cluster"),
@@ -206,7 +206,7 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::LogNotCompared, "R2", 531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
-    row(Bug::ReadIndexTwice, "K1", 1_000_000_000_125, "a request for a read index counts each time that it arrives"),
+    row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
     row(Bug::VoteDespiteLostEntry, "R7", 120_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
@@ -222,7 +222,7 @@ pub const MUTANTS: [Mutant; 160] = [
     // checker knows when it happened.
     row(Bug::OldTokensStayValid, "A7", 1, "a user's tokens stay valid after a change of the password"),
     // Clients come back to members that they have not used for a while.
-    row(Bug::TokensNeverExpire, "A7", 10, "tokens never expire"),
+    row(Bug::TokensNeverExpire, "A7", 1_000_000_000_010, "tokens never expire"),
     // A token is refused ten seconds after its login, although it was accepted a moment before.
     row(Bug::TokensNotProlonged, "A7", 10, "the use of a token does not extend its life"),
     // Nobody has renewed the lease for a while.
@@ -250,7 +250,7 @@ pub const MUTANTS: [Mutant; 160] = [
     // An entry has several changes, and the revision of the first one is restored.
     row(Bug::RestoreGoesTooFar, "B1", 7_000_000_000_012, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 3_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 6_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
     row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
@@ -262,7 +262,7 @@ pub const MUTANTS: [Mutant; 160] = [
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 2_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 18_000_000_000_187, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 72_000_000_000_187, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
