@@ -131,8 +131,9 @@ pub(crate) struct Slot {
     pub failed_writes: u64,
     /// `Some` if a write of the log has failed in this process: whether a turn has seen that.
     pub failed_log: Option<bool>,
-    /// The connection on which each other member has sent its greeting.
-    pub greeted: BTreeMap<usize, u64>,
+    /// The connection on which each other member has sent its greeting, and whether this member's log
+    /// was empty then.
+    pub greeted: BTreeMap<usize, (u64, bool)>,
     /// The messages of the last reads that it has confirmed as a leader. A fault can repeat them.
     pub reads: ReadRounds,
     /// The number of snapshot chunks since the last installation.

@@ -96,7 +96,7 @@ impl Cluster {
         }
         let slot = &mut self.members[at];
         let Some(process) = &mut slot.process else { return };
-        slot.greeted.insert(peer, connection);
+        slot.greeted.insert(peer, (connection, process.driver.node().durable_last().index.0 == 0));
         process.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
         self.wake_soon(at, cx);
     }
@@ -220,8 +220,10 @@ impl Cluster {
     ) {
         let current = self.network.connection(from, to);
         let slot = &mut self.members[to];
-        let greeted = slot.greeted.get(&from) == Some(&connection);
-        let Some(process) = slot.process.as_mut().filter(|_| current.up && greeted) else { return };
+        let greeted = slot.greeted.get(&from).filter(|(on, _)| current.up && *on == connection);
+        let (Some(process), Some(&(_, was_empty))) = (slot.process.as_mut(), greeted) else {
+            return;
+        };
         let Some(message) = decode(frame) else {
             return cx.broke("P2", format!("what member {from} sent cannot be read"));
         };
@@ -235,12 +237,13 @@ impl Cluster {
             slot.reads.note(raft, (from, connection, frame));
         }
         // A new member cannot recognise a wiped peer yet. The description of an empty log changes nothing.
-        let describes_empty_log = match &message {
-            Message::Repair(Repair::Entries { answer, .. }) => answer.tail.index.0 == 0,
-            Message::Summary(summary) => summary.last.0 == 0,
+        let is_harmless = match &message {
+            Message::Repair(Repair::Entries { answer, .. }) => {
+                answer.tail.index.0 == 0 && process.driver.node().durable_last().index.0 == 0
+            }
+            Message::Summary(summary) => summary.last.0 == 0 && was_empty,
             _ => false,
         };
-        let is_harmless = process.driver.node().durable_last().index.0 == 0 && describes_empty_log;
         if self.members[from].wiped && !is_harmless {
             cx.see(&Seen::AcceptedFromWiped { member: to, from });
         }
