@@ -156,7 +156,9 @@ impl<'h> Dates<'h> {
     pub(crate) fn dated(&self, Stretch { first, last }: Stretch) -> Stretch {
         let from = self.known.partition_point(|one| one.at < first.at);
         let to = self.known.partition_point(|one| one.at <= last.at);
-        let begins = self.known.get(from).map_or(first.time, |one| one.time);
+        // A piece after a gap cannot be restored without a snapshot before it.
+        let restores = |one: &&Reading| one.at <= last.at || one.source == Source::Snapshot;
+        let begins = self.known[from..].iter().find(restores).map_or(first.time, |one| one.time);
         let piece = self.known[..to].iter().rfind(|one| one.source == Source::Piece);
         // A record that is later than the entries after a gap comes from a clock that was ahead.
         let next = self.known.get(to).map_or(Time(u64::MAX), |next| next.time);

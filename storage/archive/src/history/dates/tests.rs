@@ -225,3 +225,10 @@ fn a_jump_of_the_clock_removes_nothing_early() {
     let archive = steady(steady(steady(archive.base(170), 180), 220), 260);
     assert!(expired(&archive, at(300)) > 12, "the snapshot of next year does not stay");
 }
+
+#[test]
+fn a_stretch_without_known_times_lists_no_time_of_a_piece_without_a_snapshot() {
+    let ahead = Example::default().gap(1).base(YEAR).piece(&[YEAR + 1]);
+    let history = ahead.gap(5).piece(&[10]).gap(5).base(20).piece(&[21]).history();
+    assert_eq!(history.stretches()[0].first.time, at(20));
+}
