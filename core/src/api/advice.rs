@@ -88,7 +88,7 @@ pub struct Addressee<'a> {
 }
 
 impl Addressee<'_> {
-    /// The placeholders of the manual.
+    /// The member that the manual addresses.
     pub const ANY: Addressee<'static> =
         Addressee { name: "NAME", id: "ID", data_dir: "DIR", peer_urls: "URL" };
 }

@@ -22,8 +22,8 @@
 //!  4. No write waits for a listing of the whole archive.
 //!  5. The member that writes the archive checks every [`Pace::look`] that it is still there.
 //!  6. A member continues a timeline only if its log has the timeline's last entry with the same
-//!     content. If the content differs, it never writes there again. If its log does not reach back
-//!     that far, it goes on with a snapshot.
+//!     content. If the content differs, the member never writes that timeline again. If the log no
+//!     longer has that entry, the member leaves a gap and writes a snapshot.
 //!
 //! Worked example: the bucket is away for an hour, and the member restarts meanwhile. Its log keeps
 //! the entries of that hour, although checkpoints contain them. Then a listing shows where the
@@ -219,8 +219,8 @@ impl Archiver {
         self.timelines.own()
     }
 
-    /// The log must keep the entries after this one for the archive. They begin with an anchor, by
-    /// which the next start recognises the archive's end.
+    /// The log must keep the entries after this one for the archive. They include the last archived
+    /// entry with commands, which the next start compares with the archive.
     pub fn kept_after(&self) -> Index {
         let stored = self.stored_upto();
         let anchor = self.backlog.anchor(stored).ok().flatten();
@@ -228,7 +228,7 @@ impl Archiver {
         Index(first.0.saturating_sub(1))
     }
 
-    /// The archive may lack the entries after this one.
+    /// The last entry that the archive is known not to need from this member.
     fn stored_upto(&self) -> Index {
         let is_unsure = self.saving.is_some() && !self.has_base();
         if is_unsure { self.backlog.before().index } else { self.archived() }

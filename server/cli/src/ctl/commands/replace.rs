@@ -297,8 +297,8 @@ fn moved(pb::Member { id, name, .. }: &pb::Member) -> String {
     format!("If {name} has moved, first run member update {id:x} with its new --peer-urls")
 }
 
-/// The value of `--initial-cluster` for the learner `id`. Its usual value may be from a time when the cluster
-/// was smaller. With that of a lone founder, it would found a second cluster.
+/// The value of `--initial-cluster` for the learner `id`. The member's own flag may list too few
+/// members. A flag that lists only this member would make it found a second cluster.
 fn initial_cluster(members: &[pb::Member], id: u64, name: &str) -> String {
     let pairs = members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { member.name.as_str() };
