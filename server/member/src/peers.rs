@@ -20,6 +20,7 @@ mod registry;
 mod secure;
 mod strangers;
 mod tally;
+mod twins;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,7 @@ pub use pages::{Duplex, PeerPages};
 use secure::Unreached;
 use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
+use twins::Twins;
 
 /// Maximum number of bytes in the queue for one peer. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -104,6 +106,7 @@ struct Queue {
     next_unhealthy: Cell<Option<Instant>>,
     ring: Notify,
     places: RefCell<Places>,
+    twins: RefCell<Twins>,
     /// Whether the peer was removed.
     gone: Cell<bool>,
     /// Number of open connections that the peer has dialled.
@@ -149,8 +152,6 @@ pub struct Peers {
     inbox: RefCell<Vec<DriverInput>>,
     /// The requests of processes without data, until the next turn.
     claims: RefCell<Vec<Claim>>,
-    /// For each peer, the URLs of the last process that has run beside it under its id.
-    twin_urls: RefCell<BTreeMap<MemberId, Vec<String>>>,
     /// Number of accepted connections of members.
     accepted: Cell<usize>,
     strangers: Strangers,
@@ -183,7 +184,6 @@ impl Peers {
             genesis: genesis.into(),
             inbox: RefCell::new(Vec::new()),
             claims: RefCell::default(),
-            twin_urls: RefCell::default(),
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
             pages: OnceCell::new(),
@@ -455,7 +455,7 @@ impl Peers {
             match event {
                 LinkEvent::Opened { peer, hello, urls } => {
                     let objection = self.objection(link, peer, hello.birth);
-                    let objection = self.remember_twins(objection, peer, &urls);
+                    let objection = self.remember_twins(objection, link, &urls);
                     if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
                         if why == (Refusal::Twin { is_proven: true }) {
                             self.complain(peer, &format!("refused a process: {why}"));

@@ -114,24 +114,20 @@ impl Peers {
         link.peer().is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
     }
 
-    /// Also refuses a process at the unlisted address of a proven twin. A clone forgets its doubt when it
-    /// starts again, and its original may be down by then.
+    /// Also refuses a process at the unlisted address of a proven twin.
     pub(super) fn remember_twins(
         &self,
         objection: Option<Refusal>,
-        peer: MemberId,
+        link: &Link,
         urls: &[String],
     ) -> Option<Refusal> {
-        let (admission, mut known) = (self.admission.borrow(), self.twin_urls.borrow_mut());
-        let listed = admission.membership().members.get(&peer);
-        if listed.is_none_or(|member| urls.iter().any(|url| member.peer_urls.contains(url))) {
+        let (admission, queues) = (self.admission.borrow(), self.queues.borrow());
+        let member = link.peer().and_then(|peer| admission.membership().members.get(&peer));
+        let Some((member, queue)) = member.and_then(|it| Some((it, queues.get(&it.id)?))) else {
             return objection;
-        }
-        let twin = Refusal::Twin { is_proven: true };
-        if objection == Some(twin) {
-            known.insert(peer, urls.to_vec());
-        }
-        objection.or(known.get(&peer).filter(|known| *known == urls).map(|_| twin))
+        };
+        let is_listed = urls.iter().any(|url| member.peer_urls.contains(url));
+        queue.twins.borrow_mut().judge(objection, link.peer_run(), (!is_listed).then_some(urls))
     }
 
     /// Tells the core if a peer has closed a connection because it refuses this member or this process.
