@@ -114,7 +114,7 @@ impl Peers {
         link.peer().is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
     }
 
-    /// Also refuses a process at the unlisted address of a proven twin.
+    /// Adds to `objection` the refusal of an address at which a clone of the peer has run (`twins.rs`).
     pub(super) fn remember_twins(
         &self,
         objection: Option<Refusal>,

@@ -1,7 +1,7 @@
-//! Remembers the address of a process that has run beside a peer under its id.
+//! Remembers the address of a *twin*: a second process with a peer's id, such as a clone of its machine.
 //!
-//! A clone forgets its doubt when it starts again, and its original may be down by then. So the address of a
-//! proven twin stays refused until the member list has it.
+//! A twin is *proven* when the peer answers while the twin runs. The twin may start again while the peer is down,
+//! and would then look like the peer at a new address. So its address stays refused until the member list has it.
 
 use holdfast_core::id::Incarnation;
 use holdfast_net::peer::Refusal;
@@ -11,7 +11,8 @@ const PROVEN: Refusal = Refusal::Twin { is_proven: true };
 /// The twins of one peer.
 #[derive(Default)]
 pub(super) struct Twins {
-    /// The last twin that has named its own URLs. It names the listed ones as soon as any member has proven it.
+    /// The run and the URLs of the last twin. They are noted before the proof, because a twin gives the peer's
+    /// URLs in place of its own once any member has refused it as proven.
     suspect: Option<(Incarnation, Vec<String>)>,
     proven_urls: Option<Vec<String>>,
 }
