@@ -1,7 +1,5 @@
 //! Earlier paths of public items, so that programs that use these paths keep compiling.
 
-#![allow(missing_docs, reason = "each item has its documentation at its present path")]
-
 pub mod twin {
     pub use holdfast_jepsen::twin::client::{self as side, schema};
     pub use holdfast_jepsen::twin::differences::{known, names, report, rules};

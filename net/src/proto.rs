@@ -15,7 +15,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 macro_rules! package {
     ($(#[$doc:meta])* $module:ident, $file:literal) => {
         $(#[$doc])*
-        #[expect(missing_docs, reason = "generated: the .proto files describe the messages")]
         #[allow(
             clippy::all,
             clippy::allow_attributes_without_reason,

@@ -89,6 +89,8 @@
 //!
 //! The program `holdfast` runs its member through [`Member::run`].
 
+#![warn(missing_docs)]
+
 mod client;
 mod embedded;
 mod error;

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 
 /// The planted bugs. The number of each is its name in `sim/MUTANTS.md`: 1 is M1.
-#[expect(missing_docs, reason = "sim/MUTANTS.md describes each bug")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Bug {
