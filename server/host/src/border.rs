@@ -4,7 +4,7 @@
 //! `pages.rs` answers the requests of etcds, and `calls.rs` makes this member's. `snapshots.rs` sends and
 //! receives databases. `compare.rs` compares the data with etcd's.
 //!
-//! Leaves out the translation itself (`net/border`).
+//! Leaves out the translation itself (`net/takeover`).
 //!
 //! Laws:
 //!  1. No task runs here unless the state is mixed.

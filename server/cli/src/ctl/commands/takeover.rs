@@ -1,6 +1,6 @@
 //! The commands `takeover status`, `takeover next` and `takeover back`.
 //!
-//! Leaves out which step is next (`net/border/src/steps.rs`).
+//! Leaves out which step is next (`net/takeover/src/steps.rs`).
 //!
 //! Laws:
 //!  1. A run does at most one step. Each attempt at it follows a new survey that gives the same step.

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `TEST_ETCD_FOLDERS` | folders with an `etcd` for new recordings, separated by `:` |
 //! | `TEST_ETCD_SEEDS` | the seeds for each of them; the default is `0..10` |
-//! | `TEST_ETCD_RECORD` | a folder that gets the recordings, such as `net/border/tests/recordings` |
+//! | `TEST_ETCD_RECORD` | a folder that gets the recordings, such as `net/takeover/tests/recordings` |
 
 mod calls;
 mod cluster;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Members of Holdfast use their own protocol among themselves, also in a mixed cluster. [`steps`] plans
-//! a take-over from each member's [`report`]. `net/border/PEER.md` describes what Holdfast adds to
+//! a take-over from each member's [`report`]. `net/takeover/PEER.md` describes what Holdfast adds to
 //! etcd's messages.
 //!
 //! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/border.rs`), and the
