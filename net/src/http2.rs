@@ -34,6 +34,7 @@
 mod connection;
 mod field;
 mod frame;
+#[cfg(feature = "test-aids")]
 mod fuzz;
 #[cfg(test)]
 mod golden;
@@ -54,6 +55,7 @@ pub use connection::{Broken, Connection, End, Names, Taken};
 pub(crate) use connection::{LargeRequest, MemoryUse, PageId, PagePart};
 pub use field::timeout;
 pub use frame::Reason;
+#[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_http2;
 #[doc(hidden)]
 pub use head::{PageFields, PageHead, PageMode};

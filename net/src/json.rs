@@ -15,10 +15,12 @@
 //! Worked example: `{"key":"Zm9v","limit":"1","sortTarget":"MOD"}` is a `RangeRequest` with the key
 //! `foo`. Its answer has `"kvs":[{"key":"Zm9v","create_revision":"2",…}],"count":"1"`.
 
+#[cfg(feature = "test-aids")]
 mod fuzz;
 mod read;
 mod write;
 
+#[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_json;
 pub use read::to_message;
 pub use write::to_json;

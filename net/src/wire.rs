@@ -36,6 +36,7 @@ mod auth;
 mod cluster;
 mod downgrade;
 mod etcd_log;
+#[cfg(feature = "test-aids")]
 mod fuzz;
 mod header;
 mod health;
@@ -50,6 +51,7 @@ mod watch;
 mod write;
 
 pub use etcd_log::{LoggedRequest, decode_logged, encode_publication};
+#[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_wire;
 pub use header::Origin;
 pub use health::{

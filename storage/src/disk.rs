@@ -26,6 +26,7 @@ use std::io;
 use std::sync::Arc;
 
 mod buffer;
+#[cfg(feature = "test-aids")]
 mod conformance;
 mod descriptors;
 mod file;
@@ -37,11 +38,13 @@ mod pace;
 mod pool;
 #[cfg(test)]
 mod queues;
+#[cfg(feature = "test-aids")]
 mod skipped;
 #[cfg(target_os = "linux")]
 mod uring;
 
 pub use buffer::Buffer;
+#[cfg(feature = "test-aids")]
 pub use conformance::conformance;
 pub use file::{FileDisk, FileOptions, room_beside};
 pub use folders::{make_folder, rename_file, sync_name, write_file};
@@ -51,6 +54,7 @@ pub(crate) use no_room::is_full;
 #[doc(hidden)]
 pub use open_folder::OpenFolder;
 pub use pool::Pool;
+#[cfg(feature = "test-aids")]
 pub use skipped::skipped;
 #[cfg(target_os = "linux")]
 pub use uring::Uring;

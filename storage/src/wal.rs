@@ -70,7 +70,9 @@ pub use inspect::LogInspection;
 pub use lost_files::FileCheck;
 use pending::{Pending, bytes_of};
 pub use read::LogRead;
-pub use recover::{RecoveredLog, RecoveryNote, fuzz_recover};
+#[cfg(feature = "test-aids")]
+pub use recover::fuzz_recover;
+pub use recover::{RecoveredLog, RecoveryNote};
 use room::reserve::Reserve;
 pub use salvage::{Salvage, salvage};
 use segment::{Geometry, LANES};

@@ -52,6 +52,7 @@ use names::{Allowed, Names};
 use suites::Protocol;
 use verify::Trusted;
 #[doc(hidden)]
+#[cfg(feature = "test-aids")]
 pub use x509::fuzz_certificates;
 
 /// How often a thread checks the files, whether or not anybody connects.

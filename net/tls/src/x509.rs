@@ -193,6 +193,7 @@ impl Search<'_> {
 /// Reads any bytes as a mail address and a URI, as a PEM file and as a row of values in DER, and
 /// each value as a key and as a certificate. The certificates are checked as a chain, with and
 /// without their signatures, because a fuzzer cannot make valid signatures.
+#[cfg(feature = "test-aids")]
 pub fn fuzz_certificates(data: &[u8]) {
     use x509_parser::asn1_rs::{Any, FromDer};
 

@@ -207,6 +207,7 @@ impl Piece {
 ///
 /// # Panics
 /// If an accepted piece, encoded again, has other bytes.
+#[cfg(feature = "test-aids")]
 pub fn fuzz_piece(mut object: Vec<u8>) {
     if let Some(end) = object.len().checked_sub(SUM) {
         let sum = Sha256::digest(&object[..end]);

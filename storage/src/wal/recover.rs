@@ -25,7 +25,7 @@ pub(super) mod settled;
 use std::collections::BTreeMap;
 
 use holdfast_core::entry::{Entry, HardState};
-use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSeq};
+use holdfast_core::id::{Index, Position, WalSeq};
 use holdfast_core::store::Fault;
 
 use super::batch::{HEADER, Header, RESTART, VOID, header_crc};
@@ -35,7 +35,7 @@ use super::spares::{Spare, Spares};
 use super::tail::Tail;
 use super::witness::{Reached, Witness};
 use super::{Segment, Wal, WalIdentity, WalOptions};
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, MemoryDisk, NoRoom};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom};
 use classify::{Body, Descriptor, Seen, Verdict, classify};
 pub use note::RecoveryNote;
 use replay::Replay;
@@ -683,10 +683,13 @@ fn end_of(header: &Header) -> u64 {
 ///
 /// # Panics
 /// If it does not.
+#[cfg(feature = "test-aids")]
 pub fn fuzz_recover(segments: &[Vec<u8>]) {
+    use holdfast_core::id::{ClusterId, Incarnation, MemberId};
+
     let name = |nth: usize| segment::file_name(nth as u64 + 1);
     let image = segments.iter().enumerate().map(|(nth, bytes)| (name(nth), bytes.clone()));
-    let disk = MemoryDisk::from_image(image.collect());
+    let disk = crate::disk::MemoryDisk::from_image(image.collect());
     let identity = |incarnation| WalIdentity {
         cluster: ClusterId(1),
         member: MemberId(1),
