@@ -23,6 +23,7 @@
 //! The timeouts of rule 1 follow the order of the members' ids. The longest is less than twice the
 //! shortest, so in large clusters the last ones can be equal.
 //!
+//! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
 //! has lost entries. `raft/proofs.rs` compares logs by their content. `node/leadership.rs` says what happens when the leader fails.
 //!
@@ -30,11 +31,11 @@
 
 use std::collections::VecDeque;
 
-use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, eraftpb};
+use raft::{Config, Ready, SnapshotStatus, StateRole, eraftpb};
 
 use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::status::Role;
-use crate::entry::HardState;
+use crate::entry::{EntryKind, HardState};
 use crate::history::lineage::Lineage;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::limits::Limits;
@@ -48,6 +49,7 @@ mod membership;
 pub mod message;
 mod older_copy;
 mod proofs;
+mod raw;
 mod read_requests;
 pub mod reads;
 mod repair;
@@ -55,6 +57,7 @@ mod repair;
 use log::Log;
 use older_copy::OlderCopies;
 pub(crate) use proofs::Relation;
+use raw::Raw;
 use read_requests::ReadRequests;
 
 /// The recovered checkpoint and log, for [`Raft::new`].
@@ -84,12 +87,12 @@ struct UnsyncedReady {
 
 /// One member's consensus.
 pub struct Raft {
-    raw: RawNode<Log>,
+    raw: Raw,
     rng: Rng,
     election_ticks: usize,
     timeout: usize,
     /// Role, term and leader when the election timeout was chosen.
-    seen: (StateRole, u64, u64),
+    seen: (StateRole, Term, Option<MemberId>),
     waiting: VecDeque<UnsyncedReady>,
     synced: WalSeq,
     durable_term: Term,
@@ -155,15 +158,14 @@ impl Raft {
         let durable_term = Term(hard_state.term);
         let entries = boot.entries.into_iter().map(message::entry_to_raft).collect();
         let log = Log::new(boot.checkpoint, hard_state, entries);
-        let quiet = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&config, log, &quiet)
+        let raw = Raw::new(&config, log)
             .map_err(|error| Fault::new("starting consensus", "the log", error))?;
         let mut raft = Raft {
             raw,
             rng,
             election_ticks: limits.election_ticks(),
             timeout: 0,
-            seen: (StateRole::Follower, 0, 0),
+            seen: (StateRole::Follower, Term(0), None),
             waiting: VecDeque::new(),
             synced: boot.last_seq,
             durable_term,
@@ -185,8 +187,7 @@ impl Raft {
         self.older_copies = OlderCopies::new(tail);
         self.set(Condition::LacksState, lacks_state);
         self.forget_durable_tail();
-        if self.raw.raft.prs().is_singleton() && self.raw.raft.promotable() && self.may(Duty::Lead)
-        {
+        if self.raw.has_one_voter() && self.raw.is_voter() && self.may(Duty::Lead) {
             // The only voter wins its election in any case. Waiting for the election timeout would
             // only delay the start.
             let campaigned = self.call(|raw| raw.campaign());
@@ -200,7 +201,7 @@ impl Raft {
     /// only voter wins its election at once. The crate allows that only if the whole log is
     /// durable, so such a member gets no ticks while log batches are in flight.
     pub fn tick(&mut self) {
-        let alone = self.raw.raft.prs().is_singleton() && self.role() != Role::Leader;
+        let alone = self.raw.has_one_voter() && self.role() != Role::Leader;
         let early = alone && (!self.waiting.is_empty() || self.is_appending());
         if self.may(Duty::TakePart) && !early && !self.must_not_campaign() {
             self.call(|raw| raw.tick());
@@ -210,7 +211,7 @@ impl Raft {
     /// Whether there are entries that the next log batch will write. Further entries can join that
     /// batch.
     pub fn is_appending(&self) -> bool {
-        !self.raw.raft.raft_log.unstable_entries().is_empty()
+        !self.raw.new_entries().is_empty()
     }
 
     /// Handles a message from a peer. Messages that the crate cannot use are dropped, since Raft
@@ -270,9 +271,9 @@ impl Raft {
             Some(leader) => (leader, self.term()),
             None => return false,
         };
-        let to = MemberId(self.raw.raft.id);
+        let to = self.raw.id();
         self.call(|raw| drop(raw.step(message::install(from, to, term, meta))));
-        self.raw.snap().is_some_and(|snap| snap.get_metadata().index == meta.at.index.0)
+        self.raw.snapshot().is_some_and(|at| at.index == meta.at.index)
     }
 
     /// The snapshot from [`Raft::ready`] has replaced the state. Returns the messages that waited
@@ -280,11 +281,11 @@ impl Raft {
     pub fn installed(&mut self, meta: &SnapshotMeta) -> Vec<RaftMessage> {
         let Some(pending) = self.installing.take() else { return Vec::new() };
         assert_eq!(pending.meta.at, meta.at, "one install is under way at a time");
-        self.raw.mut_store().restart(meta);
+        self.log_mut().restart(meta);
         self.waiting.clear();
         self.durable_term = self.term();
         self.call(|raw| raw.on_persist_ready(pending.number));
-        self.raw.advance_apply_to(meta.at.index.0);
+        self.raw.advance_apply_to(meta.at.index);
         self.forget_durable_tail();
         pending.messages
     }
@@ -292,11 +293,7 @@ impl Raft {
     /// Proposes an entry, for this term only. Returns `false` if the crate drops it: there is no
     /// leader, the leader is handing over, or too many bytes are uncommitted.
     pub fn propose(&mut self, data: bytes::Bytes) -> bool {
-        let mut propose = eraftpb::Message::default();
-        propose.set_msg_type(eraftpb::MessageType::MsgPropose);
-        propose.from = self.raw.raft.id;
-        propose.commit_term = self.raw.raft.term;
-        propose.set_entries(vec![eraftpb::Entry { data, ..Default::default() }].into());
+        let propose = message::proposal(self.raw.id(), self.term(), EntryKind::Normal, data);
         !self.awaits_change() && self.call(|raw| raw.step(propose).is_ok())
     }
 
@@ -326,7 +323,7 @@ impl Raft {
     /// The next `Ready` of the crate, if there is one. There is none while a snapshot is being
     /// installed.
     pub fn ready(&mut self) -> Option<Ready> {
-        (self.installing.is_none() && self.raw.has_ready()).then(|| self.raw.ready())
+        if self.installing.is_none() { self.raw.ready() } else { None }
     }
 
     /// Tells the crate that a `Ready` was handled. Its entries are readable from here on, and
@@ -340,8 +337,7 @@ impl Raft {
     ) -> Vec<RaftMessage> {
         let number = ready.number();
         let snapshot = ready.snapshot().clone();
-        self.raw.mut_store().append(ready.entries());
-        self.raw.advance_append_async(ready);
+        self.raw.accept(ready);
         if snapshot.get_metadata().index != 0 {
             let meta = message::meta_from_raft(&snapshot);
             self.installing = Some(Installing { number, meta, messages });
@@ -354,19 +350,19 @@ impl Raft {
 
     /// Everything up to `index` is applied.
     pub fn applied(&mut self, index: Index) {
-        self.raw.advance_apply_to(index.0);
+        self.raw.advance_apply_to(index);
     }
 
     /// Ends a snapshot transfer, so that the peer is not stuck in the snapshot state for ever.
     pub fn shipped(&mut self, to: MemberId, complete: bool) {
         let status = if complete { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.raw.report_snapshot(to.0, status);
+        self.raw.report_snapshot(to, status);
     }
 
     /// The connection to a peer is lost. A leader then probes the peer instead of streaming to it.
     /// A follower does nothing, even if the peer is its leader: see [`Raft::leader_ended`].
     pub fn unreachable(&mut self, peer: MemberId) {
-        self.raw.report_unreachable(peer.0);
+        self.raw.report_unreachable(peer);
     }
 
     /// The leader's process has ended. A follower stops counting on it, so it grants votes to others
@@ -375,17 +371,16 @@ impl Raft {
         if self.role() == Role::Leader || self.is_installing() {
             return false;
         }
-        let term = self.raw.raft.term;
-        self.call(|raw| raw.raft.become_follower(term, raft::INVALID_ID));
-        self.voters().contains(&MemberId(self.raw.raft.id))
+        self.call(Raw::become_follower);
+        self.voters().contains(&self.raw.id())
     }
 
     /// Asks for votes at once, with PreVote first: a leader that the majority still hears stays. The
     /// crate does not check that this member has a vote. It also panics if the only voter wins
     /// before its whole log is durable.
     pub fn campaign(&mut self) {
-        let early = self.raw.raft.prs().is_singleton() && !self.is_log_durable();
-        if !early && self.raw.raft.promotable() && self.may(Duty::Lead) {
+        let early = self.raw.has_one_voter() && !self.is_log_durable();
+        if !early && self.raw.is_voter() && self.may(Duty::Lead) {
             self.call(|raw| drop(raw.campaign()));
         }
     }
@@ -393,10 +388,10 @@ impl Raft {
     /// The log has returned the entries of fetch `number`.
     pub fn fetched(&mut self, number: u64, entries: Vec<crate::entry::Entry>) {
         let entries = entries.into_iter().map(message::entry_to_raft).collect();
-        for context in self.raw.mut_store().fetched(number, entries) {
+        for context in self.log_mut().fetched(number, entries) {
             self.raw.on_entries_fetched(context);
         }
-        self.raw.mut_store().forget_fetched();
+        self.log_mut().forget_fetched();
     }
 
     /// Hands leadership to the voter that has acknowledged most of the log, among those heard from
@@ -414,31 +409,25 @@ impl Raft {
         if self.role() != Role::Leader {
             return None;
         }
-        let own = self.raw.raft.id;
-        let voters: Vec<u64> = self.raw.raft.prs().conf().voters().ids().iter().collect();
-        let heir = self.raw.raft.prs().iter();
-        let heir = heir
-            .filter(|(id, progress)| **id != own && voters.contains(id) && progress.recent_active)
-            .filter(|(_, progress)| progress.matched >= least.0);
-        let is_new = |id: u64| !tried.contains(&MemberId(id));
-        let (&heir, _) =
-            heir.max_by_key(|(id, progress)| (is_new(**id), progress.matched, **id))?;
+        let voters = self.voters();
+        let heirs = self
+            .active_peers()
+            .filter(|id| voters.contains(id) && self.matched(*id) >= Some(least));
+        let heir = heirs.max_by_key(|id| (!tried.contains(id), self.matched(*id), *id))?;
         self.call(|raw| raw.transfer_leader(heir));
-        Some(MemberId(heir))
+        Some(heir)
     }
 
     /// Hands leadership to `to`, if it has a vote. The crate waits for the log of `to` to catch up,
     /// and gives up after an election timeout.
     pub fn move_leader(&mut self, to: MemberId) {
-        let voter = self.raw.raft.prs().conf().voters().contains(to.0);
-        if self.role() == Role::Leader && voter && to.0 != self.raw.raft.id {
-            self.call(|raw| raw.transfer_leader(to.0));
+        if self.role() == Role::Leader && self.voters().contains(&to) && to != self.raw.id() {
+            self.call(|raw| raw.transfer_leader(to));
         }
     }
 
-    /// Current term.
     pub fn term(&self) -> Term {
-        Term(self.raw.raft.term)
+        self.raw.term()
     }
 
     /// Whether the current term and this member's vote in it are durable. A candidate asks the
@@ -448,10 +437,9 @@ impl Raft {
         self.durable_term == self.term()
     }
 
-    /// Current role.
     pub fn role(&self) -> Role {
-        match self.raw.raft.state {
-            StateRole::Follower if !self.raw.raft.promotable() => Role::Learner,
+        match self.raw.state() {
+            StateRole::Follower if !self.raw.is_voter() => Role::Learner,
             StateRole::Follower => Role::Follower,
             StateRole::PreCandidate => Role::PreCandidate,
             StateRole::Candidate => Role::Candidate,
@@ -459,14 +447,13 @@ impl Raft {
         }
     }
 
-    /// The leader, if one is known.
     pub fn leader(&self) -> Option<MemberId> {
-        Some(self.raw.raft.leader_id).filter(|id| *id != 0).map(MemberId)
+        self.raw.leader()
     }
 
     /// Highest committed index.
     pub fn commit(&self) -> Index {
-        Index(self.raw.raft.raft_log.committed)
+        self.raw.committed()
     }
 
     /// The conditions that consensus knows of.
@@ -496,68 +483,53 @@ impl Raft {
 
     /// Whether a snapshot install is pending, from the moment raft has accepted the snapshot.
     pub fn is_installing(&self) -> bool {
-        self.installing.is_some() || self.raw.snap().is_some()
+        self.installing.is_some() || self.raw.snapshot().is_some()
     }
 
     /// The last entry of the snapshot that is being installed.
     pub fn installing(&self) -> Option<Position> {
-        let accepted = self.raw.snap().map(|snapshot| message::meta_from_raft(snapshot).at);
-        accepted.or(self.installing.as_ref().map(|installing| installing.meta.at))
+        self.raw.snapshot().or(self.installing.as_ref().map(|installing| installing.meta.at))
     }
 
     /// Whether this member leads and has the only vote.
     pub fn leads_alone(&self) -> bool {
-        self.role() == Role::Leader && self.has_one_voter()
+        self.role() == Role::Leader && self.raw.has_one_voter()
     }
 
     /// Whether this member is the only one, so that no other member needs applied entries.
     pub fn is_alone(&self) -> bool {
-        self.has_one_voter() && self.raw.raft.prs().conf().learners().is_empty()
-    }
-
-    fn has_one_voter(&self) -> bool {
-        self.raw.raft.prs().conf().voters().ids().len() == 1
+        self.raw.has_one_voter() && !self.raw.has_learners()
     }
 
     /// Members with a vote, in order.
     pub fn voters(&self) -> Vec<MemberId> {
-        let mut ids: Vec<_> = self.raw.raft.prs().conf().voters().ids().iter().collect();
-        ids.sort_unstable();
-        ids.into_iter().map(MemberId).collect()
+        self.raw.voters()
     }
 
     /// Members without a vote, in order.
     pub fn learners(&self) -> Vec<MemberId> {
-        let mut ids: Vec<_> = self.raw.raft.prs().conf().learners().iter().copied().collect();
-        ids.sort_unstable();
-        ids.into_iter().map(MemberId).collect()
+        self.raw.learners()
     }
 
     /// The log raft reads.
     pub fn log(&self) -> &Log {
-        self.raw.store()
+        self.raw.log()
     }
 
     /// The same, for purging and fetching.
     pub fn log_mut(&mut self) -> &mut Log {
-        self.raw.mut_store()
+        self.raw.log_mut()
     }
 
     /// Raft's persistent state. It must be durable before any message that depends on it leaves.
     pub fn hard_state(&self) -> HardState {
-        let hard_state = self.raw.raft.hard_state();
-        HardState {
-            term: Term(hard_state.term),
-            vote: Some(hard_state.vote).filter(|id| *id != 0).map(MemberId),
-            commit: Index(hard_state.commit),
-        }
+        HardState { term: self.term(), vote: self.raw.vote(), commit: self.commit() }
     }
 
     /// Calls the crate and restores rule 1 afterwards.
-    fn call<R>(&mut self, call: impl FnOnce(&mut RawNode<Log>) -> R) -> R {
+    fn call<R>(&mut self, call: impl FnOnce(&mut Raw) -> R) -> R {
         let result = call(&mut self.raw);
-        if self.basis() != self.seen || self.raw.raft.randomized_election_timeout() != self.timeout
-        {
+        if self.basis() != self.seen || self.raw.timeout() != self.timeout {
             self.draw_timeout();
         }
         self.find_change_to_pair();
@@ -565,27 +537,28 @@ impl Raft {
         result
     }
 
-    fn basis(&self) -> (StateRole, u64, u64) {
-        (self.raw.raft.state, self.raw.raft.term, self.raw.raft.leader_id)
+    fn basis(&self) -> (StateRole, Term, Option<MemberId>) {
+        (self.raw.state(), self.term(), self.leader())
     }
 
     fn draw_timeout(&mut self) {
         let low = self.election_ticks as u64;
         let drawn = self.rng.between(low, 2 * low - 1);
-        let (own, leader) = (self.raw.raft.id, self.raw.raft.leader_id);
-        let follows = self.role() == Role::Follower && leader != 0;
+        let (own, leader) = (self.raw.id(), self.leader());
+        let follows = self.role() == Role::Follower && leader.is_some();
         let timeout = match follows {
             // One tick more than the time for which the others refuse their votes, because the
             // ticks of two members do not come at the same moment. Two ticks for each election.
             true => {
                 let voters = self.voters();
-                let before = voters.iter().filter(|id| id.0 < own && id.0 != leader).count() as u64;
+                let before =
+                    voters.iter().filter(|id| **id < own && Some(**id) != leader).count() as u64;
                 (low + 1 + 2 * before).min(2 * low - 1)
             }
             false => drawn,
         };
         self.timeout = timeout as usize;
-        self.raw.raft.set_randomized_election_timeout(self.timeout);
+        self.raw.set_timeout(self.timeout);
         self.seen = self.basis();
     }
 }

@@ -13,10 +13,11 @@
 //! Leaves out the effect of a change on the replicated tables, and the permission to ask for one.
 
 use bytes::Bytes;
-use raft::eraftpb::{ConfChange, ConfChangeType};
-use raft::{Progress, ProgressState, eraftpb};
+use raft::ProgressState;
+use raft::eraftpb::ConfChangeType;
 
-use super::{Boot, Raft};
+use super::raw::{Progress, Raw};
+use super::{Boot, Raft, message};
 use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
@@ -98,8 +99,8 @@ fn removes(entry: &Entry, member: MemberId) -> bool {
 /// The last membership change in a leader's log, if it leaves two voters (law 1).
 #[derive(Debug, Default)]
 pub(super) struct ChangeToPair {
-    /// The term and the crate's `pending_conf_index` at the last search.
-    searched: (u64, u64),
+    /// The term and [`Raw::last_change`] at the last search.
+    searched: (Term, Index),
     index: Option<Index>,
 }
 
@@ -115,14 +116,13 @@ const STAND_ASIDE_TIMEOUTS: usize = 3;
 impl Raft {
     /// Law 1: whether commands must wait.
     pub(crate) fn awaits_change(&self) -> bool {
-        let applied = Index(self.raw.raft.raft_log.applied);
-        self.change_to_pair.index > Some(applied) && self.role() == Role::Leader
+        self.change_to_pair.index > Some(self.raw.applied()) && self.role() == Role::Leader
     }
 
     /// Looks for an unapplied change that leaves two voters. This function runs after every call
     /// into the crate `raft`, so it reads the log only after an election or a new change.
     pub(super) fn find_change_to_pair(&mut self) {
-        let searched = (self.raw.raft.term, self.raw.raft.pending_conf_index);
+        let searched = (self.term(), self.raw.last_change());
         if self.role() != Role::Leader || self.change_to_pair.searched == searched {
             return;
         }
@@ -143,31 +143,24 @@ impl Raft {
     /// Proposes the entry of a membership change. Returns `false` if the crate drops it, see
     /// [`Raft::propose`]. On a leader no other change may be pending.
     pub fn propose_change(&mut self, data: Bytes) -> bool {
-        let mut entry = eraftpb::Entry::default();
-        entry.set_entry_type(eraftpb::EntryType::EntryConfChange);
-        entry.context = data;
-        let mut propose = eraftpb::Message::default();
-        propose.set_msg_type(eraftpb::MessageType::MsgPropose);
-        propose.from = self.raw.raft.id;
-        propose.commit_term = self.raw.raft.term;
-        propose.set_entries(vec![entry].into());
+        let propose = message::proposal(self.raw.id(), self.term(), EntryKind::ConfChange, data);
         self.call(|raw| raw.step(propose).is_ok())
     }
 
     /// Whether an earlier change may still be unapplied. The crate would then replace the next
     /// change by an empty entry.
     pub fn change_pending(&self) -> bool {
-        self.raw.raft.has_pending_conf()
+        self.raw.last_change() > self.raw.applied()
     }
 
     /// Whether this member is one of the voters or learners.
     pub fn is_member(&self) -> bool {
-        self.raw.raft.prs().get(self.raw.raft.id).is_some()
+        self.raw.progress(self.raw.id()).is_some()
     }
 
     /// Whether a leader is handing over.
     pub fn is_handing_over(&self) -> bool {
-        self.raw.raft.lead_transferee.is_some()
+        self.raw.is_handing_over()
     }
 
     /// Ends the leadership of a leader that was removed. It first hands over to a voter whose log
@@ -175,12 +168,12 @@ impl Raft {
     /// acknowledgement the crate looks up the leader's own progress, which the removal has deleted.
     pub fn resign(&mut self, removed_at: Index) {
         self.transfer_leadership(removed_at);
-        self.call(|raw| raw.raft.become_follower(raw.raft.term, raft::INVALID_ID));
+        self.call(Raw::become_follower);
     }
 
     /// Follows law 2, once per tick. `is_refused` says whether a voter refuses this member as removed.
     pub(crate) fn heed_refusal(&mut self, is_refused: bool) {
-        let own = MemberId(self.raw.raft.id);
+        let own = self.raw.id();
         let stands_aside = is_refused
             && self.stand_aside.ticks < STAND_ASIDE_TIMEOUTS * self.election_ticks
             && !self.is_installing()
@@ -198,27 +191,24 @@ impl Raft {
         if self.role() != Role::Leader {
             return None;
         }
-        self.raw.raft.prs().get(member.0).map(|progress| Index(progress.matched))
+        self.raw.progress(member).map(|progress| progress.matched)
     }
 
     /// The peers that have answered this leader since it has last checked its quorum.
     pub(crate) fn active_peers(&self) -> impl Iterator<Item = MemberId> {
-        let (own, all) = (self.raw.raft.id, self.raw.raft.prs().iter());
-        all.filter(move |(id, progress)| **id != own && progress.recent_active)
-            .map(|(id, _)| MemberId(*id))
+        self.raw.active_members().filter(|id| *id != self.raw.id())
     }
 
     /// Whether this leader can send a member no entries before a snapshot.
     pub(crate) fn needs_snapshot(&self, member: MemberId) -> bool {
-        let progress = self.raw.raft.prs().get(member.0);
+        let progress = self.raw.progress(member);
         progress.is_some_and(|progress| progress.state == ProgressState::Snapshot)
     }
 
     /// Whether this member leads, and the other has not answered its first append yet.
     pub fn awaits_first_answer(&self, member: MemberId) -> bool {
-        let progress = self.raw.raft.prs().get(member.0);
-        let is_asked =
-            |progress: &Progress| progress.matched == 0 && progress.state == ProgressState::Probe;
+        let progress = self.raw.progress(member);
+        let is_asked = |it: Progress| it.matched == Index(0) && it.state == ProgressState::Probe;
         self.role() == Role::Leader && progress.is_some_and(is_asked)
     }
 
@@ -245,12 +235,8 @@ impl Raft {
     }
 
     pub(super) fn reconfigure(&mut self, kind: ConfChangeType, id: MemberId) {
-        let mut change = ConfChange::default();
-        change.set_change_type(kind);
-        change.node_id = id.0;
-        let applied = self.call(|raw| raw.apply_conf_change(&change).map(drop));
-        let members = self.raw.raft.prs();
-        self.read_requests.retain(|member| members.get(member.0).is_some());
+        let applied = self.call(|raw| raw.reconfigure(kind, id));
+        self.read_requests.retain(|member| self.raw.progress(member).is_some());
         applied.expect("the state machine has accepted the change: a voter is left");
         // It depends on the number of voters (rule 1).
         self.draw_timeout();

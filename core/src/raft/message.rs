@@ -6,6 +6,7 @@
 //! message is valid, and has no effect. The crate learns of the change when the node applies the
 //! entry.
 
+use bytes::Bytes;
 use raft::eraftpb;
 use raft::eraftpb::MessageType;
 
@@ -75,6 +76,22 @@ pub fn to_raft(message: RaftMessage) -> eraftpb::Message {
         to.set_snapshot(meta_to_raft(meta));
     }
     to
+}
+
+/// The proposal of one entry, which only the leader of `term` may take.
+pub(super) fn proposal(
+    from: MemberId,
+    term: Term,
+    kind: EntryKind,
+    data: Bytes,
+) -> eraftpb::Message {
+    eraftpb::Message {
+        msg_type: MessageType::MsgPropose,
+        from: from.0,
+        commit_term: term.0,
+        entries: vec![entry_to_raft(Entry { at: Position::default(), kind, data })].into(),
+        ..Default::default()
+    }
 }
 
 /// An entry for the log or the network.

@@ -40,8 +40,6 @@
 
 use std::collections::BTreeMap;
 
-use raft::{INVALID_ID, ProgressState};
-
 use super::Raft;
 use crate::api::duties::Duty;
 use crate::api::status::Role;
@@ -75,7 +73,7 @@ impl Raft {
     /// that it can compare, and sends the rest again. That is safe, because the commit index never
     /// moves back. Returns whether the peer has lost entries that it had acknowledged.
     pub fn connected(&mut self, peer: MemberId, hello: &PeerHello) -> bool {
-        self.older_copies.runs.retain(|member, _| self.raw.raft.prs().get(member.0).is_some());
+        self.older_copies.runs.retain(|member, _| self.raw.progress(*member).is_some());
         let before = self.older_copies.runs.insert(peer, hello.incarnation);
         if before == Some(hello.incarnation) || self.role() != Role::Leader {
             return false;
@@ -87,17 +85,9 @@ impl Raft {
         }
         let (last, own) = (hello.last, self.log().last().index);
         let term = self.log().term_at(last.index);
-        let known = if term == Some(last.term) { last.index.0 } else { 0 };
-        let Some(progress) = self.raw.raft.mut_prs().get_mut(peer.0) else { return false };
-        if progress.matched <= known {
-            return false;
-        }
-        let acknowledged = Index(std::mem::replace(&mut progress.matched, known));
-        // A snapshot transfer to the peer continues, since the peer needs it even more.
-        if progress.state != ProgressState::Snapshot {
-            progress.become_probe();
-            progress.next_idx = last.index.min(own).0 + 1;
-        }
+        let known = if term == Some(last.term) { last.index } else { Index(0) };
+        let lowered = self.raw.lower_matched(peer, known, last.index.min(own));
+        let Some(acknowledged) = lowered else { return false };
         self.remember_lost_entry(peer, last, acknowledged);
         last.index < acknowledged
     }
@@ -130,8 +120,7 @@ impl Raft {
         }
         let to = heartbeat.to;
         let Some((term, counted)) = self.older_copies.lost.get(&to).copied() else { return };
-        let progress = self.raw.raft.prs().get(to.0);
-        let lacks = progress.is_some_and(|progress| progress.matched < counted.index.0);
+        let lacks = self.raw.progress(to).is_some_and(|progress| progress.matched < counted.index);
         if term == heartbeat.term && lacks {
             heartbeat.log = counted;
         } else {
@@ -145,8 +134,8 @@ impl Raft {
         if heartbeat.term < self.term() {
             return;
         }
-        let (commit, term) = (heartbeat.commit, heartbeat.commit_term);
-        if term.0 != 0 && !self.raw.raft.raft_log.match_term(commit.0, term.0) {
+        let committed = Position { term: heartbeat.commit_term, index: heartbeat.commit };
+        if committed.term.0 != 0 && !self.has_entry(committed) {
             heartbeat.commit = Index(0);
         }
         if heartbeat.log > self.last() {
@@ -161,9 +150,8 @@ impl Raft {
     /// Records a vote for the leader of this term, which the next log batch saves. The member may
     /// have given that vote and lost its record.
     pub(super) fn keep_vote(&mut self) {
-        let raft = &mut self.raw.raft;
-        if self.older_copies.tail.is_some() && raft.vote == INVALID_ID {
-            raft.vote = raft.leader_id;
+        if self.older_copies.tail.is_some() && self.raw.vote().is_none() {
+            self.raw.vote_for_leader();
         }
     }
 
@@ -182,12 +170,12 @@ impl Raft {
     /// member then forgets its leader, as a candidate does: it must not name a dead leader to its
     /// clients.
     pub(super) fn must_not_campaign(&mut self) -> bool {
-        let due = self.raw.raft.election_elapsed + 1 >= self.timeout;
+        let due = self.raw.elapsed() + 1 >= self.timeout;
         let must_not = due && self.role() != Role::Leader && !self.may(Duty::Lead);
         if must_not {
             self.keep_vote();
-            self.raw.raft.election_elapsed = self.election_ticks;
-            self.raw.raft.leader_id = INVALID_ID;
+            self.raw.set_elapsed(self.election_ticks);
+            self.raw.forget_leader();
         }
         must_not
     }
@@ -220,14 +208,11 @@ impl Raft {
 
     /// Law 4.
     pub(super) fn forget_durable_tail(&mut self) {
-        let log = &self.raw.raft.raft_log;
-        let durable = || Position::new(log.persisted, log.term(log.persisted).unwrap_or(0));
-        self.older_copies.tail.take_if(|tail| *tail <= durable());
+        self.older_copies.tail.take_if(|tail| *tail <= self.raw.position(self.raw.persisted()));
     }
 
     /// The end of the log, including entries that were received in this turn.
     pub(crate) fn last(&self) -> Position {
-        let log = &self.raw.raft.raft_log;
-        Position::new(log.last_index(), log.last_term())
+        self.raw.last()
     }
 }

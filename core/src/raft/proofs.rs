@@ -13,8 +13,6 @@
 //! Worked example: n3 has committed 100@2. n1 and n2 were rolled back, and have 61@3 to 120@3. n3 answers
 //! an append with "I have all up to 100". Its proof names 100@2, so n1 does not count the answer.
 
-use raft::GetEntriesContext;
-
 use super::{Raft, gate, message};
 use crate::api::status::Role;
 use crate::history::lineage::{Lineage, Point, Proof, Summary};
@@ -43,9 +41,7 @@ impl Raft {
     /// cluster has none, because etcd passes entries on in its own encoding.
     pub(crate) fn set_lineage(&mut self, mut lineage: Option<Lineage>, applied: Index) {
         if let Some(lineage) = &mut lineage {
-            let log = &self.raw.raft.raft_log;
-            let entries = log.entries(applied.0 + 1, None, GetEntriesContext::empty(false));
-            for entry in entries.expect("the entries above the applied index are in memory") {
+            for entry in self.raw.entries_after(applied) {
                 let entry = message::entry_from_raft(&entry);
                 lineage.append(entry.at, &entry.data);
             }
@@ -59,9 +55,7 @@ impl Raft {
 
     /// Adds the entries that the crate has appended to the lineage.
     pub(super) fn follow_log(&mut self) {
-        let (Some(lineage), entries) =
-            (&mut self.lineage, self.raw.raft.raft_log.unstable_entries())
-        else {
+        let (Some(lineage), entries) = (&mut self.lineage, self.raw.new_entries()) else {
             return;
         };
         if entries
@@ -76,7 +70,7 @@ impl Raft {
 
     /// The point of an entry, if the log has the entry or has had it.
     pub(crate) fn point(&self, index: Index) -> Option<Point> {
-        let is_known = index.0 <= self.raw.raft.raft_log.last_index() && !self.is_installing();
+        let is_known = index <= self.raw.last_index() && !self.is_installing();
         self.lineage.as_ref().filter(|_| is_known)?.point(index)
     }
 

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use raft::eraftpb::{ConfChangeType, EntryType};
-use raft::{GetEntriesContext, INVALID_ID};
 
 use super::{Raft, message};
 use crate::api::membership::MemberChange;
@@ -20,39 +19,37 @@ use crate::message::SnapshotMeta;
 impl Raft {
     /// Adds entries that follow the end of the log.
     pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
-        let entries: Vec<_> = entries.into_iter().map(message::entry_to_raft).collect();
-        self.raw.raft.raft_log.append(&entries);
+        self.raw.append(entries);
         self.follow_log();
         // A leader proposes a change of the members only when the one before is committed. A member
         // that had forgotten this could be elected by voters that are two changes behind.
         if let [.., committed, _] = &self.unapplied_changes()[..] {
-            self.raw.raft.raft_log.commit_to(committed.at.index.0);
+            self.raw.commit_to(committed.at.index);
         }
     }
 
     /// Whether all entries of the log are durable.
     pub(crate) fn is_log_durable(&self) -> bool {
-        self.raw.raft.raft_log.persisted == self.last().index.0
+        self.raw.persisted() == self.raw.last_index()
     }
 
     /// A peer knows that this entry is committed.
     pub(crate) fn learn_commit(&mut self, at: Position) {
         if self.has_entry(at) {
-            self.raw.raft.raft_log.commit_to(at.index.0);
+            self.raw.commit_to(at.index);
         }
     }
 
     /// The last committed entry.
     pub(crate) fn last_committed(&self) -> Position {
-        let (index, term) = self.raw.raft.raft_log.commit_info();
-        Position::new(index, term)
+        self.raw.last_committed()
     }
 
     /// The other voters, and the members that the unapplied changes in the log make voters. `None` if
     /// these changes may leave this member as the only voter.
     pub(crate) fn possible_other_voters(&self) -> Option<BTreeSet<MemberId>> {
         let mut others: BTreeSet<_> = self.voters().into_iter().collect();
-        let (mut removals, own) = (0, MemberId(self.raw.raft.id));
+        let (mut removals, own) = (0, self.raw.id());
         let staying = others.len() - usize::from(others.contains(&own));
         for change in self.unapplied_changes() {
             let Op::Member(change) = codec::decode_change(&change.data).ok()?.op else { continue };
@@ -72,9 +69,7 @@ impl Raft {
     }
 
     pub(super) fn unapplied_changes(&self) -> Vec<Entry> {
-        let log = &self.raw.raft.raft_log;
-        let entries = log.entries(log.applied + 1, None, GetEntriesContext::empty(false));
-        let entries = entries.expect("the entries above the applied index are in memory");
+        let entries = self.raw.entries_after(self.raw.applied());
         let changes =
             entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         changes.map(message::entry_from_raft).collect()
@@ -82,13 +77,13 @@ impl Raft {
 
     /// Whether the log has this entry, or begins directly after it.
     pub(crate) fn has_entry(&self, at: Position) -> bool {
-        at.term.0 > 0 && self.raw.raft.raft_log.match_term(at.index.0, at.term.0)
+        at.term.0 > 0 && self.raw.position(at.index) == at
     }
 
     /// Commits an entry of the log that a snapshot includes. Returns false if it is not durable yet.
     pub(crate) fn commit_if_durable(&mut self, at: Position) -> bool {
         self.learn_commit(at);
-        self.raw.raft.raft_log.persisted >= at.index.0
+        self.raw.persisted() >= at.index
     }
 
     /// Like [`Raft::staged`], for a snapshot whose sender may never have led.
@@ -101,7 +96,7 @@ impl Raft {
         let leader = self.leader().filter(|_| term <= self.term());
         let is_taken = self.staged(leader.unwrap_or(from), term.max(self.term()), meta);
         if leader.is_none() {
-            self.call(|raw| raw.raft.leader_id = INVALID_ID);
+            self.call(|raw| raw.forget_leader());
         }
         is_taken
     }
@@ -109,8 +104,8 @@ impl Raft {
     /// A snapshot has replaced the state, and the log stays. The entries up to the snapshot count as
     /// applied, so their changes of the members take effect now.
     pub(crate) fn state_replaced(&mut self, meta: &SnapshotMeta) {
-        self.raw.mut_store().set_checkpoint(meta.clone());
-        self.raw.advance_apply_to(meta.at.index.0);
+        self.log_mut().set_checkpoint(meta.clone());
+        self.raw.advance_apply_to(meta.at.index);
         let (voters, learners) = (self.voters(), self.learners());
         for id in meta.voters.iter().filter(|id| !voters.contains(id)) {
             self.reconfigure(ConfChangeType::AddNode, *id);

@@ -1,0 +1,286 @@
+//! The only file that can reach the inner fields of the crate `raft`. Check both tables against each
+//! new release of the crate, because its documented interface promises none of this.
+//!
+//! | writes | in | reason |
+//! |---|---|---|
+//! | `randomized_election_timeout` | `set_timeout` | The crate draws it from a thread-local generator, so runs could not be repeated. |
+//! | the role, by `become_follower` | `become_follower` | A removed leader must step down. A follower whose leader has ended must grant votes at once. |
+//! | `leader_id` | `forget_leader` | The crate takes the sender of any snapshot for the leader. It forgets a silent leader only by campaigning. |
+//! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. |
+//! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
+//! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
+//! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
+//! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
+//!
+//! | reads | reason |
+//! |---|---|
+//! | `id`, `term`, `vote`, `state`, `leader_id`, `promotable` | Each request needs some of them, and `RawNode::status` would collect all. |
+//! | `randomized_election_timeout`, `election_elapsed` | They show that the crate has drawn a timeout, and that the next tick begins an election. |
+//! | `pending_conf_index`, `lead_transferee` | The crate discards a membership change during another one, and any proposal during a handover. |
+//! | the voters and learners of `prs` | `RawNode::status` has them only on a leader. |
+//! | `matched`, `state` and `recent_active` of a peer | They decide who leads next, and whether a learner has caught up. |
+//! | the entries and terms of `raft_log` | [`Log`] gets new entries only with the next `Ready`. |
+//! | `committed`, `persisted` and `applied` of `raft_log` | The crate panics if a candidate wins with a log that is not durable. Repairs and membership changes wait for these indexes. |
+//!
+//! Leaves out when a call is safe ([`super`]).
+
+use raft::eraftpb::{self, ConfChange, ConfChangeType};
+use raft::{
+    Config, GetEntriesContext, INVALID_ID, ProgressState, RawNode, Ready, SnapshotStatus, StateRole,
+};
+
+use super::log::Log;
+use super::message;
+use crate::entry::Entry;
+use crate::id::{Index, MemberId, Position, Term};
+
+pub(super) struct Raw(RawNode<Log>);
+
+/// What a leader knows of a member's log.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    pub matched: Index,
+    pub state: ProgressState,
+}
+
+/// The documented interface.
+impl Raw {
+    pub fn new(config: &Config, log: Log) -> raft::Result<Raw> {
+        RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
+    }
+
+    pub fn tick(&mut self) {
+        self.0.tick();
+    }
+
+    pub fn step(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+        self.0.step(message)
+    }
+
+    pub fn campaign(&mut self) -> raft::Result<()> {
+        self.0.campaign()
+    }
+
+    pub fn ping(&mut self) {
+        self.0.ping();
+    }
+
+    pub fn read_index(&mut self, context: Vec<u8>) {
+        self.0.read_index(context);
+    }
+
+    pub fn transfer_leader(&mut self, to: MemberId) {
+        self.0.transfer_leader(to.0);
+    }
+
+    pub fn reconfigure(&mut self, change_type: ConfChangeType, id: MemberId) -> raft::Result<()> {
+        let change = ConfChange { change_type, node_id: id.0, ..ConfChange::default() };
+        self.0.apply_conf_change(&change).map(drop)
+    }
+
+    pub fn ready(&mut self) -> Option<Ready> {
+        self.0.has_ready().then(|| self.0.ready())
+    }
+
+    pub fn accept(&mut self, ready: Ready) {
+        self.0.mut_store().append(ready.entries());
+        self.0.advance_append_async(ready);
+    }
+
+    pub fn on_persist_ready(&mut self, number: u64) {
+        self.0.on_persist_ready(number);
+    }
+
+    pub fn on_entries_fetched(&mut self, context: GetEntriesContext) {
+        self.0.on_entries_fetched(context);
+    }
+
+    pub fn advance_apply_to(&mut self, index: Index) {
+        self.0.advance_apply_to(index.0);
+    }
+
+    pub fn report_snapshot(&mut self, to: MemberId, status: SnapshotStatus) {
+        self.0.report_snapshot(to.0, status);
+    }
+
+    pub fn report_unreachable(&mut self, peer: MemberId) {
+        self.0.report_unreachable(peer.0);
+    }
+
+    /// The last entry of the snapshot that the next `Ready` will have.
+    pub fn snapshot(&self) -> Option<Position> {
+        let metadata = self.0.snap()?.get_metadata();
+        Some(Position::new(metadata.index, metadata.term))
+    }
+
+    pub fn log(&self) -> &Log {
+        self.0.store()
+    }
+
+    pub fn log_mut(&mut self) -> &mut Log {
+        self.0.mut_store()
+    }
+}
+
+/// The writes of the first table.
+impl Raw {
+    pub fn set_timeout(&mut self, ticks: usize) {
+        self.0.raft.set_randomized_election_timeout(ticks);
+    }
+
+    /// Stays in the term, without a leader.
+    pub fn become_follower(&mut self) {
+        self.0.raft.become_follower(self.0.raft.term, INVALID_ID);
+    }
+
+    pub fn forget_leader(&mut self) {
+        self.0.raft.leader_id = INVALID_ID;
+    }
+
+    pub fn set_elapsed(&mut self, ticks: usize) {
+        self.0.raft.election_elapsed = ticks;
+    }
+
+    pub fn vote_for_leader(&mut self) {
+        self.0.raft.vote = self.0.raft.leader_id;
+    }
+
+    /// Forgets a peer's acknowledgements above `known`, and probes its log at `last`. Returns the
+    /// highest forgotten one.
+    pub fn lower_matched(&mut self, peer: MemberId, known: Index, last: Index) -> Option<Index> {
+        let progress = self.0.raft.mut_prs().get_mut(peer.0).filter(|it| it.matched > known.0)?;
+        let acknowledged = std::mem::replace(&mut progress.matched, known.0);
+        // A snapshot transfer to the peer continues, since the peer needs it even more.
+        if progress.state != ProgressState::Snapshot {
+            progress.become_probe();
+            progress.next_idx = last.0 + 1;
+        }
+        Some(Index(acknowledged))
+    }
+
+    pub fn append(&mut self, entries: Vec<Entry>) {
+        let entries: Vec<_> = entries.into_iter().map(message::entry_to_raft).collect();
+        self.0.raft.raft_log.append(&entries);
+    }
+
+    pub fn commit_to(&mut self, index: Index) {
+        self.0.raft.raft_log.commit_to(index.0);
+    }
+}
+
+/// The reads of the second table.
+impl Raw {
+    pub fn id(&self) -> MemberId {
+        MemberId(self.0.raft.id)
+    }
+
+    pub fn term(&self) -> Term {
+        Term(self.0.raft.term)
+    }
+
+    pub fn vote(&self) -> Option<MemberId> {
+        (self.0.raft.vote != INVALID_ID).then_some(MemberId(self.0.raft.vote))
+    }
+
+    pub fn state(&self) -> StateRole {
+        self.0.raft.state
+    }
+
+    pub fn leader(&self) -> Option<MemberId> {
+        (self.0.raft.leader_id != INVALID_ID).then_some(MemberId(self.0.raft.leader_id))
+    }
+
+    pub fn is_voter(&self) -> bool {
+        self.0.raft.promotable()
+    }
+
+    pub fn timeout(&self) -> usize {
+        self.0.raft.randomized_election_timeout()
+    }
+
+    pub fn elapsed(&self) -> usize {
+        self.0.raft.election_elapsed
+    }
+
+    /// A leader's log has no membership change after this index.
+    pub fn last_change(&self) -> Index {
+        Index(self.0.raft.pending_conf_index)
+    }
+
+    pub fn is_handing_over(&self) -> bool {
+        self.0.raft.lead_transferee.is_some()
+    }
+
+    pub fn has_one_voter(&self) -> bool {
+        self.0.raft.prs().is_singleton()
+    }
+
+    pub fn has_learners(&self) -> bool {
+        !self.0.raft.prs().conf().learners().is_empty()
+    }
+
+    pub fn voters(&self) -> Vec<MemberId> {
+        sorted(self.0.raft.prs().conf().voters().ids().iter())
+    }
+
+    pub fn learners(&self) -> Vec<MemberId> {
+        sorted(self.0.raft.prs().conf().learners().iter().copied())
+    }
+
+    /// `None` if the member is neither a voter nor a learner.
+    pub fn progress(&self, member: MemberId) -> Option<Progress> {
+        let progress = self.0.raft.prs().get(member.0)?;
+        Some(Progress { matched: Index(progress.matched), state: progress.state })
+    }
+
+    pub fn active_members(&self) -> impl Iterator<Item = MemberId> {
+        self.0.raft.prs().iter().filter(|(_, it)| it.recent_active).map(|(id, _)| MemberId(*id))
+    }
+
+    /// The entries that the next `Ready` will have.
+    pub fn new_entries(&self) -> &[eraftpb::Entry] {
+        self.0.raft.raft_log.unstable_entries()
+    }
+
+    pub fn entries_after(&self, applied: Index) -> Vec<eraftpb::Entry> {
+        let log = &self.0.raft.raft_log;
+        let entries = log.entries(applied.0 + 1, None, GetEntriesContext::empty(false));
+        entries.expect("the entries above the applied index are in memory")
+    }
+
+    /// The term is 0 if the log has no entry at this index.
+    pub fn position(&self, index: Index) -> Position {
+        Position::new(index.0, self.0.raft.raft_log.term(index.0).unwrap_or(0))
+    }
+
+    pub fn last(&self) -> Position {
+        Position::new(self.last_index().0, self.0.raft.raft_log.last_term())
+    }
+
+    pub fn last_committed(&self) -> Position {
+        let (index, term) = self.0.raft.raft_log.commit_info();
+        Position::new(index, term)
+    }
+
+    pub fn last_index(&self) -> Index {
+        Index(self.0.raft.raft_log.last_index())
+    }
+
+    pub fn committed(&self) -> Index {
+        Index(self.0.raft.raft_log.committed)
+    }
+
+    pub fn persisted(&self) -> Index {
+        Index(self.0.raft.raft_log.persisted)
+    }
+
+    pub fn applied(&self) -> Index {
+        Index(self.0.raft.raft_log.applied)
+    }
+}
+
+fn sorted(ids: impl Iterator<Item = u64>) -> Vec<MemberId> {
+    let mut ids: Vec<_> = ids.map(MemberId).collect();
+    ids.sort_unstable();
+    ids
+}
