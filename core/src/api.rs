@@ -6,12 +6,14 @@
 #[doc(hidden)]
 pub mod advice;
 pub mod alarm;
+pub mod answer_memory;
 pub mod auth;
 #[doc(hidden)]
 pub mod duties;
 pub mod key_range;
 pub mod kv;
 pub mod membership;
+pub(crate) mod pairs;
 pub mod query;
 pub mod rejection;
 pub mod request;

@@ -50,7 +50,7 @@ mod ledger;
 mod member;
 #[doc(hidden)]
 pub mod mixed;
-pub(crate) mod precheck;
+mod precheck;
 mod put;
 pub mod rights;
 mod task;
@@ -69,14 +69,13 @@ use crate::machine::draft::{Draft, DraftBuffer};
 use crate::machine::guard::{Act, Guard};
 use crate::machine::ledger::{Delta, Ledger};
 use crate::machine::task::Task;
+pub use crate::mvcc::compaction_cursor::compaction_cursor;
 use crate::mvcc::{Budget, ReadError};
 use crate::store::{Batch, Fault, Mark, Store, View};
 pub use alarm::{ActiveAlarm, alarms};
 pub use auth::{auth_state, role, user};
 pub use cluster::{genesis, initial_members, members};
-pub(crate) use compact::PROGRESS_KEY;
-pub use compact::{compaction_cursor, finished_compaction};
-pub(crate) use lease::granted_ttl;
+pub use compact::finished_compaction;
 pub use lease::{
     LeaseRow, attached_from, lease_granted, lease_keys, lease_keys_from, lease_rows, lease_ttl,
     leases, leases_from,

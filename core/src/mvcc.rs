@@ -15,15 +15,15 @@
 //! the row, which names r5.0. That record has version 1, so the key did not exist before, and the
 //! read finds no "a".
 
-pub mod answer_memory;
 mod budget;
+pub(crate) mod compaction_cursor;
 pub mod compactor;
+pub(crate) mod comparison;
 mod fetch;
 pub mod hash;
 pub mod kept;
 pub mod list_cache;
 pub mod memory_store;
-mod pairs;
 pub mod point;
 pub mod preload;
 pub mod range;
@@ -33,12 +33,15 @@ pub mod state_hash;
 use std::fmt;
 use std::ops::ControlFlow;
 
+#[doc(hidden)]
+pub use crate::api::answer_memory;
 use crate::api::kv::KeyValue;
+pub use crate::api::pairs::Pairs;
 use crate::api::rejection::Rejection;
+use crate::api::request::Range;
 use crate::id::RevSub;
 use crate::store::{Fault, Pair, Record, Row, View};
 pub use budget::Budget;
-pub use pairs::Pairs;
 
 /// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +118,18 @@ impl VersionSearch {
                 return Ok(None);
             }
         }
+    }
+}
+
+/// In a transaction a negative revision is not the newest one, as it is in other ranges. It is
+/// refused if it is below the compacted revision, which is -1 before the first compaction.
+pub(crate) fn check_range(view: &dyn View, range: &Range) -> Result<(), Rejection> {
+    let mark = view.mark();
+    match range.revision {
+        0 => Ok(()),
+        revision if revision > mark.revision.0 => Err(Rejection::FutureRevision),
+        revision if revision < mark.compacted.0 => Err(Rejection::Compacted),
+        _ => Ok(()),
     }
 }
 

@@ -19,11 +19,12 @@
 //! record }` with `row.modified == r17.0` and `record.prev == r12.0`.
 
 use std::fmt;
-use std::ops::{ControlFlow, Deref};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use crate::api::key_range::{KeyRange, RangeEnd};
+pub use crate::api::pairs::Pair;
 use crate::id::{LeaseId, Position, RevSub, Revision};
 
 /// The newest version of a key, as the index holds it.
@@ -133,44 +134,6 @@ pub type VisitRow<'v> = dyn FnMut(&[u8], &Row) + 'v;
 
 /// Called for each visited pair.
 pub type VisitPair<'v> = dyn FnMut(Pair<'_>) -> ControlFlow<()> + 'v;
-
-/// An encoded `mvccpb.KeyValue`, borrowed from the store: a whole buffer, or a part of a larger
-/// one.
-#[derive(Clone, Copy, Debug)]
-pub struct Pair<'a> {
-    bytes: &'a [u8],
-    owner: &'a Bytes,
-}
-
-impl<'a> Pair<'a> {
-    /// A pair that fills its buffer.
-    pub fn whole(owner: &'a Bytes) -> Pair<'a> {
-        Pair { bytes: owner, owner }
-    }
-
-    /// A pair that is a part of `owner`.
-    pub fn within(owner: &'a Bytes, bytes: &'a [u8]) -> Pair<'a> {
-        Pair { bytes, owner }
-    }
-
-    /// The buffer that stays in memory while the pair is shared.
-    pub fn owner(&self) -> &'a Bytes {
-        self.owner
-    }
-
-    /// The pair's bytes, not copied. They keep the whole buffer in memory.
-    pub fn share(&self) -> Bytes {
-        self.owner.slice_ref(self.bytes)
-    }
-}
-
-impl Deref for Pair<'_> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        self.bytes
-    }
-}
 
 /// Reads one consistent state.
 pub trait View {

@@ -13,14 +13,11 @@ use holdfast_storage::wal::{LogInspection, WalIdentity, fuzz_recover};
 use crate::patch::patched;
 use crate::seeds;
 
-/// The first byte of an input that contains a whole segment instead of patches.
-pub(crate) const RAW: u8 = 255;
-
 /// Recovers a valid log after damaging its segments, or a segment that consists of the input's
 /// bytes. A log that is accepted must be accepted again with the same content.
 pub fn wal_replay(data: &[u8]) {
     let Some((base, rest)) = data.split_first() else { return };
-    if *base == RAW {
+    if *base == seeds::RAW {
         return fuzz_recover(&[rest.to_vec()]);
     }
     let mut files: Vec<Vec<u8>> = seeds::log(*base).values().cloned().collect();

@@ -36,6 +36,9 @@ use holdfast_storage::tree::Tree;
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use prost::Message as _;
 
+/// The first byte of an input that contains a whole segment instead of patches.
+pub(crate) const RAW: u8 = 255;
+
 /// The cluster and the member whose data the checkpoints contain.
 pub const IDENTITY: EngineIdentity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
 
@@ -53,7 +56,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
             ("lost_block", vec![1, 0, 0, 0x20, 0, 2, 0]),
             ("cut_file", vec![1, 1, 0, 0x30, 0, 3, 0]),
             ("stale_block", vec![1, 0, 0, 0x30, 0, 4, 5]),
-            ("raw", vec![crate::disk::RAW, b'H', b'F', 0, 1, 2, 3]),
+            ("raw", vec![RAW, b'H', b'F', 0, 1, 2, 3]),
         ],
         "checkpoint" => vec![
             ("whole", vec![0]),

@@ -48,14 +48,6 @@ const EDGES: [(&str, &str); 23] = [
     ("benches", "core jepsen member net server storage"),
 ];
 
-/// Imports that close a circle between the top-level modules of a package. None may be added.
-const CIRCULAR_IMPORTS: [(&str, &str, &str); 4] = [
-    ("storage/bolt", "reader", "cursor"),
-    ("core", "api", "mvcc"),
-    ("core", "mvcc", "machine"),
-    ("fuzz", "disk", "seeds"),
-];
-
 const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
@@ -189,8 +181,7 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
         let names = lines.flat_map(|line| line.split("crate::").skip(1));
         let names =
             names.filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
-        let others = names
-            .filter(|name| *name != module && !CIRCULAR_IMPORTS.contains(&(package, module, name)));
+        let others = names.filter(|name| *name != module);
         imports.entry(module.to_owned()).or_default().extend(others.map(str::to_owned));
     }
     imports

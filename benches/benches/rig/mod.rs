@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{HubOptions, WatchResponse, WatchStreamId};

@@ -10,13 +10,12 @@ use crate::api::alarm::AlarmOp;
 use crate::api::auth::{AuthQuery, AuthReply};
 use crate::api::kv::put_varint;
 use crate::api::membership::{MemberChange, Version};
+use crate::api::pairs::Pairs;
 use crate::api::rejection::Rejection;
 use crate::api::request::{DeleteRange, Put, Range, Txn};
 use crate::api::response::{Alarm, Member};
 use crate::api::status::Status;
 use crate::id::{LeaseId, MemberId, Revision, Term};
-use crate::mvcc::Pairs;
-use crate::mvcc::hash::KvHash;
 
 /// One unary call, or one message of a keep-alive stream. Watch streams have their own types in
 /// [`crate::watch`].
@@ -230,6 +229,17 @@ pub struct StatusAnswer {
     pub quota: i64,
     /// Texts such as "etcdserver: no leader".
     pub errors: Vec<String>,
+}
+
+/// What HashKV answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KvHash {
+    /// CRC-32C.
+    pub hash: u32,
+    /// The compacted revision it was made under; -1 before the first compaction.
+    pub compacted: Revision,
+    /// The last revision whose records are hashed.
+    pub revision: Revision,
 }
 
 /// A read's result. Pairs are encoded `mvccpb.KeyValue`s, ready to be put into the reply.

@@ -5,12 +5,7 @@
 //! file removes the rows of keys that were deleted. The engine removes unreadable records, which it
 //! knows from the mark.
 //!
-//! ```text
-//! Table::Meta  "compaction"  → main (8 bytes big-endian) sub (4 bytes big-endian)
-//! ```
-//!
-//! This row is the cursor: the index has no tombstone below it. It is the only row of any table
-//! that may differ between members at the same applied position.
+//! The *cursor* records how far this work has got (`mvcc/compaction_cursor.rs`).
 //!
 //! Laws:
 //!  1. A row is removed only if it is a tombstone at or below the compacted revision.
@@ -25,15 +20,13 @@
 //! Worked example: put a r2, del a r3, put b r4, compact r3. The pass finds the tombstone of "a",
 //! removes its row, and sets the cursor to r4.0.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::api::rejection::Rejection;
 use crate::id::{RevSub, Revision};
 use crate::machine::draft::Draft;
+use crate::mvcc::compaction_cursor::{PROGRESS_KEY, compaction_cursor, cursor_row};
 use crate::store::{Batch, Change, Mark, Table, View};
-
-/// The row of `Table::Meta` that holds the cursor.
-pub(crate) const PROGRESS_KEY: &[u8] = b"compaction";
 
 /// Decides a compaction.
 pub(super) fn compact(draft: &mut Draft<'_>, revision: Revision) -> Result<(), Rejection> {
@@ -62,14 +55,6 @@ pub(super) struct Compaction {
     target: RevSub,
     /// The pass that is under way: the target when it began, and the key that it continues with.
     pass: Option<(RevSub, Bytes)>,
-}
-
-/// The revision below which this member's physical compaction has removed all tombstones. An engine
-/// may remove unreadable records below it, and no others: members with a peer protocol below 4
-/// find tombstones by their records, and may get this state as a snapshot.
-pub fn compaction_cursor(view: &dyn View) -> RevSub {
-    let row = view.table(Table::Meta, PROGRESS_KEY);
-    row.as_deref().and_then(cursor_of).unwrap_or_default()
 }
 
 /// The revision of the last compaction whose physical work is done in this state.
@@ -118,17 +103,4 @@ impl Compaction {
 /// The bound of the tombstones that a compaction to `compacted` must remove.
 pub(super) fn target_of(compacted: Revision) -> RevSub {
     if compacted.0 < 0 { RevSub::default() } else { compacted.after() }
-}
-
-pub(super) fn cursor_row(cursor: RevSub) -> Bytes {
-    let mut row = BytesMut::with_capacity(12);
-    row.put_i64(cursor.main.0);
-    row.put_u32(cursor.sub);
-    row.freeze()
-}
-
-fn cursor_of(row: &[u8]) -> Option<RevSub> {
-    let (main, sub) = row.split_first_chunk()?;
-    let main = Revision(i64::from_be_bytes(*main));
-    Some(RevSub { main, sub: u32::from_be_bytes(sub.try_into().ok()?) })
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::auth::{encode_role, encode_user, state_row};
 use super::cluster::{self, genesis};
-use super::compact::{PROGRESS_KEY, cursor_row, target_of};
+use super::compact::target_of;
 use super::lease::{attachment, key_of, row_of};
 use super::ledger::{Delta, Ledger, record_bytes};
 use super::mixed::{Mixed, merged};
@@ -29,6 +29,7 @@ use crate::api::membership::Version;
 use crate::api::response::Alarm;
 use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
+use crate::mvcc::compaction_cursor::{PROGRESS_KEY, cursor_row};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
 
 /// An import in progress.

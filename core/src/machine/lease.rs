@@ -255,11 +255,6 @@ pub(super) fn row_of(ttl: i64, granted: Index, left: Option<i64>) -> Bytes {
     row.freeze()
 }
 
-/// The granted TTL: the part of a lease's row that never changes.
-pub(crate) fn granted_ttl(row: &[u8]) -> &[u8] {
-    &row[..row.len().min(8)]
-}
-
 fn ttl_of(value: &[u8]) -> Option<i64> {
     number_at(value, 0)
 }

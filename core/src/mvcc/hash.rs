@@ -31,24 +31,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::api::key_range::{KeyRange, RangeEnd};
+pub use crate::api::query::KvHash;
 use crate::api::rejection::Rejection;
 use crate::id::Revision;
-use crate::machine::granted_ttl;
 use crate::mvcc::kept::Kept;
 use crate::mvcc::range::after;
 use crate::mvcc::{Budget, ReadError, VersionSearch};
 use crate::store::{Fault, Record, Row, Table, View};
-
-/// What HashKV answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KvHash {
-    /// CRC-32C.
-    pub hash: u32,
-    /// The compacted revision it was made under; -1 before the first compaction.
-    pub compacted: Revision,
-    /// The last revision whose records are hashed.
-    pub revision: Revision,
-}
 
 /// A HashKV in progress.
 #[derive(Clone, Debug)]
@@ -241,6 +230,11 @@ impl HashAll {
             None => (self.table, self.from) = (self.table + 1, Bytes::new()),
         }
     }
+}
+
+/// The granted TTL: the part of a lease's row that never changes (`machine/lease.rs`).
+fn granted_ttl(row: &[u8]) -> &[u8] {
+    &row[..row.len().min(8)]
 }
 
 /// The tables that Hash contains.

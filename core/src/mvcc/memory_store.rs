@@ -19,7 +19,7 @@ use bytes::Bytes;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::kv::KeyValue;
 use crate::id::RevSub;
-use crate::machine::compaction_cursor;
+use crate::mvcc::compaction_cursor::compaction_cursor;
 use crate::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View, VisitTable};
 
 /// A consistent state in memory. A clone of it is a snapshot.

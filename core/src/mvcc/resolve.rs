@@ -21,15 +21,15 @@
 use std::ops::ControlFlow;
 use std::vec::IntoIter;
 
+use crate::api::answer_memory::{Hold, Sealed};
+use crate::api::pairs::{self, Pairs};
 use crate::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
 use crate::api::request::{Compare, Txn, TxnOp};
 use crate::api::response::{Body, DeleteDone, OpDone, TxnDone};
 use crate::id::{RevSub, Revision};
-use crate::machine::precheck::{self, Comparison, Path};
-use crate::mvcc::answer_memory::{Hold, Sealed};
-use crate::mvcc::pairs::{self, Pairs};
+use crate::mvcc::comparison::Comparison;
 use crate::mvcc::range::RangeScan;
-use crate::mvcc::{Budget, ReadError, read_within};
+use crate::mvcc::{Budget, ReadError, check_range, read_within};
 use crate::store::{Fault, View};
 
 /// The first step from a result to an answer.
@@ -361,10 +361,13 @@ fn holds(
 
 /// Checks the branch that a transaction of plain ranges takes, and begins it.
 fn begin_branch(view: &dyn View, txn: Txn, succeeded: bool) -> Result<Stage, ReadError> {
-    let path = Path { succeeded, nested: Vec::new() };
-    precheck::check(view, &txn, &path)?;
     let revision = view.mark().revision;
     let branch = if succeeded { txn.success } else { txn.failure };
+    for op in &branch {
+        if let TxnOp::Range(range) = op {
+            check_range(view, range)?;
+        }
+    }
     let reads = branch.into_iter().map(|op| match op {
         TxnOp::Range(range) => OpDone::Range { revision, below: revision.after(), range },
         TxnOp::Put(_) | TxnOp::DeleteRange(_) | TxnOp::Txn(_) => {

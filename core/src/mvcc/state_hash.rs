@@ -22,7 +22,7 @@ use bytes::Bytes;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::history::lineage::LINEAGE_KEY;
 use crate::id::RevSub;
-use crate::machine::PROGRESS_KEY;
+use crate::mvcc::compaction_cursor::PROGRESS_KEY;
 use crate::mvcc::decode;
 use crate::store::{Fault, Row, Table, View};
 

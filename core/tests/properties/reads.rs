@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::query::RangeAnswer;
 use holdfast_core::api::rejection::Rejection;
@@ -18,7 +19,6 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, Position, RequestId, RevSub, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::{RangeScan, range};

@@ -16,11 +16,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::membership::Advertised;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::node;
 use holdfast_core::store::Fault;
 use holdfast_member::auth::jwt::Signer;

@@ -19,6 +19,7 @@
 //! while let Some((key, value)) = cursor.next_pair()? { … }
 //! ```
 
+mod bucket;
 mod check;
 mod cursor;
 mod error;
@@ -29,11 +30,12 @@ mod reader;
 mod source;
 mod writer;
 
+pub use bucket::Bucket;
 pub use check::Summary;
 pub use cursor::{Cursor, Entry, Pair};
 pub use error::{Error, WriteError};
 pub use plan::{Layout, Plan};
-pub use reader::{Bucket, Reader};
+pub use reader::Reader;
 pub use source::ReadAt;
 pub use writer::Writer;
 

@@ -1,10 +1,9 @@
-//! Opens a database, loads its pages and finds its buckets.
+//! Opens a database and loads its pages.
 //!
 //! A page is loaded when a cursor reaches it, and is checked before it is used
 //! ([`Page`](crate::page::Page)). A database that [`Reader::open`] accepts may still have damaged
 //! pages. [`Reader::check`] reads all of them.
 
-use crate::cursor::Cursor;
 use crate::error::{Error, Place};
 use crate::format::{BRANCH, HEADER, Header, LEAF, META_BYTES, Meta, PAGE_SIZE_MAX, PAGE_SIZE_MIN};
 use crate::page::Page;
@@ -91,20 +90,6 @@ impl<S: ReadAt> Reader<S> {
     /// Number of the last transaction.
     pub fn transaction(&self) -> u64 {
         self.meta.transaction
-    }
-
-    /// The bucket that holds all others.
-    pub fn root(&self) -> Bucket<'_, S> {
-        let root = Root::Page { id: self.meta.root, named_by: self.chosen };
-        Bucket { reader: self, root, sequence: self.meta.sequence }
-    }
-
-    /// The bucket of that name, if there is one.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
-    pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'_, S>>, Error> {
-        self.root().bucket(name)
     }
 
     /// Loads a branch or leaf page that the page `named_by` refers to.
@@ -216,13 +201,6 @@ fn read_meta(source: &impl ReadAt, size: u64, place: Place) -> Result<FoundMeta,
     }))
 }
 
-/// A bucket: sorted pairs, and further buckets.
-pub struct Bucket<'r, S> {
-    reader: &'r Reader<S>,
-    root: Root,
-    sequence: u64,
-}
-
 /// Where the tree of a bucket begins.
 #[derive(Clone)]
 pub(crate) enum Root {
@@ -230,44 +208,6 @@ pub(crate) enum Root {
     Page { id: u64, named_by: Place },
     /// Within the value that describes the bucket. It has only this page.
     Inline(Page),
-}
-
-impl<'r, S: ReadAt> Bucket<'r, S> {
-    /// The number that bbolt keeps for users of the bucket. etcd does not use it.
-    pub fn sequence(&self) -> u64 {
-        self.sequence
-    }
-
-    /// Reads the bucket from its first key on.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
-    pub fn cursor(&self) -> Result<Cursor<'r, S>, Error> {
-        Cursor::open(self.reader, self.root.clone(), &mut unnoticed)
-    }
-
-    /// The value of a key. `None` if the key does not exist or is the name of a bucket.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let mut cursor = self.cursor()?;
-        let found = cursor.find(key)?.filter(|(page, element)| !page.is_bucket(*element));
-        Ok(found.map(|(page, element)| page.value(element).to_vec()))
-    }
-
-    /// The bucket of that name within this one, if there is one.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
-    pub fn bucket(&self, name: &[u8]) -> Result<Option<Self>, Error> {
-        let mut cursor = self.cursor()?;
-        let found = cursor.find(name)?.filter(|(page, element)| page.is_bucket(*element));
-        let Some((page, element)) = found else { return Ok(None) };
-        let header = page.bucket(element);
-        let root = Root::of(page, element)?;
-        Ok(Some(Self { reader: self.reader, root, sequence: header.sequence }))
-    }
 }
 
 impl Root {

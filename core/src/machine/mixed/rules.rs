@@ -34,7 +34,8 @@ use crate::entry::command::Command;
 use crate::id::{Index, LeaseId};
 use crate::machine::draft::Draft;
 use crate::machine::guard::Act;
-use crate::machine::{Applied, Machine, auth, lease_ttl, member, precheck};
+use crate::machine::{Applied, Machine, auth, lease_ttl, member};
+use crate::mvcc::check_range;
 use crate::store::{Batch, Store, Table, View};
 
 /// A command in the form that has etcd's effect under Holdfast's rules.
@@ -61,9 +62,7 @@ impl Machine {
         let (Some(mixed), Op::Txn(txn)) = (self.room.mixed, &command.op) else { return Ok(()) };
         let mut ops = txn.success.iter().chain(&txn.failure);
         ops.try_for_each(|op| match op {
-            TxnOp::Range(range) if ignores_ranges(mixed.release) => {
-                precheck::check_range(view, range)
-            }
+            TxnOp::Range(range) if ignores_ranges(mixed.release) => check_range(view, range),
             _ => Ok(()),
         })
     }
@@ -164,7 +163,7 @@ impl Machine {
             let TxnOp::Range(range) = op else { return false };
             self.guard
                 .permit(view, who, Act::Range(&range.keys))
-                .and(precheck::check_range(view, range))
+                .and(check_range(view, range))
                 .is_err()
         });
         let rest = |ops: &[TxnOp]| {

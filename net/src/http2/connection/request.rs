@@ -9,7 +9,7 @@
 //! stream. At the end the call gets its id, and the services get the call with its message in one
 //! event.
 
-use holdfast_core::mvcc::answer_memory::ALLOWANCE_BYTES;
+use holdfast_core::api::answer_memory::ALLOWANCE_BYTES;
 
 use super::super::frame::{END_HEADERS, END_STREAM, Head, PRIORITY, Reason, number_31, unpadded};
 use super::super::gzip;

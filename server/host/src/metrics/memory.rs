@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_member::telemetry::series::Page;
 use holdfast_storage::engine::ValueCache;
 

@@ -26,8 +26,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::limits::Limits;
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_net::runtime::thread::PeriodicThread;
 use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};

@@ -36,6 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::answer_memory::{AnswerMemory, LARGE_TICKETS};
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
@@ -43,7 +44,6 @@ use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, KeyReader};
-use holdfast_core::mvcc::answer_memory::{AnswerMemory, LARGE_TICKETS};
 use holdfast_core::mvcc::hash::{HashAll, HashKv};
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::preload::Preload;

@@ -11,13 +11,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_core::api::answer_memory::Hold;
 use holdfast_core::api::query::{AnswerBody, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::LeaseId;
 use holdfast_core::inspector::UnfinishedHash;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::KeyReader;
-use holdfast_core::mvcc::answer_memory::Hold;
 use holdfast_core::mvcc::hash::{HashAll, HashKv};
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::{RangeScan, after};

@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::id::Incarnation;
 use holdfast_core::limits::Limits;
-use holdfast_core::mvcc::answer_memory::AnswerMemory;
 use holdfast_core::store::Fault;
 use holdfast_host::config::Config;
 use holdfast_host::start::control::{Control, Failure};

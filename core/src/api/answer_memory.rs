@@ -64,7 +64,7 @@ pub const BUFFER_BYTES: usize = 64 << 10;
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The size of an answer from which on it uses the lane for large ones.
-pub(super) const LARGE_BYTES: usize = 4 << 20;
+pub(crate) const LARGE_BYTES: usize = 4 << 20;
 
 /// This bit is set in the tickets of large answers.
 #[doc(hidden)]

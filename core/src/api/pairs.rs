@@ -18,12 +18,12 @@
 //! and the 1 MiB as the record has it.
 
 use std::fmt;
+use std::ops::Deref;
 
 use bytes::Bytes;
 
+use crate::api::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
 use crate::api::kv::{put_varint, take_varint, varint_len};
-use crate::mvcc::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
-use crate::store::Pair;
 
 /// A chunk is closed before it grows beyond this.
 const CHUNK_BYTES: usize = BUFFER_BYTES;
@@ -33,6 +33,44 @@ const SHARED_BYTES: usize = 16 << 10;
 
 /// Most bytes that follow the last chunk of a complete answer.
 const REST_BYTES_MAX: usize = 4 << 10;
+
+/// An encoded `mvccpb.KeyValue`, borrowed from the store: a whole buffer, or a part of a larger
+/// one.
+#[derive(Clone, Copy, Debug)]
+pub struct Pair<'a> {
+    bytes: &'a [u8],
+    owner: &'a Bytes,
+}
+
+impl<'a> Pair<'a> {
+    /// A pair that fills its buffer.
+    pub fn whole(owner: &'a Bytes) -> Pair<'a> {
+        Pair { bytes: owner, owner }
+    }
+
+    /// A pair that is a part of `owner`.
+    pub fn within(owner: &'a Bytes, bytes: &'a [u8]) -> Pair<'a> {
+        Pair { bytes, owner }
+    }
+
+    /// The buffer that stays in memory while the pair is shared.
+    pub fn owner(&self) -> &'a Bytes {
+        self.owner
+    }
+
+    /// The pair's bytes, not copied. They keep the whole buffer in memory.
+    pub fn share(&self) -> Bytes {
+        self.owner.slice_ref(self.bytes)
+    }
+}
+
+impl Deref for Pair<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.bytes
+    }
+}
 
 /// The pairs. `FIELD` is their field number in the answer's message.
 #[derive(Clone, Default)]
@@ -83,7 +121,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
     }
 
     /// Adds a known piece with `count` pairs, without copying it.
-    pub(super) fn share(&mut self, piece: &Bytes, count: usize) {
+    pub(crate) fn share(&mut self, piece: &Bytes, count: usize) {
         if !self.last.is_empty() {
             self.close();
         }
@@ -93,7 +131,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
     }
 
     /// The bytes added since the field had a length of `bytes`, if they are in one chunk.
-    pub(super) fn since(&self, bytes: usize) -> Option<&[u8]> {
+    pub(crate) fn since(&self, bytes: usize) -> Option<&[u8]> {
         Some(&self.last[self.last.len().checked_sub(self.bytes - bytes)?..])
     }
 
@@ -216,7 +254,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
 
 /// Gives a chunk, or a single pair, its part of the answer's memory. It keeps that until its last
 /// user drops it. Small ones get none.
-pub(super) fn attach(chunk: &mut Bytes, held: &mut Sealed) {
+pub(crate) fn attach(chunk: &mut Bytes, held: &mut Sealed) {
     if chunk.len() < REST_BYTES_MAX {
         return;
     }
