@@ -29,11 +29,11 @@ use crate::message::{HashAnswer, HashAsk, HashOutcome};
 use crate::mvcc::hash::KvHash;
 use crate::time::Instant;
 
+mod compaction_hashes;
 mod judge;
-mod remembered;
 
+pub use compaction_hashes::{CompactionHashes, UnfinishedHash};
 pub use judge::Accusation;
-pub use remembered::{CompactionHashes, UnfinishedHash};
 
 /// What is checked, and how long to wait for peers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,10 +12,10 @@
 //! gives one response with header r5 and one event.
 
 mod catchup;
-mod few;
 mod history;
 pub mod hub;
 mod index;
+mod inline_queue;
 mod interval;
 mod load;
 mod log;

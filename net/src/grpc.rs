@@ -18,9 +18,9 @@
 
 mod connection;
 mod loop_timer;
-mod memory;
 #[doc(hidden)]
 pub mod pages;
+mod pools;
 mod streams;
 pub mod tally;
 
@@ -46,7 +46,7 @@ use pages::{PageRequest, PageServer, Pages};
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
 pub use loop_timer::LoopTimer;
 #[doc(hidden)]
-pub use memory::TransportDelays;
+pub use pools::TransportDelays;
 pub use streams::{EndListener, Streams};
 
 /// Answers calls. All connections of a worker thread share one implementation.

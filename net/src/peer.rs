@@ -29,9 +29,9 @@ pub mod frame;
 #[cfg(feature = "test-aids")]
 mod fuzz;
 pub mod link;
+pub mod member_list;
 #[doc(hidden)]
 pub mod newcomer;
-pub mod roster;
 mod standing;
 
 pub use codec::encode_frame;
@@ -39,7 +39,9 @@ pub use frame::{FrameError, FrameReader, Seen};
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_peer_frame;
 pub use link::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
-pub use roster::{MemberList, MemberListRequest};
+#[doc(hidden)]
+pub use member_list as roster;
+pub use member_list::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
 /// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol

@@ -15,7 +15,7 @@
 use std::ops::Range;
 
 use super::WatchCreate;
-use super::few::InlineQueue;
+use super::inline_queue::InlineQueue;
 use crate::api::key_range::KeyRange;
 use crate::id::Revision;
 

@@ -31,7 +31,7 @@ use bytes::Bytes;
 use holdfast_core::support::arena::Arena;
 use holdfast_core::time::Instant;
 
-use super::memory::Pools;
+use super::pools::Pools;
 use super::tally::CallStatistics;
 use crate::call::{Code, FromClient, GrpcStatus, Method, Reply, StreamId};
 use crate::http2::{Connection, Http2Options, MemoryUse, Names, Taken};

@@ -26,8 +26,8 @@ use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 
 use super::codec::{self, Fields};
 use super::frame::{Frame, FrameError, FrameReader, HEADER, Kind, Seen, write_frame};
+use super::member_list::{MemberList, put_texts, take_texts};
 use super::newcomer::{Question, put_listing};
-use super::roster::{MemberList, put_texts, take_texts};
 use super::{FRAME_BYTES_MAX, PROTOCOLS, standing};
 
 /// The end of the connection that a link serves.

@@ -1,6 +1,6 @@
 //! The questions of a process without data, and their answers (protocol 7).
 //!
-//! They are the frames of [`super::roster`] with further fields. An older member ignores the fields
+//! They are the frames of [`super::member_list`] with further fields. An older member ignores the fields
 //! of the question, and leaves out those of the answer.
 //!
 //! Not handled here: what follows from the answers ([`holdfast_core::history::newcomer`]).
@@ -15,7 +15,7 @@ use holdfast_core::id::{ClusterId, MemberId};
 use super::codec::{Fields, put_len};
 use super::frame::{Frame, FrameError, FrameReader, Kind, write_frame};
 use super::link::{GREETING_BYTES_MAX, Greeting};
-use super::roster::{MemberList, ROSTER_BYTES_MAX, put_members, take_members};
+use super::member_list::{MemberList, ROSTER_BYTES_MAX, put_members, take_members};
 
 /// Most removed ids in an answer, so that it fits into its frame.
 const REMOVED_MAX: usize = 1 << 16;

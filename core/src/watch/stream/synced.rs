@@ -7,7 +7,7 @@ use super::PollContext;
 use super::unsynced::Unsynced;
 use crate::id::Revision;
 use crate::store::Fault;
-use crate::watch::few::InlineQueue;
+use crate::watch::inline_queue::InlineQueue;
 use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchEvent, send};

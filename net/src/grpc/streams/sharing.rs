@@ -12,7 +12,7 @@ use holdfast_core::time::Instant;
 use super::{SharedConnection, Streams, hidden};
 use crate::call::{ConnectionId, StreamId};
 use crate::grpc::Timer;
-use crate::grpc::memory::{Pools, TransportDelays};
+use crate::grpc::pools::{Pools, TransportDelays};
 use crate::http2::MemoryUse;
 
 /// A shorter wait for a grant does not count as a delay.
@@ -24,7 +24,7 @@ const REFUSING_TIME: Duration = Duration::from_secs(1);
 
 impl Streams {
     /// Lets the connections share a pool of `request_bytes` and one of `unsent_bytes`
-    /// (`grpc/memory.rs`). Without this, each connection has only the limits of its options.
+    /// (`grpc/pools.rs`). Without this, each connection has only the limits of its options.
     #[doc(hidden)]
     pub fn sharing_memory(self, request_bytes: usize, unsent_bytes: usize) -> Streams {
         Streams { pools: Some(RefCell::new(Pools::new(request_bytes, unsent_bytes))), ..self }
@@ -61,7 +61,7 @@ impl Streams {
     }
 
     /// Counts a call that is refused for overload, before its reply. Such calls slow their connection
-    /// down (law 4 of `grpc/memory.rs`).
+    /// down (law 4 of `grpc/pools.rs`).
     #[doc(hidden)]
     pub fn count_refusal(&self, stream: StreamId) {
         self.with_owner(stream, |shared, _| shared.refusals.update(|it| it.saturating_add(1)));

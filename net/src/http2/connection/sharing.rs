@@ -1,6 +1,6 @@
 //! Holds clients back by flow control, so that the connections of a thread can share its memory.
 //!
-//! The connection only counts and obeys. `grpc/memory.rs` decides for all connections. A connection
+//! The connection only counts and obeys. `grpc/pools.rs` decides for all connections. A connection
 //! that [`Connection::share_memory`] has not made holds nobody back.
 //!
 //! Laws:

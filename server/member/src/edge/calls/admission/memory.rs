@@ -1,7 +1,7 @@
 //! Decides which writes may wait when their memory is used up.
 //!
 //! Small and large writes have a pool each, which all edges of a member share. The transport holds
-//! large requests back in their clients (`net/src/grpc/memory.rs`). So their pool fills up only if they
+//! large requests back in their clients (`net/src/grpc/pools.rs`). So their pool fills up only if they
 //! come compressed, or very slowly.
 //!
 //! Laws:
