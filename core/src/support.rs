@@ -7,3 +7,5 @@ pub mod fair_queue;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 pub mod rng;
+#[doc(hidden)]
+pub mod varint;

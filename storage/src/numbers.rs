@@ -6,6 +6,9 @@
 //!
 //! Worked example: 300 as a varint is `ac 02`.
 
+pub(crate) use holdfast_core::support::varint::put_varint;
+use holdfast_core::support::varint::take_varint;
+
 /// A cursor over bytes that may be invalid.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a> {
@@ -73,29 +76,8 @@ impl<'a> Reader<'a> {
     /// A varint.
     #[inline]
     pub(crate) fn varint(&mut self) -> Option<u64> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return None;
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Some(value);
-            }
-        }
-        None
+        take_varint(&mut self.rest)
     }
-}
-
-/// Appends a varint.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 /// Appends a little-endian `u16`.

@@ -22,6 +22,7 @@
 use bytes::Bytes;
 
 use crate::id::{LeaseId, Revision};
+use crate::support::varint::{put_varint, take_varint, varint_len};
 
 /// A key-value pair at one revision, borrowed from its encoded bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,38 +137,6 @@ pub(crate) fn key_slice(kv: &Bytes, len: usize) -> Bytes {
     }
     let start = 1 + varint_len(len as u64);
     kv.slice(start..start + len)
-}
-
-/// Writes a base-128 varint, least significant group first.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// Bytes that a varint takes: one for each seven significant bits, at least one.
-pub(crate) fn varint_len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-/// Reads a varint off the front; `None` if it is cut off or has more than 64 bits.
-pub(crate) fn take_varint(data: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (&byte, rest) = data.split_first()?;
-        *data = rest;
-        let group = u64::from(byte & 0x7f);
-        if shift == 63 && group > 1 {
-            return None;
-        }
-        value |= group << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
 
 fn take_bytes<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {

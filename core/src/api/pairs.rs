@@ -23,7 +23,7 @@ use std::ops::Deref;
 use bytes::Bytes;
 
 use crate::api::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
-use crate::api::kv::{put_varint, take_varint, varint_len};
+use crate::support::varint::{put_varint, take_varint, varint_len};
 
 /// A chunk is closed before it grows beyond this.
 const CHUNK_BYTES: usize = BUFFER_BYTES;

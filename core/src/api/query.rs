@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use crate::api::alarm::AlarmOp;
 use crate::api::auth::{AuthQuery, AuthReply};
-use crate::api::kv::put_varint;
 use crate::api::membership::{MemberChange, Version};
 use crate::api::pairs::Pairs;
 use crate::api::rejection::Rejection;
@@ -16,6 +15,7 @@ use crate::api::request::{DeleteRange, Put, Range, Txn};
 use crate::api::response::{Alarm, Member};
 use crate::api::status::Status;
 use crate::id::{LeaseId, MemberId, Revision, Term};
+use crate::support::varint::put_varint;
 
 /// One unary call, or one message of a keep-alive stream. Watch streams have their own types in
 /// [`crate::watch`].

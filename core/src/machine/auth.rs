@@ -29,10 +29,10 @@ use crate::api::auth::{
     AuthOp, AuthReply, AuthState, Permission, PermissionType, ROOT, Role, Secret, TokenChange, User,
 };
 use crate::api::key_range::{KeyRange, RangeEnd};
-use crate::api::kv::{put_varint, take_varint};
 use crate::api::rejection::Rejection;
 use crate::machine::draft::Draft;
 use crate::store::{Table, View};
+use crate::support::varint::{put_varint, take_varint};
 
 /// Whether authentication is on, and the auth revision.
 pub fn auth_state(view: &dyn View) -> AuthState {

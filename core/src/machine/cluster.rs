@@ -21,11 +21,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::api::kv::{put_varint, take_varint};
 use crate::api::response::Member;
 use crate::id::MemberId;
 use crate::machine::draft::Draft;
 use crate::store::{Batch, Change, Mark, Table, View};
+use crate::support::varint::{put_varint, take_varint};
 
 /// The state with which every member begins. It contains only the initial members.
 pub fn genesis(members: &[Member]) -> Batch {

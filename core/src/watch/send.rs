@@ -16,11 +16,11 @@ use bytes::Bytes;
 use super::log::EventLog;
 use super::watcher::Watcher;
 use super::{WatchEvent, WatchResponse};
-use crate::api::kv::varint_len;
 use crate::api::response::Event;
 use crate::id::Revision;
 use crate::mvcc::Budget;
 use crate::store::{Fault, View};
+use crate::support::varint::varint_len;
 
 /// A message without events, for a watcher or, with id -1, for the stream.
 pub(super) fn control(revision: Revision, id: i64) -> WatchResponse {

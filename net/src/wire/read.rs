@@ -15,6 +15,7 @@
 //! "v" }`.
 
 use bytes::Bytes;
+use holdfast_core::support::varint::take_varint;
 
 use crate::proto::etcdserverpb::compare::TargetUnion;
 use crate::proto::etcdserverpb::request_op::Request;
@@ -104,17 +105,10 @@ impl<'a> Reader<'a> {
 
     #[inline]
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let rest = &self.message[self.at..self.end];
-        let mut value = 0;
-        for (i, &byte) in rest.iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if byte < 0x80 {
-                self.at += i + 1;
-                // The tenth byte has room for one bit.
-                return if i == 9 && byte > 1 { Err(Malformed) } else { Ok(value) };
-            }
-        }
-        Err(Malformed)
+        let mut rest = &self.message[self.at..self.end];
+        let value = take_varint(&mut rest).ok_or(Malformed)?;
+        self.at = self.end - rest.len();
+        Ok(value)
     }
 
     fn nested(&mut self) -> Result<Reader<'a>, Malformed> {

@@ -12,6 +12,8 @@
 
 use std::fmt::Write;
 
+use holdfast_core::support::varint::take_wrapping_varint;
+
 use crate::call::Method;
 
 /// Nothing is added to a line of this length.
@@ -185,12 +187,12 @@ enum Value<'a> {
 
 /// The next field. `None` at the end, and at invalid bytes.
 fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, Value<'a>)> {
-    let tag = varint(message)?;
+    let tag = take_wrapping_varint(message)?;
     let value = match tag & 7 {
-        0 => Value::Number(varint(message)?),
+        0 => Value::Number(take_wrapping_varint(message)?),
         1 => skip(message, 8),
         2 => {
-            let len = varint(message)?;
+            let len = take_wrapping_varint(message)?;
             let there = usize::try_from(len).unwrap_or(usize::MAX).min(message.len());
             Value::Bytes { len, seen: message.split_off(..there)? }
         }
@@ -203,18 +205,6 @@ fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, Value<'a>)> {
 fn skip<'a>(message: &mut &[u8], len: usize) -> Value<'a> {
     *message = message.get(len..).unwrap_or_default();
     Value::Other
-}
-
-fn varint(message: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *message.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -50,16 +50,9 @@ impl Pair {
 }
 
 fn take_varint(from: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
+    let (number, rest) = super::wire::protobuf::varint(from).ok()?;
+    *from = rest;
+    Some(number)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::{HEAD_BYTES_MAX, VERSION};
-use crate::api::kv::{put_varint, take_varint, varint_len};
+use crate::support::varint::{put_varint, take_varint, varint_len};
 
 /// The bytes after the time: sequence, auth revision, user, and the audit.
 const TAIL: [u8; 6] = [0, 0, 0, 0x61, 0, 0];

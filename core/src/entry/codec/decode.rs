@@ -13,7 +13,6 @@ use bytes::Bytes;
 use super::{CodecError, Problem, TXN_DEPTH_MAX};
 use crate::api::alarm::AlarmOp;
 use crate::api::key_range::{KeyRange, RangeEnd};
-use crate::api::kv::take_varint;
 use crate::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Identity, LeaseNote, Op, Put, Range,
     SortOrder, SortTarget, Txn, TxnOp,
@@ -22,6 +21,7 @@ use crate::api::response::AlarmKind;
 use crate::audit::Audit;
 use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
+use crate::support::varint::take_varint;
 
 /// Bytes of remaining input for each item that a list reserves memory for. So a wrong count
 /// reserves no more than a small multiple of the input.

@@ -5,12 +5,12 @@
 
 use crate::api::alarm::AlarmOp;
 use crate::api::key_range::{KeyRange, RangeEnd};
-use crate::api::kv::{put_varint, varint_len};
 use crate::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, LeaseNote, Op, Put, Range, SortOrder,
     SortTarget, Txn, TxnOp,
 };
 use crate::entry::command::Command;
+use crate::support::varint::{put_varint, varint_len};
 
 /// Receives the encoded bytes: in a buffer, or only as a count.
 pub(super) struct Writer {
