@@ -80,24 +80,19 @@ impl RaftKind {
 /// A Raft message. Fields that a kind does not use are zero.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMessage {
-    /// Its kind.
     pub kind: RaftKind,
-    /// Sender.
     pub from: MemberId,
-    /// Receiver.
     pub to: MemberId,
     /// The sender's term; 0 in `Propose` and `ReadIndex`, which have none.
     pub term: Term,
-    /// The entry before `entries`, or the sender's last entry. In a heartbeat: a committed entry
-    /// that the receiver has acknowledged and then lost, or zero.
+    /// The entry before `entries`, or the sender's last entry.
     pub log: Position,
     /// Consecutive entries after `log`.
     pub entries: Vec<Entry>,
     /// The sender's commit index.
     pub commit: Index,
     /// The term of the entry at `commit`, in votes and in heartbeats. The receiver of a heartbeat
-    /// commits only an entry with this term. In `Propose`: the only term in which a leader may take
-    /// the proposal, or 0 for any term.
+    /// commits only an entry with this term.
     pub commit_term: Term,
     /// Whether the sender refuses.
     pub reject: bool,
@@ -114,6 +109,18 @@ pub struct RaftMessage {
     /// Identifies the sender's log by its content. `None` from a release before peer protocol 8.
     #[doc(hidden)]
     pub proof: Option<Proof>,
+    /// Boxed, because most messages have none, and inputs and effects are as large as a message.
+    pub extension: Option<Box<Extension>>,
+}
+
+/// What Holdfast adds to one kind of Raft's messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extension {
+    /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it.
+    LostEntry(Position),
+    /// In a proposal: only the leader of this term may take it. etcd and members with a peer
+    /// protocol below 3 name no term.
+    ProposalTerm(Term),
 }
 
 impl RaftMessage {
@@ -135,7 +142,20 @@ impl RaftMessage {
             context: Bytes::new(),
             priority: 0,
             proof: None,
+            extension: None,
         }
+    }
+
+    pub fn extend(&mut self, extension: Extension) {
+        self.extension = Some(Box::new(extension));
+    }
+
+    pub fn lost_entry(&self) -> Option<Position> {
+        if let Extension::LostEntry(at) = self.extension.as_deref()? { Some(*at) } else { None }
+    }
+
+    pub fn proposal_term(&self) -> Option<Term> {
+        if let Extension::ProposalTerm(it) = self.extension.as_deref()? { Some(*it) } else { None }
     }
 
     /// Appends the entries of `next` to this message, and returns `None`. Both must be appends of
@@ -361,6 +381,11 @@ mod tests {
             commit: Index(commit),
             ..RaftMessage::new(RaftKind::Append, MemberId(1), MemberId(2), Term(2))
         }
+    }
+
+    #[test]
+    fn messages_stay_small() {
+        assert!(size_of::<Message>() <= 264, "each input and each effect would grow");
     }
 
     #[test]

@@ -18,7 +18,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use holdfast_core::api::request::{Ask, DeleteRange, Identity, KeyRange, Op, Put, Request};
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
@@ -35,6 +35,8 @@ use holdfast_core::node::{Node, NodeConfig};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Store;
 use holdfast_core::time::Instant;
+use holdfast_net::peer::codec::{decode, encode_frame};
+use holdfast_net::peer::frame::{Frame, HEADER, Kind};
 
 use crate::choices::Choices;
 
@@ -203,7 +205,11 @@ impl Rig {
             message.entries.push(Entry { at, ..entry(choices) });
             before = at;
         }
-        self.give(Input::Message { from, message: Message::Raft(message) });
+        // The decoder finds the extensions in these fields.
+        let mut bytes = BytesMut::new();
+        encode_frame(&Message::Raft(message), &mut bytes);
+        let frame = Frame { kind: Kind::Raft, payload: bytes.freeze().slice(HEADER..) };
+        self.give(Input::Message { from, message: decode(&frame).expect("it was just encoded") });
     }
 
     fn turn(&mut self) {

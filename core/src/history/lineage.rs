@@ -62,6 +62,8 @@ impl Point {
 
 /// What the sender of a Raft message shows of its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// With this alignment, the tag of `Option<Proof>` shares a word with the small fields of the message.
+#[repr(Rust, packed(4))]
 pub struct Proof {
     /// Its last committed entry.
     pub committed: Point,

@@ -104,8 +104,8 @@ struct AskedChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     ThisMember,
-    /// Another member, which has forwarded the change to the leader of this term; 0 is any term.
-    Other(Term),
+    /// Another member, which has forwarded the change to the leader of this term, or of any.
+    Other(Option<Term>),
 }
 
 /// A change that this member has proposed for a client.
@@ -332,7 +332,7 @@ impl Members {
         &mut self,
         now: Instant,
         entry: &Entry,
-        term: Term,
+        term: Option<Term>,
         limits: &Limits,
     ) {
         if self.changes.len() >= limits.pending_commands_max {
@@ -364,7 +364,7 @@ impl Members {
             // A client without permission must learn only that. So its change skips the checks, and
             // apply refuses it.
             let term = context.raft.term();
-            if matches!(next.origin, Origin::Other(asked) if asked != Term(0) && asked != term) {
+            if matches!(next.origin, Origin::Other(Some(asked)) if asked != term) {
                 continue; // the member that has forwarded it proposes it again
             }
             let is_permitted =

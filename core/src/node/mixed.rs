@@ -22,7 +22,7 @@ use crate::id::{Index, MemberId, Position};
 use crate::limits::Limits;
 use crate::machine::mixed::{self, Note};
 use crate::message::repair::Repair;
-use crate::message::{Message, RaftKind, RaftMessage};
+use crate::message::{Extension, Message, RaftKind, RaftMessage};
 use crate::store::View;
 use crate::time::Instant;
 
@@ -117,8 +117,8 @@ impl Node {
             && message.commit > last
             && message.commit_term.0 == 0
         {
-            message.log =
-                Position { term: message.term, index: std::mem::take(&mut message.commit) };
+            let index = std::mem::take(&mut message.commit);
+            message.extend(Extension::LostEntry(Position { term: message.term, index }));
         }
         let named = self.raft.named_loss();
         let is_futile = named.term == message.term && last < named.index.min(message.log.index);

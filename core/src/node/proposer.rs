@@ -242,5 +242,5 @@ impl Proposer {
 /// Whether a leader of `term` may take a forwarded proposal (law 3). Members with a peer protocol
 /// below 3 name no term.
 pub(super) fn is_of_term(proposal: &RaftMessage, term: Term) -> bool {
-    proposal.commit_term == Term(0) || proposal.commit_term == term
+    proposal.proposal_term().is_none_or(|named| named == term)
 }

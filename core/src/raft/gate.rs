@@ -23,7 +23,7 @@
 //! this log ends at 8.
 
 use crate::id::Index;
-use crate::message::{RaftKind, RaftMessage};
+use crate::message::{Extension, RaftKind, RaftMessage};
 
 /// No term or index gets this large: a million entries a second would take 146,000 years.
 const NUMBERS_END: u64 = 1 << 62;
@@ -43,7 +43,7 @@ pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
 pub(super) fn is_possible(message: &RaftMessage) -> bool {
     let forwarded = matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex);
     let said = match message.kind {
-        RaftKind::Heartbeat => message.log.term <= message.term,
+        RaftKind::Heartbeat => message.lost_entry().is_none_or(|lost| lost.term <= message.term),
         RaftKind::Append => attaches(message),
         RaftKind::ReadIndex | RaftKind::ReadIndexResponse => message.entries.len() == 1,
         RaftKind::Propose => !message.entries.is_empty(),
@@ -65,7 +65,13 @@ fn attaches(message: &RaftMessage) -> bool {
 fn numbers(message: &RaftMessage) -> impl Iterator<Item = u64> {
     let RaftMessage { term, log, commit, commit_term, reject_hint, .. } = message;
     let own = [term.0, log.index.0, log.term.0, commit.0, commit_term.0, reject_hint.0];
+    let added = match message.extension.as_deref() {
+        Some(Extension::LostEntry(at)) => [at.index.0, at.term.0],
+        Some(Extension::ProposalTerm(term)) => [term.0, 0],
+        None => [0, 0],
+    };
     own.into_iter()
+        .chain(added)
         .chain(message.entries.iter().flat_map(|entry| [entry.at.index.0, entry.at.term.0]))
 }
 
@@ -100,10 +106,12 @@ mod tests {
         for good in [&append, &heartbeat, &read] {
             assert!(is_sound(good, last), "{good:?}");
         }
+        let lost = |index, term| Some(Box::new(Extension::LostEntry(Position::new(index, term))));
         for (law, bad) in [
             (1, RaftMessage { term: Term(0), ..heartbeat.clone() }),
             (1, RaftMessage { term: Term(3), ..read.clone() }),
             (2, RaftMessage { term: Term(NUMBERS_END), ..heartbeat.clone() }),
+            (2, RaftMessage { extension: lost(NUMBERS_END, 3), ..heartbeat.clone() }),
             (3, RaftMessage { commit: Index(9), ..heartbeat.clone() }),
             (3, RaftMessage { log: Position::new(9, 3), ..message(RaftKind::AppendResponse) }),
             (4, RaftMessage { entries: Vec::new(), ..read }),
@@ -113,7 +121,7 @@ mod tests {
             (5, RaftMessage { log: Position::new(8, 0), ..append }),
             (6, RaftMessage { priority: 1, ..heartbeat.clone() }),
             (6, RaftMessage { request_snapshot: Index(1), ..heartbeat.clone() }),
-            (7, RaftMessage { log: Position::new(8, 4), ..heartbeat }),
+            (7, RaftMessage { extension: lost(8, 4), ..heartbeat }),
         ] {
             assert!(!is_sound(&bad, last), "law {law}: {bad:?}");
         }

@@ -5,6 +5,9 @@
 //! `data` is empty. The crate decodes `data` as protobuf when such an entry is proposed. An empty
 //! message is valid, and has no effect. The crate learns of the change when the node applies the
 //! entry.
+//!
+//! The crate has no field for the term of a proposal. It forwards `commit_term` unread, so the term
+//! passes through the crate there.
 
 use bytes::Bytes;
 use raft::eraftpb;
@@ -12,7 +15,7 @@ use raft::eraftpb::MessageType;
 
 use crate::entry::{Entry, EntryKind};
 use crate::id::{Index, MemberId, Position, Term};
-use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
+use crate::message::{Extension, RaftKind, RaftMessage, SnapshotMeta};
 
 const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::Propose, MessageType::MsgPropose),
@@ -35,7 +38,7 @@ const KINDS: [(RaftKind, MessageType); 14] = [
 pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
     let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.get_msg_type());
     let snapshot = message.snapshot.as_ref().map(meta_from_raft);
-    RaftMessage {
+    let mut ours = RaftMessage {
         kind: kind.expect("only local kinds have no counterpart, and raft never sends those").0,
         from: MemberId(message.from),
         to: MemberId(message.to),
@@ -51,7 +54,13 @@ pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
         context: message.context,
         priority: message.priority,
         proof: None,
+        extension: None,
+    };
+    if ours.kind == RaftKind::Propose && ours.commit_term != Term(0) {
+        let term = std::mem::take(&mut ours.commit_term);
+        ours.extend(Extension::ProposalTerm(term));
     }
+    ours
 }
 
 /// A message from the network.
@@ -64,9 +73,9 @@ pub fn to_raft(message: RaftMessage) -> eraftpb::Message {
     to.term = message.term.0;
     to.index = message.log.index.0;
     to.log_term = message.log.term.0;
+    to.commit_term = message.proposal_term().unwrap_or(message.commit_term).0;
     to.entries = message.entries.into_iter().map(entry_to_raft).collect::<Vec<_>>().into();
     to.commit = message.commit.0;
-    to.commit_term = message.commit_term.0;
     to.reject = message.reject;
     to.reject_hint = message.reject_hint.0;
     to.request_snapshot = message.request_snapshot.0;

@@ -44,7 +44,7 @@ use super::Raft;
 use crate::api::duties::Duty;
 use crate::api::status::Role;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
-use crate::message::{PeerHello, RaftKind, RaftMessage};
+use crate::message::{Extension, PeerHello, RaftKind, RaftMessage};
 
 /// State for the laws above.
 #[derive(Debug, Default)]
@@ -122,7 +122,7 @@ impl Raft {
         let Some((term, counted)) = self.older_copies.lost.get(&to).copied() else { return };
         let lacks = self.raw.progress(to).is_some_and(|progress| progress.matched < counted.index);
         if term == heartbeat.term && lacks {
-            heartbeat.log = counted;
+            heartbeat.extend(Extension::LostEntry(counted));
         } else {
             self.older_copies.lost.remove(&to);
         }
@@ -138,11 +138,11 @@ impl Raft {
         if committed.term.0 != 0 && !self.has_entry(committed) {
             heartbeat.commit = Index(0);
         }
-        if heartbeat.log > self.last() {
+        if let Some(lost) = heartbeat.lost_entry().filter(|lost| *lost > self.last()) {
             let copies = &mut self.older_copies;
-            copies.tail = copies.tail.max(Some(heartbeat.log));
-            if copies.named < heartbeat.log {
-                (copies.named, copies.untold) = (heartbeat.log, Some(heartbeat.log));
+            copies.tail = copies.tail.max(Some(lost));
+            if copies.named < lost {
+                (copies.named, copies.untold) = (lost, Some(lost));
             }
         }
     }

@@ -94,7 +94,7 @@ impl Raft {
         // This much also shows a peer of an older release.
         let is_beyond = is_acknowledgement(received) && received.log.index > last.index;
         if !gate::is_possible(received) || is_beyond && leads && received.term == last.term {
-            return Relation::Contradicts(received.log.index);
+            return Relation::Contradicts(received.lost_entry().unwrap_or(received.log).index);
         }
         let Some(Proof { committed, entry }) = received.proof else { return Relation::Agrees };
         let is_stray = |point: Point| {

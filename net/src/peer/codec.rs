@@ -7,14 +7,17 @@
 //! receive buffer. Smaller data is copied, because a small entry that stays in the log cache for
 //! long must not keep a large buffer in memory.
 //!
+//! An [`Extension`] has no bytes of its own. It travels in a field that its kind of message does not
+//! use, so that older members can read the message. Zero there means that it has none.
+//!
 //! Worked example: `LeaseAsk{number: 7, id: l5, renew: true}` is 17 bytes: 7 as u64, 5 as i64, 01.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, Term};
 use holdfast_core::message::{
-    ChangeRefused, HashAnswer, HashOutcome, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind,
-    RaftMessage, SnapshotMeta, Transfer,
+    ChangeRefused, Extension, HashAnswer, HashOutcome, LeaseAnswer, LeaseAsk, LeaseOutcome,
+    Message, RaftKind, RaftMessage, SnapshotMeta, Transfer,
 };
 
 use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
@@ -124,9 +127,9 @@ fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u64_le(raft.from.0);
     out.put_u64_le(raft.to.0);
     out.put_u64_le(raft.term.0);
-    put_position(raft.log, out);
+    put_position(raft.lost_entry().unwrap_or(raft.log), out);
     out.put_u64_le(raft.commit.0);
-    out.put_u64_le(raft.commit_term.0);
+    out.put_u64_le(raft.proposal_term().unwrap_or(raft.commit_term).0);
     out.put_u64_le(raft.reject_hint.0);
     out.put_u64_le(raft.request_snapshot.0);
     out.put_i64_le(raft.priority);
@@ -163,7 +166,9 @@ fn take_raft(fields: &mut Fields) -> Result<RaftMessage, FrameError> {
         context: Bytes::new(),
         priority: fields.u64()? as i64,
         proof: None,
+        extension: None,
     };
+    raft.extension = take_extension(&mut raft).map(Box::new);
     raft.entries = take_entries(fields, &raft)?;
     raft.context = fields.bytes()?;
     if flags & FLAG_SNAPSHOT != 0 {
@@ -173,6 +178,18 @@ fn take_raft(fields: &mut Fields) -> Result<RaftMessage, FrameError> {
         raft.proof = Some(lineage::take_proof(fields)?);
     }
     Ok(raft)
+}
+
+fn take_extension(raft: &mut RaftMessage) -> Option<Extension> {
+    match raft.kind {
+        RaftKind::Heartbeat if raft.log != Position::default() => {
+            Some(Extension::LostEntry(std::mem::take(&mut raft.log)))
+        }
+        RaftKind::Propose if raft.commit_term != Term(0) => {
+            Some(Extension::ProposalTerm(std::mem::take(&mut raft.commit_term)))
+        }
+        _ => None,
+    }
 }
 
 fn take_entries(fields: &mut Fields, raft: &RaftMessage) -> Result<Vec<Entry>, FrameError> {

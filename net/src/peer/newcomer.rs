@@ -20,32 +20,33 @@ use super::member_list::{MemberList, ROSTER_BYTES_MAX, put_members, take_members
 /// Most removed ids in an answer, so that it fits into its frame.
 const REMOVED_MAX: usize = 1 << 16;
 
-/// A question. Both ids are 0 unless the process claims the place of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Question {
-    /// The cluster of the claimed member.
-    pub cluster: ClusterId,
-    /// The claimed member.
-    pub member: MemberId,
+pub enum Question {
+    /// Only asks for the members. Both ids in the frame are 0.
+    #[default]
+    Members,
+    /// Also claims the place of a member.
+    Claim { cluster: ClusterId, member: MemberId },
 }
 
 impl Question {
     /// The question as a frame.
     pub fn encode(self) -> Bytes {
+        let ids = match self {
+            Question::Members => [0, 0],
+            Question::Claim { cluster, member } => [cluster.0, member.0],
+        };
         let mut out = BytesMut::new();
-        write_frame(Kind::Inquire, &mut out, |out| {
-            out.put_u64_le(self.cluster.0);
-            out.put_u64_le(self.member.0);
-        });
+        write_frame(Kind::Inquire, &mut out, |out| ids.iter().for_each(|id| out.put_u64_le(*id)));
         out.freeze()
     }
 
     /// `None` for an Inquire without these fields.
     pub(super) fn read(frame: &Frame) -> Option<Question> {
         let mut fields = Fields::of(frame);
-        Some(Question {
-            cluster: ClusterId(fields.u64().ok()?),
-            member: MemberId(fields.u64().ok()?),
+        Some(match (fields.u64().ok()?, fields.u64().ok()?) {
+            (0, 0) => Question::Members,
+            (cluster, id) => Question::Claim { cluster: ClusterId(cluster), member: MemberId(id) },
         })
     }
 }
@@ -152,8 +153,20 @@ mod tests {
     }
 
     #[test]
+    fn questions_have_the_bytes_of_protocol_7() {
+        let claim = Question::Claim { cluster: ClusterId(9), member: MemberId(2) };
+        for (question, bytes) in
+            [(Question::Members, &[0; 16]), (claim, b"\x09\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0")]
+        {
+            let payload = question.encode().slice(crate::peer::frame::HEADER..);
+            assert_eq!(payload[..], bytes[..]);
+            assert_eq!(Question::read(&Frame { kind: Kind::Inquire, payload }), Some(question));
+        }
+    }
+
+    #[test]
     fn a_question_and_its_answer_arrive() {
-        let question = Question { cluster: ClusterId(9), member: MemberId(2) };
+        let question = Question::Claim { cluster: ClusterId(9), member: MemberId(2) };
         let (mut link, mut events) = (link(Role::Acceptor, None), Vec::new());
         link.receive(&question.encode(), &mut events);
         assert_eq!((&events[..], link.question()), (&[LinkEvent::Inquired][..], Some(question)));

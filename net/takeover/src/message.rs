@@ -120,15 +120,14 @@ pub fn to_etcd(message: &RaftMessage) -> Result<raftpb::Message, String> {
         _ => entry::to_etcd(entry)
             .map_err(|why| format!("entry {} cannot be sent to etcd: {why}", entry.at)),
     });
-    let log = if message.kind == RaftKind::Heartbeat { Position::default() } else { message.log };
     let has_commit = matches!(message.kind, RaftKind::Append | RaftKind::Heartbeat);
     Ok(raftpb::Message {
         kind: kind.ok_or("a snapshot is no message")?.1,
         to: message.to.0,
         from: message.from.0,
         term: message.term.0,
-        log_term: log.term.0,
-        index: log.index.0,
+        log_term: message.log.term.0,
+        index: message.log.index.0,
         entries: entries.collect::<Result<_, _>>()?,
         commit: if has_commit { message.commit.0 } else { 0 },
         snapshot: None,

@@ -149,7 +149,7 @@ fn describe_message(frame: &[u8]) -> String {
             "{:?} {} log {} +{} commit {} {}",
             m.kind,
             m.term,
-            m.log,
+            m.lost_entry().unwrap_or(m.log),
             m.entries.len(),
             m.commit,
             if m.reject { "no" } else { "" }

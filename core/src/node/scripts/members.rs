@@ -24,7 +24,7 @@ use crate::api::request::{Identity, Op};
 use crate::api::response::Member;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::id::{Incarnation, MemberId, Position, RequestId, Term, WalSeq};
+use crate::id::{Incarnation, MemberId, Position, RequestId, WalSeq};
 use crate::machine::{self, Machine};
 use crate::message::{Message, PeerHello};
 use crate::mvcc::memory_store::MemoryStore;
@@ -96,7 +96,7 @@ impl World {
                 let command = Command { id, identity: Identity::default(), op };
                 let (at, kind) = (Position::default(), EntryKind::ConfChange);
                 let entry = Entry { at, kind, data: codec::encode_entry(&[command]) };
-                self.members.forwarded_change(self.now, &entry, Term(0), &self.config.limits);
+                self.members.forwarded_change(self.now, &entry, None, &self.config.limits);
             }
             verb => {
                 let op = Op::Member(change(verb, MemberId(number(1)?))?);

@@ -15,8 +15,8 @@ const FLAG_KEYS: u8 = 1;
 const FLAG_ANSWER: u8 = 2;
 
 pub(super) fn put_proof(proof: &Proof, out: &mut BytesMut) {
-    put_point(&proof.committed, out);
-    put_point(&proof.entry, out);
+    put_point(proof.committed, out);
+    put_point(proof.entry, out);
 }
 
 pub(super) fn take_proof(fields: &mut Fields) -> Result<Proof, FrameError> {
@@ -34,7 +34,7 @@ pub(super) fn put_summary(summary: &Summary, out: &mut BytesMut) {
     out.put_u64_le(summary.committed.0);
     out.put_u64_le(summary.last.0);
     put_len(summary.lineage.points().len(), out);
-    summary.lineage.points().iter().for_each(|point| put_point(point, out));
+    summary.lineage.points().iter().for_each(|point| put_point(*point, out));
 }
 
 pub(super) fn take_summary(fields: &mut Fields) -> Result<Summary, FrameError> {
@@ -49,7 +49,7 @@ pub(super) fn take_summary(fields: &mut Fields) -> Result<Summary, FrameError> {
     Ok(Summary { lineage, committed, last, has_keys, wants_answer })
 }
 
-fn put_point(point: &Point, out: &mut BytesMut) {
+fn put_point(point: Point, out: &mut BytesMut) {
     put_position(point.at, out);
     out.put_u64_le(point.fingerprint.map_or(0, NonZeroU64::get));
 }

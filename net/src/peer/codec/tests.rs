@@ -70,7 +70,7 @@ fn raft() -> impl Strategy<Value = RaftMessage> {
     let rest = (any::<(bool, i64)>(), proptest::option::of(proof));
     (kind, log, numbers, rest, snapshot, data()).prop_map(
         |(kind, (log, entries), numbers, ((reject, priority), proof), snapshot, context)| {
-            RaftMessage {
+            let mut raft = RaftMessage {
                 kind,
                 from: MemberId(numbers[0]),
                 to: MemberId(numbers[1]),
@@ -86,7 +86,10 @@ fn raft() -> impl Strategy<Value = RaftMessage> {
                 context,
                 priority,
                 proof,
-            }
+                extension: None,
+            };
+            raft.extension = take_extension(&mut raft).map(Box::new);
+            raft
         },
     )
 }
@@ -280,6 +283,26 @@ fn append(log: Position, at: Position) -> Message {
     let entry = Entry { at, kind: EntryKind::Normal, data: Bytes::from_static(b"x") };
     let plain = RaftMessage::new(RaftKind::Append, MemberId(1), MemberId(2), Term(9));
     Message::Raft(RaftMessage { log, entries: vec![entry], ..plain })
+}
+
+#[test]
+fn extensions_have_the_bytes_of_protocol_3() {
+    let (lost, term) =
+        (Extension::LostEntry(Position::new(9, 4)), Extension::ProposalTerm(Term(5)));
+    // From, to, term, the log's term and index, the commit index and its term.
+    for (kind, extension, numbers) in [
+        (7, Some(lost), [1, 2, 5, 4, 9, 0, 0]),
+        (7, None, [1, 2, 5, 0, 0, 0, 0]),
+        (1, Some(term), [1, 2, 0, 0, 0, 0, 5]),
+        (1, None, [1, 2, 0, 0, 0, 0, 0]),
+    ] {
+        let payload = [&[kind, 0], numbers.map(u64::to_le_bytes).as_flattened(), &[0; 32]].concat();
+        let kind = RaftKind::from_wire(kind).expect("it is a kind");
+        let plain = RaftMessage::new(kind, MemberId(1), MemberId(2), Term(numbers[2]));
+        let message = Message::Raft(RaftMessage { extension: extension.map(Box::new), ..plain });
+        assert_eq!(encoded(&message)[HEADER..], payload[..]);
+        assert_eq!(decode(&Frame { kind: Kind::Raft, payload: payload.into() }), Ok(message));
+    }
 }
 
 #[test]

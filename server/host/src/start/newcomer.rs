@@ -146,7 +146,7 @@ impl<R: Runtime> Search<'_, R> {
                     return None;
                 }
                 Next::Claim(cluster, member) => {
-                    question = Question { cluster, member };
+                    question = Question::Claim { cluster, member };
                     if question != before {
                         warn!(old_member_id = %Hex(member.0), "this member has lost its data, and asks to be replaced");
                         next_line = self.now() + TELL_EVERY;

@@ -20,6 +20,7 @@ use holdfast_core::api::response::Member;
 use holdfast_core::history::newcomer::Claim;
 use holdfast_core::history::{Introduction, LogFacts};
 use holdfast_core::id::MemberId;
+use holdfast_net::peer::newcomer::Question;
 use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
@@ -166,8 +167,11 @@ impl Peers {
     pub(super) fn answer_inquiry(&self, link: &mut Link, has_certificate: bool) {
         let Some(question) = link.question() else { return link.tell_roster(&self.roster()) };
         let (cluster, mut claims) = (self.local.borrow().cluster, self.claims.borrow_mut());
-        if question.cluster == cluster && claims.len() < CLAIMS_MAX {
-            claims.push(Claim { member: question.member, has_certificate });
+        if let Question::Claim { cluster: claimed, member } = question
+            && claimed == cluster
+            && claims.len() < CLAIMS_MAX
+        {
+            claims.push(Claim { member, has_certificate });
         }
         link.tell_listing(&self.admission.borrow().listing(cluster, self.genesis.borrow().clone()));
     }
