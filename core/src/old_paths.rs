@@ -11,3 +11,23 @@ pub use crate::node::{fact, input, output};
 #[cfg(feature = "mutants")]
 pub use crate::support::mutant;
 pub use crate::support::{arena, ascending, rng};
+
+mod raft_methods {
+    use crate::id::{Index, MemberId};
+    use crate::limits::Limits;
+    use crate::raft::{Boot, Raft};
+    use crate::store::Fault;
+    use crate::support::rng::Rng;
+
+    #[doc(hidden)]
+    impl Raft {
+        pub fn new(member: MemberId, limits: &Limits, rng: Rng, boot: Boot) -> Result<Raft, Fault> {
+            let mut raft = Raft::open(member, limits, rng, boot)?;
+            raft.start(None, false).map(|()| raft)
+        }
+
+        pub fn transfer_leadership(&mut self, least: Index) -> Option<MemberId> {
+            self.hand_over(least, &[])
+        }
+    }
+}

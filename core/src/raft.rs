@@ -60,7 +60,7 @@ pub(crate) use proofs::Relation;
 use raw::Raw;
 use read_requests::ReadRequests;
 
-/// The recovered checkpoint and log, for [`Raft::new`].
+/// The recovered checkpoint and log, for [`Raft`].
 #[derive(Clone, Debug)]
 pub struct Boot {
     /// The checkpoint that the store was loaded from.
@@ -117,16 +117,6 @@ struct Installing {
 }
 
 impl Raft {
-    /// Starts consensus from the recovered checkpoint and log.
-    ///
-    /// # Errors
-    /// The crate refuses the configuration or the log.
-    pub fn new(member: MemberId, limits: &Limits, rng: Rng, boot: Boot) -> Result<Raft, Fault> {
-        let mut raft = Raft::open(member, limits, rng, boot)?;
-        raft.start(None, false)?;
-        Ok(raft)
-    }
-
     /// Loads the checkpoint and the log. [`Raft::start`] must follow.
     pub(crate) fn open(
         member: MemberId,
@@ -396,16 +386,8 @@ impl Raft {
 
     /// Hands leadership to the voter that has acknowledged most of the log, among those heard from
     /// recently. Its part of the log must reach `least`. Returns that voter.
-    pub fn transfer_leadership(&mut self, least: Index) -> Option<MemberId> {
-        self.transfer_to_another(least, &[])
-    }
-
-    /// The same, but takes one of the voters in `tried` only if there is no other.
-    pub(crate) fn transfer_to_another(
-        &mut self,
-        least: Index,
-        tried: &[MemberId],
-    ) -> Option<MemberId> {
+    /// It is one of those in `tried` only if there is no other.
+    pub(crate) fn hand_over(&mut self, least: Index, tried: &[MemberId]) -> Option<MemberId> {
         if self.role() != Role::Leader {
             return None;
         }

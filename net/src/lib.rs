@@ -16,3 +16,5 @@ pub mod sniff;
 pub mod tls;
 pub mod trace;
 pub mod wire;
+
+mod old_paths;

@@ -38,7 +38,7 @@ pub use codec::encode_frame;
 pub use frame::{FrameError, FrameReader, Seen};
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_peer_frame;
-pub use link::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
+pub use link::{Link, LinkError, LinkEvent, LinkOptions, LocalPeer, Refusal, Role, SendError};
 #[doc(hidden)]
 pub use member_list as roster;
 pub use member_list::{MemberList, MemberListRequest};

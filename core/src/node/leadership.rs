@@ -163,7 +163,7 @@ impl Leadership {
             return None;
         }
         proposer.propose_gathered(raft);
-        let to = raft.transfer_leadership(oldest.last.index)?;
+        let to = raft.hand_over(oldest.last.index, &[])?;
         self.next_offer = now + timeout * 10;
         Some(to)
     }

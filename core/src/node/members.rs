@@ -581,7 +581,7 @@ fn offer_permitted(waiting: &AskedChange, context: &mut ChangeContext<'_, impl S
         if waiting.change == own && raft.voters().len() > 1 {
             if !raft.is_handing_over() {
                 context.proposer.propose_gathered(raft);
-                raft.transfer_leadership(Index(0));
+                raft.hand_over(Index(0), &[]);
             }
             return Offer::Later;
         }

@@ -132,7 +132,7 @@ impl Node {
             return false;
         }
         self.proposer.propose_gathered(&mut self.raft);
-        self.raft.transfer_leadership(Index(0)).is_some()
+        self.raft.hand_over(Index(0), &[]).is_some()
     }
 
     /// The storage engine has found damage, or has repaired some.
@@ -192,7 +192,7 @@ impl Node {
             return;
         }
         self.proposer.propose_gathered(&mut self.raft);
-        if let Some(to) = self.raft.transfer_to_another(Index(0), &self.repairs.heirs) {
+        if let Some(to) = self.raft.hand_over(Index(0), &self.repairs.heirs) {
             if self.repairs.heirs.contains(&to) {
                 self.repairs.heirs.clear();
             }

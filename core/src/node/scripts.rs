@@ -114,7 +114,9 @@ fn raft(voters: u64) -> Raft {
     let hard_state = HardState { term: Term(1), vote: None, commit: Index(1) };
     let boot =
         Boot { checkpoint, hard_state, entries: Vec::new(), last_seq: WalSeq(0), force_new: false };
-    Raft::new(OWN, &Limits::default(), Rng::new(1), boot).expect("the checkpoint is valid")
+    let mut raft = Raft::open(OWN, &Limits::default(), Rng::new(1), boot).expect("it is valid");
+    raft.start(None, false).expect("it may campaign");
+    raft
 }
 
 /// Like [`raft`], after n1 has won an election, with an empty entry that all members have.

@@ -167,7 +167,7 @@ impl Raft {
     /// reaches `removed_at`, if it can. A leader that has applied its removal cannot go on: with each
     /// acknowledgement the crate looks up the leader's own progress, which the removal has deleted.
     pub fn resign(&mut self, removed_at: Index) {
-        self.transfer_leadership(removed_at);
+        self.hand_over(removed_at, &[]);
         self.call(Raw::become_follower);
     }
 

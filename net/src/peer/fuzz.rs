@@ -5,8 +5,8 @@ use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::message::PeerHello;
 
 use super::{
-    FrameReader, Link, LinkEvent, LocalPeer, MemberListRequest, Role, codec, encode_frame, frame,
-    newcomer,
+    FrameReader, Link, LinkEvent, LinkOptions, LocalPeer, MemberListRequest, Role, codec,
+    encode_frame, frame, newcomer,
 };
 
 /// Passes any bytes to the frame reader, the codec and both ends of a link.
@@ -31,7 +31,7 @@ pub fn fuzz_peer_frame(data: &[u8]) {
     let urls = vec!["http://a:1".to_string()];
     let local = LocalPeer { cluster: ClusterId(1), member: MemberId(1), hello, urls };
     for role in [Role::Dialer, Role::Acceptor] {
-        let mut link = Link::new(role, local.clone(), None);
+        let mut link = Link::open(role, local.clone(), LinkOptions::to(None));
         let mut events = Vec::new();
         for chunk in bytes.chunks(size) {
             link.receive(chunk, &mut events);

@@ -53,6 +53,23 @@ pub struct LocalPeer {
     pub urls: Vec<String>,
 }
 
+#[derive(Clone, Debug)]
+pub struct LinkOptions {
+    /// A dialler states the member that it expects. An acceptor usually accepts any member. It looks
+    /// the peer up in its member list on `Opened`, and calls [`Link::refuse`] if it is missing there.
+    pub expect: Option<MemberId>,
+    /// The history and the members that this side tells the other.
+    pub standing: Standing,
+    /// The size limit for frames. All members should use the same one.
+    pub frame_max: usize,
+}
+
+impl LinkOptions {
+    pub fn to(expect: Option<MemberId>) -> LinkOptions {
+        LinkOptions { expect, standing: Standing::default(), frame_max: FRAME_BYTES_MAX }
+    }
+}
+
 /// An event for the owner of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
@@ -251,39 +268,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Creates the link of a new connection. A dialler states the member that it expects. An
-    /// acceptor usually accepts any member. It looks the peer up in its member list on `Opened`,
-    /// and calls [`Link::refuse`] if the peer is missing there.
-    pub fn new(role: Role, local: LocalPeer, expect: Option<MemberId>) -> Link {
-        Link::with_frame_max(role, local, expect, FRAME_BYTES_MAX)
-    }
-
-    /// The same with another size limit for frames. All members should use the same limit.
-    pub fn with_frame_max(
-        role: Role,
-        local: LocalPeer,
-        expect: Option<MemberId>,
-        frame_max: usize,
-    ) -> Link {
-        Link::open(role, (local, Standing::default()), expect, frame_max)
-    }
-
-    /// The same for a member that tells the other side its history and its members.
-    pub fn with_standing(
-        role: Role,
-        local: LocalPeer,
-        expect: Option<MemberId>,
-        standing: Standing,
-    ) -> Link {
-        Link::open(role, (local, standing), expect, FRAME_BYTES_MAX)
-    }
-
-    fn open(
-        role: Role,
-        (local, own_standing): (LocalPeer, Standing),
-        expect: Option<MemberId>,
-        frame_max: usize,
-    ) -> Link {
+    pub fn open(role: Role, local: LocalPeer, options: LinkOptions) -> Link {
+        let LinkOptions { expect, standing: own_standing, frame_max } = options;
         let reader = FrameReader::new(frame_max.min(GREETING_BYTES_MAX));
         let phase = Phase::Greeting;
         let mut link = Link {

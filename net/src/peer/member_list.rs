@@ -139,7 +139,7 @@ mod tests {
     use holdfast_core::message::PeerHello;
 
     use super::*;
-    use crate::peer::{Link, LinkEvent, LocalPeer, Role};
+    use crate::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 
     fn member(id: u64) -> Member {
         Member {
@@ -164,7 +164,7 @@ mod tests {
             hello: PeerHello::default(),
             urls: Vec::new(),
         };
-        let mut link = Link::new(Role::Acceptor, local, None);
+        let mut link = Link::open(Role::Acceptor, local, LinkOptions::to(None));
         let mut events = Vec::new();
         link.receive(&MemberListRequest::question(), &mut events);
         assert_eq!(events, [LinkEvent::Inquired]);

@@ -144,12 +144,12 @@ mod tests {
     use holdfast_core::message::PeerHello;
 
     use super::*;
-    use crate::peer::{Link, LinkEvent, LocalPeer, MemberListRequest, Role};
+    use crate::peer::{Link, LinkEvent, LinkOptions, LocalPeer, MemberListRequest, Role};
 
     fn link(role: Role, expect: Option<MemberId>) -> Link {
         let (hello, urls) = (PeerHello::default(), vec!["http://a:1".to_owned()]);
         let local = LocalPeer { cluster: ClusterId(9), member: MemberId(1), hello, urls };
-        Link::new(role, local, expect)
+        Link::open(role, local, LinkOptions::to(expect))
     }
 
     #[test]

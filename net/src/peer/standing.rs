@@ -62,7 +62,7 @@ mod tests {
 
     use super::super::frame::{Kind, write_frame};
     use super::*;
-    use crate::peer::{Link, LinkEvent, LocalPeer, Role};
+    use crate::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 
     fn local(member: u64) -> LocalPeer {
         let (cluster, hello) = (ClusterId(9), PeerHello::default());
@@ -71,7 +71,8 @@ mod tests {
 
     /// The standing that member 1 finds in these bytes.
     fn received(hello: &[u8]) -> Option<Standing> {
-        let (mut link, mut events) = (Link::new(Role::Acceptor, local(1), None), Vec::new());
+        let (mut link, mut events) =
+            (Link::open(Role::Acceptor, local(1), LinkOptions::to(None)), Vec::new());
         link.receive(hello, &mut events);
         assert!(matches!(events[..], [LinkEvent::Opened { .. }]), "{events:?}");
         link.peer_standing().cloned()
@@ -87,7 +88,11 @@ mod tests {
                 members: (1..=count).map(member).collect(),
                 contents: Some(Contents::Keys),
             };
-            let mut link = Link::with_standing(Role::Dialer, local(2), None, standing.clone());
+            let mut link = Link::open(
+                Role::Dialer,
+                local(2),
+                LinkOptions { standing: standing.clone(), ..LinkOptions::to(None) },
+            );
             standing.members.truncate(fit);
             assert_eq!(received(&link.take_output()), Some(standing));
         }

@@ -14,7 +14,7 @@ use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 use holdfast_member::driver::DriverInput;
-use holdfast_net::peer::link::{Link, LinkEvent, LocalPeer, Role};
+use holdfast_net::peer::link::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 
 use crate::cluster::Cluster;
 use crate::config::{CLUSTER, member_id};
@@ -44,9 +44,9 @@ pub(super) fn connect_foreign_member(
     let urls = Vec::new;
     let local =
         LocalPeer { cluster: CLUSTER, member: own, hello: process.driver.hello(), urls: urls() };
-    let mut here = Link::new(Role::Acceptor, local, None);
+    let mut here = Link::open(Role::Acceptor, local, LinkOptions::to(None));
     let local = LocalPeer { cluster: OTHER, member: peer, hello, urls: urls() };
-    let mut there = Link::new(Role::Dialer, local, Some(own));
+    let mut there = Link::open(Role::Dialer, local, LinkOptions::to(Some(own)));
     let (mut heard, mut ignored) = (Vec::new(), Vec::new());
     here.receive(&there.take_output(), &mut heard);
     there.receive(&here.take_output(), &mut ignored);

@@ -130,7 +130,7 @@ impl Node {
         if let Ask::MoveLeader { to } = ask {
             return self.raft.move_leader(*to);
         }
-        self.raft.transfer_leadership(Index(0));
+        self.raft.hand_over(Index(0), &[]);
         if self.replay_bytes() >= REPLAYED_BYTES {
             self.checkpoints.want();
         }

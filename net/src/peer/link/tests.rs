@@ -42,8 +42,8 @@ fn ask(number: u64) -> Message {
 #[test]
 fn two_members_meet_and_talk() {
     for size in [1, 7, 4096] {
-        let mut dialer = Link::new(Role::Dialer, member(1, 1), Some(MemberId(2)));
-        let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+        let mut dialer = Link::open(Role::Dialer, member(1, 1), LinkOptions::to(Some(MemberId(2))));
+        let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
         assert_eq!(dialer.send(&ask(0)), Err(SendError::NotOpen));
         let [at_dialer, at_acceptor] = exchange(&mut dialer, &mut acceptor, size);
         let opened = |of: LocalPeer| {
@@ -61,8 +61,8 @@ fn two_members_meet_and_talk() {
 
 #[test]
 fn a_ping_is_answered_and_both_know_that_the_other_lives() {
-    let mut dialer = Link::new(Role::Dialer, member(1, 1), Some(MemberId(2)));
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut dialer = Link::open(Role::Dialer, member(1, 1), LinkOptions::to(Some(MemberId(2))));
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     dialer.ping();
     exchange(&mut dialer, &mut acceptor, 4096);
     dialer.ping();
@@ -73,7 +73,7 @@ fn a_ping_is_answered_and_both_know_that_the_other_lives() {
 
 #[test]
 fn a_stranger_may_not_send_much() {
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut bytes = BytesMut::new();
     write_frame(Kind::Hello, &mut bytes, |out| out.put_bytes(0, GREETING_BYTES_MAX));
     let mut events = Vec::new();
@@ -84,8 +84,8 @@ fn a_stranger_may_not_send_much() {
 }
 
 fn refusal(local: LocalPeer, remote: LocalPeer, expect: Option<MemberId>) -> Refusal {
-    let mut dialer = Link::new(Role::Dialer, local.clone(), expect);
-    let mut acceptor = Link::new(Role::Acceptor, remote, None);
+    let mut dialer = Link::open(Role::Dialer, local.clone(), LinkOptions::to(expect));
+    let mut acceptor = Link::open(Role::Acceptor, remote, LinkOptions::to(None));
     let [at_dialer, at_acceptor] = exchange(&mut dialer, &mut acceptor, 4096);
     let [LinkEvent::Closed(LinkError::RefusedBy(told))] = at_dialer[..] else {
         panic!("the dialler is told: {at_dialer:?}")
@@ -122,8 +122,8 @@ fn the_sentences_name_both_sides() {
 
 #[test]
 fn an_owner_refuses_a_stranger() {
-    let mut dialer = Link::new(Role::Dialer, member(1, 7), Some(MemberId(2)));
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut dialer = Link::open(Role::Dialer, member(1, 7), LinkOptions::to(Some(MemberId(2))));
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
     acceptor.receive(&dialer.take_output(), &mut events);
     acceptor.refuse(Refusal::Unknown);
@@ -140,14 +140,14 @@ fn another_protocol_is_refused_with_what_is_spoken() {
         out.put_u16_le(PROTOCOLS.1 + 3);
         out.put_bytes(0, 60);
     });
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
     acceptor.receive(&hello, &mut events);
     let why = Refusal::Protocol(PROTOCOLS.0, PROTOCOLS.1);
     assert!(
         matches!(events[..], [LinkEvent::Closed(LinkError::Refused { why: said, .. })] if said == why)
     );
-    let mut dialer = Link::new(Role::Dialer, member(1, 1), None);
+    let mut dialer = Link::open(Role::Dialer, member(1, 1), LinkOptions::to(None));
     let mut told = Vec::new();
     dialer.receive(&acceptor.take_output(), &mut told);
     assert_eq!(told, [LinkEvent::Closed(LinkError::RefusedBy(why))]);
@@ -157,7 +157,7 @@ fn another_protocol_is_refused_with_what_is_spoken() {
 fn nobody_speaks_before_the_handshake_or_for_others() {
     let mut frame = BytesMut::new();
     codec::encode_frame(&ask(1), &mut frame);
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
     acceptor.receive(&frame, &mut events);
     assert_eq!(events, [LinkEvent::Closed(LinkError::OutOfOrder(Kind::LeaseAsk))]);
@@ -171,8 +171,8 @@ fn nobody_speaks_before_the_handshake_or_for_others() {
         (RaftKind::Heartbeat, 1, 3, false),
         (RaftKind::TransferLeader, 3, 2, true),
     ] {
-        let mut dialer = Link::new(Role::Dialer, member(1, 1), None);
-        let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+        let mut dialer = Link::open(Role::Dialer, member(1, 1), LinkOptions::to(None));
+        let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
         exchange(&mut dialer, &mut acceptor, 4096);
         dialer.send(&raft(kind, from, to)).expect("the link is open");
         let [_, events] = exchange(&mut dialer, &mut acceptor, 4096);
@@ -186,7 +186,7 @@ fn raft(kind: RaftKind, from: u64, to: u64) -> Message {
 
 #[test]
 fn an_http_client_gets_an_answer_and_the_log_a_name() {
-    let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
     acceptor.receive(b"GET /raft/probing HTTP/1.1\r\n\r\n", &mut events);
     let [LinkEvent::Closed(error)] = &events[..] else { panic!("{events:?}") };
@@ -196,8 +196,16 @@ fn an_http_client_gets_an_answer_and_the_log_a_name() {
 
 #[test]
 fn a_message_over_the_bound_is_not_sent() {
-    let mut dialer = Link::with_frame_max(Role::Dialer, member(1, 1), None, 100);
-    let mut acceptor = Link::with_frame_max(Role::Acceptor, member(1, 2), None, 100);
+    let mut dialer = Link::open(
+        Role::Dialer,
+        member(1, 1),
+        LinkOptions { frame_max: 100, ..LinkOptions::to(None) },
+    );
+    let mut acceptor = Link::open(
+        Role::Acceptor,
+        member(1, 2),
+        LinkOptions { frame_max: 100, ..LinkOptions::to(None) },
+    );
     exchange(&mut dialer, &mut acceptor, 4096);
     assert_eq!(dialer.send(&raft(RaftKind::Heartbeat, 1, 2)), Err(SendError::TooLarge));
     assert_eq!(dialer.output_len(), 0);
@@ -217,7 +225,7 @@ fn a_peer_gets_nothing_that_its_protocol_lacks() {
             out.put_u64_le(1);
             put_texts(&[], out);
         });
-        let mut acceptor = Link::new(Role::Acceptor, member(1, 2), None);
+        let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
         let mut events = Vec::new();
         acceptor.receive(&hello, &mut events);
         assert!(matches!(events[..], [LinkEvent::Opened { .. }]), "{events:?}");

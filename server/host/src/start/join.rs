@@ -24,8 +24,8 @@ use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::{
-    FrameError, Link, LinkError, LinkEvent, LocalPeer, MemberList, MemberListRequest, Refusal,
-    Role, Seen,
+    FrameError, Link, LinkError, LinkEvent, LinkOptions, LocalPeer, MemberList, MemberListRequest,
+    Refusal, Role, Seen,
 };
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -215,7 +215,8 @@ async fn is_dialled_by_peers<R: Runtime>(
     let wanted = Notify::new();
     // A peer says at once which member it wants.
     let greet = async |mut stream| {
-        let (mut link, mut events) = (Link::new(Role::Acceptor, local.clone(), None), Vec::new());
+        let (mut link, mut events) =
+            (Link::open(Role::Acceptor, local.clone(), LinkOptions::to(None)), Vec::new());
         let wants = |bytes: &[u8]| {
             link.receive(bytes, &mut events);
             Ok::<_, String>(events.first().map(|event| {
@@ -378,7 +379,11 @@ mod tests {
             let place = listener.local_addr().expect("it is bound");
             let _silent = TcpStream::connect(place).expect("it listens");
             let mut stream = TcpStream::connect(place).expect("it listens");
-            let mut link = Link::new(Role::Dialer, local(cluster, 2), Some(MemberId(dialled)));
+            let mut link = Link::open(
+                Role::Dialer,
+                local(cluster, 2),
+                LinkOptions::to(Some(MemberId(dialled))),
+            );
             stream.write_all(&link.take_output()).expect("it is connected");
             let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::default() };
             let listeners =

@@ -21,7 +21,7 @@ use holdfast_core::history::newcomer::Claim;
 use holdfast_core::history::{Introduction, LogFacts};
 use holdfast_core::id::MemberId;
 use holdfast_net::peer::newcomer::Question;
-use holdfast_net::peer::{Link, LinkError, MemberList, Refusal, Role};
+use holdfast_net::peer::{Link, LinkError, LinkOptions, MemberList, Refusal, Role};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
 
@@ -91,7 +91,11 @@ impl Peers {
     pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
         let (admission, mut local) = (self.admission.borrow(), self.local.borrow().clone());
         local.urls = admission.listed_urls().map_or(local.urls, <[_]>::to_vec);
-        Link::with_standing(role, local, expect, admission.standing())
+        Link::open(
+            role,
+            local,
+            LinkOptions { standing: admission.standing(), ..LinkOptions::to(expect) },
+        )
     }
 
     /// Tells the core of a peer's Hello. Returns the reason to refuse the peer, if there is one.

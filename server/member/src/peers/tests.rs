@@ -8,6 +8,7 @@ use holdfast_core::api::membership::{Membership, PeerRefusal};
 use holdfast_core::api::status::Status;
 use holdfast_core::id::{ClusterId, Incarnation, Position};
 use holdfast_core::node::fact::Fact;
+use holdfast_net::peer::LinkOptions;
 use tokio::io::DuplexStream;
 
 use super::*;
@@ -130,7 +131,7 @@ fn lay_pipe(pipes: &Pipes) -> DuplexStream {
 
 /// Does member 2's part of the handshake.
 async fn greet(far: &mut DuplexStream) {
-    let mut link = Link::new(Role::Acceptor, local(2), None);
+    let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
     let mut hello = [0; 256];
     let read = far.read(&mut hello).await.expect("the dialler greets");
     link.receive(&hello[..read], &mut Vec::new());
@@ -253,7 +254,7 @@ fn strangers_who_do_not_say_who_they_are_are_sent_away_and_are_not_many() {
         assert_eq!(one.strangers.get(), 0);
         // A member that identifies itself is counted separately.
         tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-        let mut link = Link::new(Role::Dialer, local(2), Some(MemberId(1)));
+        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
         near.write_all(&link.take_output()).await.expect("it listens");
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!((one.strangers.get(), one.accepted.get()), (0, 1));
@@ -267,7 +268,7 @@ async fn speak_as(pipes: &Pipes, one: &Rc<Peers>, as_whom: LocalPeer) -> Option<
     let (mut near, far) = tokio::io::duplex(1 << 12);
     let (other, own) = (one.clone(), pipes.clone());
     tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-    let mut link = Link::new(Role::Dialer, as_whom, Some(MemberId(1)));
+    let mut link = Link::open(Role::Dialer, as_whom, LinkOptions::to(Some(MemberId(1))));
     near.write_all(&link.take_output()).await.expect("it listens");
     let (mut answer, mut events) = ([0; 512], Vec::new());
     let read = near.read(&mut answer).await.expect("it answers");
@@ -317,7 +318,7 @@ fn a_removed_peer_that_only_pings_is_told_so() {
         let (mut near, far) = tokio::io::duplex(1 << 12);
         let (other, own) = (one.clone(), pipes.clone());
         tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-        let mut link = Link::new(Role::Dialer, local(2), Some(MemberId(1)));
+        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
         let mut exchange = async |link: &mut Link| {
             near.write_all(&link.take_output()).await.expect("it listens");
             let (mut answer, mut events) = ([0; 512], Vec::new());
@@ -350,7 +351,7 @@ fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
         let (mut near, accepted) = tokio::io::duplex(1 << 12);
         let (other, own) = (one.clone(), pipes.clone());
         tokio::task::spawn_local(async move { other.listen_to(&own, accepted).await });
-        let mut link = Link::new(Role::Dialer, local(2), Some(MemberId(1)));
+        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
         near.write_all(&link.take_output()).await.expect("it listens");
         pipes.sleep(RETRY).await;
         assert_eq!(seen(&one), ["connected"]);
@@ -386,7 +387,8 @@ fn a_dialler_tells_the_other_end_why_it_refuses_it() {
         let mut known = members(&[1, 2]);
         known.births.insert(MemberId(2), 77);
         one.update(&pipes, known);
-        let (mut link, mut events) = (Link::new(Role::Acceptor, local(2), None), Vec::new());
+        let (mut link, mut events) =
+            (Link::open(Role::Acceptor, local(2), LinkOptions::to(None)), Vec::new());
         for answers in [true, false] {
             let mut bytes = [0; 256];
             let read = far.read(&mut bytes).await.expect("the dialler writes");
@@ -412,7 +414,7 @@ fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
             pipes.sleep(RETRY / 10).await;
             assert!(one.is_connected(MemberId(2)));
             assert!(!one.queues.borrow()[&MemberId(2)].is_active.get());
-            let mut link = Link::new(Role::Acceptor, local(2), None);
+            let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
             link.refuse(Refusal::Removed);
             far.write_all(&link.take_output()).await.expect("the dialler listens");
             pipes.sleep(RETRY / 10).await;
@@ -480,12 +482,12 @@ fn the_core_learns_which_peer_says_removed() {
         let one = peers(1, &complaints);
         let mut far = lay_pipe(&pipes);
         one.update(&pipes, members(&[1, 2]));
-        let mut link = Link::new(Role::Acceptor, local(2), None);
+        let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
         let mut hello = [0; 256];
         let read = far.read(&mut hello).await.expect("the dialler greets");
         link.receive(&hello[..read], &mut Vec::new());
         drop(link.take_output());
-        link = Link::new(Role::Acceptor, local(2), None);
+        link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
         link.refuse(Refusal::Removed);
         far.write_all(&link.take_output()).await.expect("the dialler listens");
         pipes.sleep(Duration::from_secs(1)).await;

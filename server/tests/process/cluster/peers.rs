@@ -10,7 +10,7 @@ use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{LeaseAsk, Message, PeerHello};
 use holdfast_jepsen::harness::Authority;
-use holdfast_net::peer::{Link, LinkEvent, LocalPeer, Role};
+use holdfast_net::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 use serde_json::Value;
 
 use crate::proto::etcdserverpb::{CompactionRequest, KvClient};
@@ -54,7 +54,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
         let (cluster, hello) = (ClusterId(header.cluster_id), PeerHello::default());
         let standing = Standing { history: Some(History::default()), ..Standing::default() };
         let local = LocalPeer { cluster, member: MemberId(4711), hello, urls };
-        Link::with_standing(role, local, None, standing)
+        Link::open(role, local, LinkOptions { standing, ..LinkOptions::to(None) })
     };
     let (mut asking, mut hearing) = (link(Role::Dialer), link(Role::Acceptor));
     let mut out = TcpStream::connect(("127.0.0.1", cluster.layout.ports[0].1)).expect("it listens");
