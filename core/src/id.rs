@@ -60,14 +60,12 @@ number!(
 );
 
 impl Index {
-    /// The index that follows.
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
 }
 
 impl WalSeq {
-    /// The sequence number that follows.
     pub fn next(self) -> WalSeq {
         WalSeq(self.0 + 1)
     }
@@ -120,9 +118,7 @@ impl fmt::Display for RevSub {
 /// as raft compares logs (thesis 3.6.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Term of the entry.
     pub term: Term,
-    /// Its index.
     pub index: Index,
 }
 

@@ -57,12 +57,7 @@ pub enum InspectorOrder {
     /// Hash the newest revision, and report it to [`Inspector::hashed`].
     Hash,
     /// Ask a peer, and report its answer to [`Inspector::answered`]. There may be none.
-    Ask {
-        /// The peer.
-        to: MemberId,
-        /// The question.
-        ask: HashAsk,
-    },
+    Ask { to: MemberId, ask: HashAsk },
     /// Take a read index, and report its outcome to [`Inspector::confirmed`].
     Confirm,
     /// Raise the CORRUPT alarm of a member.
@@ -76,7 +71,6 @@ pub enum InspectorOrder {
 /// The member's situation when the inspector has a turn.
 #[derive(Clone, Debug)]
 pub struct Situation {
-    /// Whether this member leads.
     pub leads: bool,
     /// All members, this one among them.
     pub members: BTreeSet<MemberId>,

@@ -26,27 +26,21 @@ pub enum RaftKind {
     Propose = 1,
     /// AppendEntries (thesis 3.5).
     Append = 2,
-    /// Its answer.
     AppendResponse = 3,
     /// RequestVote (thesis 3.4).
     RequestVote = 4,
-    /// Its answer.
     RequestVoteResponse = 5,
     /// Installs a snapshot. It is not sent: a member makes it when it has received all files.
     Snapshot = 6,
-    /// A leader's heartbeat.
     Heartbeat = 7,
-    /// Its answer.
     HeartbeatResponse = 8,
     /// Start an election at once (leadership transfer, thesis 3.10).
     TimeoutNow = 9,
     /// A follower asks for a read index (thesis 6.4).
     ReadIndex = 10,
-    /// Its answer.
     ReadIndexResponse = 11,
     /// PreVote (thesis 9.6).
     RequestPreVote = 12,
-    /// Its answer.
     RequestPreVoteResponse = 13,
     /// A follower asks the leader to hand over.
     TransferLeader = 14,
@@ -94,7 +88,6 @@ pub struct RaftMessage {
     /// The term of the entry at `commit`, in votes and in heartbeats. The receiver of a heartbeat
     /// commits only an entry with this term.
     pub commit_term: Term,
-    /// Whether the sender refuses.
     pub reject: bool,
     /// The last index at which the refusing log may match the leader's.
     pub reject_hint: Index,
@@ -104,7 +97,6 @@ pub struct RaftMessage {
     pub snapshot: Option<SnapshotMeta>,
     /// Read-index contexts and transfer reasons.
     pub context: Bytes,
-    /// Election priority.
     pub priority: i64,
     /// Identifies the sender's log by its content. `None` from a release before peer protocol 8.
     #[doc(hidden)]
@@ -180,9 +172,7 @@ impl RaftMessage {
 pub struct SnapshotMeta {
     /// The last entry included.
     pub at: Position,
-    /// Members with a vote.
     pub voters: Vec<MemberId>,
-    /// Members without a vote.
     pub learners: Vec<MemberId>,
 }
 
@@ -201,14 +191,11 @@ pub struct PeerHello {
     pub reads_changes: bool,
 }
 
-/// A message between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Consensus.
     Raft(RaftMessage),
     /// A follower asks the leader about a lease for one of its clients.
     LeaseAsk(LeaseAsk),
-    /// The leader's answer.
     LeaseAnswer(LeaseAnswer),
     /// A piece of a snapshot transfer; storage made it, storage reads it.
     Transfer(Transfer),
@@ -216,7 +203,6 @@ pub enum Message {
     ChangeRefused(ChangeRefused),
     /// A member asks another for the hash of its data.
     HashAsk(HashAsk),
-    /// The answer.
     HashAnswer(HashAnswer),
     /// A member fetches what its disk has lost.
     Repair(Repair),
@@ -240,7 +226,6 @@ pub struct HashAsk {
     pub compacted: Revision,
 }
 
-/// The answer to a [`HashAsk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashAnswer {
     /// The question's number.
@@ -251,12 +236,9 @@ pub struct HashAnswer {
     pub outcome: HashOutcome,
 }
 
-/// The result of a [`HashAsk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HashOutcome {
-    /// The hash.
     Hash(KvHash),
-    /// The revision is compacted.
     Compacted,
     /// The revision is not applied yet: ask again.
     Future,
@@ -264,7 +246,6 @@ pub enum HashOutcome {
     Unreadable,
 }
 
-/// See [`Message::ChangeRefused`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRefused {
     /// The number of the refused request within the asking member's run.
@@ -287,18 +268,15 @@ impl ChangeRefused {
 pub struct LeaseAsk {
     /// Numbers the question within the asking member's run.
     pub number: u64,
-    /// Which lease.
     pub id: LeaseId,
     /// Whether to renew the lease, or only to tell its time.
     pub renew: bool,
 }
 
-/// The answer to a [`LeaseAsk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseAnswer {
     /// The question's number.
     pub number: u64,
-    /// The leader's answer.
     pub outcome: LeaseOutcome,
 }
 
@@ -338,7 +316,6 @@ pub enum Transfer {
     },
     /// Bytes of one file.
     Chunk {
-        /// Which transfer.
         number: u64,
         /// Index into the offer's files.
         file: u32,
@@ -349,7 +326,6 @@ pub enum Transfer {
     },
     /// The receiver has everything before this place on its disk.
     Have {
-        /// Which transfer.
         number: u64,
         /// The next piece that it needs: the file's index …
         file: u32,
@@ -357,10 +333,7 @@ pub enum Transfer {
         offset: u64,
     },
     /// The receiver does not need the snapshot, or the sender gives up.
-    Stop {
-        /// Which transfer.
-        number: u64,
-    },
+    Stop { number: u64 },
 }
 
 #[cfg(test)]

@@ -43,7 +43,6 @@ use crate::id::RevSub;
 use crate::store::{Fault, Pair, Record, Row, View};
 pub use budget::Budget;
 
-/// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
     /// The client's request is refused, on every member alike.

@@ -433,7 +433,6 @@ impl Raft {
         self.raw.leader()
     }
 
-    /// Highest committed index.
     pub fn commit(&self) -> Index {
         self.raw.committed()
     }
@@ -493,12 +492,10 @@ impl Raft {
         self.raw.learners()
     }
 
-    /// The log raft reads.
     pub fn log(&self) -> &Log {
         self.raw.log()
     }
 
-    /// The same, for purging and fetching.
     pub fn log_mut(&mut self) -> &mut Log {
         self.raw.log_mut()
     }

@@ -265,32 +265,22 @@ pub trait Store: View {
 pub enum Change {
     /// A key has a new version or a tombstone. Records arrive in ascending order of `at`.
     Write {
-        /// The key.
         key: Bytes,
-        /// Its new row.
         row: Row,
         /// Its new record; `record.at == row.modified`.
         record: Record,
     },
     /// Compaction removes the row of a deleted key.
     Forget {
-        /// The key.
         key: Bytes,
     },
-    /// Sets a row of a table.
     Set {
-        /// Which table.
         table: Table,
-        /// The row's key.
         key: Bytes,
-        /// The row's value.
         value: Bytes,
     },
-    /// Removes a row of a table.
     Clear {
-        /// Which table.
         table: Table,
-        /// The row's key.
         key: Bytes,
     },
 }
@@ -308,7 +298,6 @@ impl Batch {
         Batch { mark, changes: Vec::new() }
     }
 
-    /// Adds a change.
     pub fn push(&mut self, change: Change) {
         self.changes.push(change);
     }
@@ -323,7 +312,6 @@ impl Batch {
         self.mark = mark;
     }
 
-    /// The changes so far.
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }

@@ -51,10 +51,7 @@ pub enum WatchRequest {
     /// Starts a watcher.
     Create(WatchCreate),
     /// Ends a watcher. Unknown ids are ignored.
-    Cancel {
-        /// Which.
-        id: i64,
-    },
+    Cancel { id: i64 },
     /// Asks for the revision up to which all watchers of the stream have their events.
     Progress,
 }
@@ -70,9 +67,7 @@ pub struct WatchCreate {
     pub start: i64,
     /// Report progress from time to time.
     pub progress_notify: bool,
-    /// Leave puts out.
     pub no_put: bool,
-    /// Leave deletes out.
     pub no_delete: bool,
     /// Send the previous pair with each event.
     pub prev_kv: bool,

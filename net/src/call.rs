@@ -30,109 +30,57 @@ pub struct ConnectionId {
 /// The methods that are served. A transport answers any other path with Unimplemented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Method {
-    /// etcdserverpb.KV/Range
     Range,
-    /// etcdserverpb.KV/Put
     Put,
-    /// etcdserverpb.KV/DeleteRange
     DeleteRange,
-    /// etcdserverpb.KV/Txn
     Txn,
-    /// etcdserverpb.KV/Compact
     Compact,
-    /// etcdserverpb.Watch/Watch
     Watch,
-    /// etcdserverpb.Lease/LeaseGrant
     LeaseGrant,
-    /// etcdserverpb.Lease/LeaseRevoke
     LeaseRevoke,
-    /// etcdserverpb.Lease/LeaseKeepAlive
     LeaseKeepAlive,
-    /// etcdserverpb.Lease/LeaseTimeToLive
     LeaseTimeToLive,
-    /// etcdserverpb.Lease/LeaseLeases
     LeaseLeases,
-    /// etcdserverpb.Cluster/MemberList
     MemberList,
-    /// etcdserverpb.Cluster/MemberAdd
     MemberAdd,
-    /// etcdserverpb.Cluster/MemberRemove
     MemberRemove,
-    /// etcdserverpb.Cluster/MemberUpdate
     MemberUpdate,
-    /// etcdserverpb.Cluster/MemberPromote
     MemberPromote,
-    /// etcdserverpb.Maintenance/Downgrade
     Downgrade,
-    /// etcdserverpb.Maintenance/Status
     Status,
-    /// etcdserverpb.Maintenance/Alarm
     Alarm,
-    /// etcdserverpb.KV/RangeStream
     RangeStream,
-    /// etcdserverpb.Maintenance/Defragment
     Defragment,
-    /// etcdserverpb.Maintenance/Hash
     Hash,
-    /// etcdserverpb.Maintenance/HashKV
     HashKv,
-    /// etcdserverpb.Maintenance/Snapshot
     Snapshot,
-    /// etcdserverpb.Maintenance/MoveLeader
     MoveLeader,
-    /// v3lockpb.Lock/Lock
     Lock,
-    /// v3lockpb.Lock/Unlock
     Unlock,
-    /// v3electionpb.Election/Campaign
     Campaign,
-    /// v3electionpb.Election/Proclaim
     Proclaim,
-    /// v3electionpb.Election/Leader
     Leader,
-    /// v3electionpb.Election/Observe
     Observe,
-    /// v3electionpb.Election/Resign
     Resign,
-    /// etcdserverpb.Auth/AuthEnable
     AuthEnable,
-    /// etcdserverpb.Auth/AuthDisable
     AuthDisable,
-    /// etcdserverpb.Auth/AuthStatus
     AuthStatus,
-    /// etcdserverpb.Auth/Authenticate
     Authenticate,
-    /// etcdserverpb.Auth/UserAdd
     UserAdd,
-    /// etcdserverpb.Auth/UserGet
     UserGet,
-    /// etcdserverpb.Auth/UserList
     UserList,
-    /// etcdserverpb.Auth/UserDelete
     UserDelete,
-    /// etcdserverpb.Auth/UserChangePassword
     UserChangePassword,
-    /// etcdserverpb.Auth/UserGrantRole
     UserGrantRole,
-    /// etcdserverpb.Auth/UserRevokeRole
     UserRevokeRole,
-    /// etcdserverpb.Auth/RoleAdd
     RoleAdd,
-    /// etcdserverpb.Auth/RoleGet
     RoleGet,
-    /// etcdserverpb.Auth/RoleList
     RoleList,
-    /// etcdserverpb.Auth/RoleDelete
     RoleDelete,
-    /// etcdserverpb.Auth/RoleGrantPermission
     RoleGrantPermission,
-    /// etcdserverpb.Auth/RoleRevokePermission
     RoleRevokePermission,
-    /// grpc.health.v1.Health/Check
     HealthCheck,
-    /// grpc.health.v1.Health/List
     HealthList,
-    /// grpc.health.v1.Health/Watch
     HealthWatch,
 }
 
@@ -250,11 +198,8 @@ pub struct Metadata {
 /// A new call. A unary call comes with its only message; a client stream comes with none.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The id of the call.
     pub stream: StreamId,
-    /// The method that is called.
     pub method: Method,
-    /// See [`Metadata`].
     pub metadata: Metadata,
     /// `grpc-timeout`, counted from the arrival of the call.
     pub timeout: Option<Duration>,
@@ -269,28 +214,18 @@ pub enum FromClient {
     Call(Call),
     /// The next message of a client stream.
     Message {
-        /// The call.
         stream: StreamId,
         /// The encoded message.
         message: Bytes,
     },
     /// The client sends no more messages. etcd leaves such a stream open.
-    HalfClosed {
-        /// The call.
-        stream: StreamId,
-    },
+    HalfClosed { stream: StreamId },
     /// The client has cancelled the call or disconnected, or the deadline has passed. Nobody waits
     /// for an answer.
-    Cancelled {
-        /// The call.
-        stream: StreamId,
-    },
+    Cancelled { stream: StreamId },
     /// The transport takes more messages of this stream, after it had reported
     /// [`Taken::Full`](crate::http2::Taken::Full).
-    Writable {
-        /// The call.
-        stream: StreamId,
-    },
+    Writable { stream: StreamId },
 }
 
 /// Replies that the services pass to the transport.
@@ -298,7 +233,6 @@ pub enum FromClient {
 pub enum Reply {
     /// A message. With `last`, the status OK follows, so one such reply is a complete unary answer.
     Message {
-        /// The call.
         stream: StreamId,
         /// The encoded message.
         message: Payload,
@@ -306,19 +240,13 @@ pub enum Reply {
         last: bool,
     },
     /// The call ends with this status.
-    End {
-        /// The call.
-        stream: StreamId,
-        /// The status.
-        status: GrpcStatus,
-    },
+    End { stream: StreamId, status: GrpcStatus },
 }
 
 /// gRPC status codes, with gRPC's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Code {
-    /// Success.
     Ok = 0,
     /// The client has cancelled the call.
     Canceled = 1,
@@ -326,11 +254,8 @@ pub enum Code {
     Unknown = 2,
     /// The request can never work.
     InvalidArgument = 3,
-    /// The deadline has passed.
     DeadlineExceeded = 4,
-    /// The requested object does not exist.
     NotFound = 5,
-    /// The user lacks the permission.
     PermissionDenied = 7,
     /// A quota or budget is used up.
     ResourceExhausted = 8,
@@ -353,7 +278,6 @@ pub enum Code {
 /// The result of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrpcStatus {
-    /// The code.
     pub code: Code,
     /// The text, which etcd's clients compare.
     pub message: String,

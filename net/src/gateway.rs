@@ -17,10 +17,8 @@ use crate::proto::DESCRIPTORS;
 /// The common prefix of all paths.
 pub const ROOT: &str = "/v3/";
 
-/// The route of one path.
 #[derive(Clone, Debug)]
 pub struct Route {
-    /// The method that is called.
     pub method: Method,
     /// The type of the requests.
     pub request: MessageDescriptor,
@@ -36,7 +34,6 @@ impl Route {
         ROUTES.get(path.strip_prefix(ROOT)?)
     }
 
-    /// All paths.
     pub fn paths() -> impl Iterator<Item = String> {
         PATHS.iter().map(|(path, _)| format!("{ROOT}{path}"))
     }

@@ -54,7 +54,6 @@ pub use streams::{EndListener, Streams};
 /// The services are mutably borrowed during these calls. They may call [`Streams::reply`] at any
 /// time, also inside these calls.
 pub trait Services {
-    /// Handles an event.
     fn handle(&mut self, event: FromClient);
 
     /// All events of one wake-up were handled. The services can now pass them on as a batch.
@@ -66,7 +65,6 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The clock. A simulator can provide its own, so this crate depends on no runtime's timer.
 pub trait Timer {
-    /// The current time.
     fn now(&self) -> Instant;
 
     /// Returns a future that is ready after `duration`.
@@ -114,7 +112,6 @@ impl DerefMut for GrpcOptions {
     }
 }
 
-/// The reason why a connection failed.
 #[derive(Debug)]
 pub enum ServeError {
     /// The client did not send the HTTP/2 preface and SETTINGS in time.

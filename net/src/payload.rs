@@ -37,13 +37,11 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// The number of bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -73,7 +73,6 @@ pub trait Runtime: Clone + 'static {
     /// Starts a task on this thread.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 
-    /// Waits.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
 }
 

@@ -49,7 +49,6 @@ pub fn remote_error(alert: AlertDescription) -> String {
     format!("remote error: tls: {name}")
 }
 
-/// See the module.
 pub struct TlsStream<IO> {
     io: IO,
     session: Box<Connection>,
@@ -66,7 +65,6 @@ impl<IO> TlsStream<IO> {
         TlsStream { io, session, ended: false, closed: false }
     }
 
-    /// The TLS session.
     pub fn session(&self) -> &Connection {
         &self.session
     }
@@ -317,9 +315,7 @@ impl<IO: AsyncWrite + Unpin> Write for Socket<'_, '_, IO> {
 
 /// A connection with or without TLS, for code that need not be compiled for each of them.
 pub enum MaybeTls<IO> {
-    /// Without TLS.
     Plain(IO),
-    /// With TLS.
     Tls(TlsStream<IO>),
 }
 

@@ -4,10 +4,8 @@
 //! Worked example: `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01` is the span `b7ad…` of
 //! the trace `0af7…`, which the client records.
 
-/// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceParent {
-    /// The id of the trace.
     pub trace: [u8; 16],
     /// The id of the client's span in the trace.
     pub span: [u8; 8],

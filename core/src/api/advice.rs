@@ -35,7 +35,6 @@ pub enum Consequence {
     GoesOn,
     /// The member stays up, and does none of its duties while the finding lasts.
     Fenced,
-    /// The process ends.
     Exits,
 }
 

@@ -22,18 +22,13 @@ pub enum AlarmOp {
     /// Raise an alarm. One that an operator has raised does not clear itself, even if the member
     /// had raised it before.
     Raise {
-        /// The member that it concerns.
         member: MemberId,
-        /// Its kind.
         kind: AlarmKind,
         /// The member raised the alarm itself, and will clear it itself.
         automatic: bool,
     },
-    /// Clear an alarm.
     Clear {
-        /// The member that it concerns.
         member: MemberId,
-        /// Its kind.
         kind: AlarmKind,
     },
 }

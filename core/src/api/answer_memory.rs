@@ -282,7 +282,6 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Bytes of memory.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

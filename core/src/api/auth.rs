@@ -40,17 +40,13 @@ pub struct PermissionType(pub i32);
 impl PermissionType {
     /// Reading; also the default of a message without a kind.
     pub const READ: PermissionType = PermissionType(0);
-    /// Writing.
     pub const WRITE: PermissionType = PermissionType(1);
-    /// Both.
     pub const READ_WRITE: PermissionType = PermissionType(2);
 
-    /// Whether it allows reading.
     pub fn reads(self) -> bool {
         self == PermissionType::READ || self == PermissionType::READ_WRITE
     }
 
-    /// Whether it allows writing.
     pub fn writes(self) -> bool {
         self == PermissionType::WRITE || self == PermissionType::READ_WRITE
     }
@@ -115,90 +111,60 @@ impl Default for AuthState {
 /// read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthOp {
-    /// Auth.AuthEnable
     Enable,
-    /// Auth.AuthDisable
     Disable,
-    /// Auth.AuthStatus
     Status,
     /// Auth.Authenticate, after the edge has compared the password.
     Authenticate {
-        /// The user.
         user: String,
         /// The simple token up to its dot; empty when the edge issues tokens of another kind.
         token: Secret,
         /// The auth revision of the users that the password was compared with.
         checked: u64,
     },
-    /// Auth.UserAdd
     UserAdd {
-        /// The new user.
         name: String,
         /// The hash; empty with `no_password`.
         password: Secret,
         /// Whether the user has no password, and is identified only by a certificate.
         no_password: bool,
     },
-    /// Auth.UserGet
     UserGet {
-        /// The user.
         name: String,
     },
-    /// Auth.UserList
     UserList,
-    /// Auth.UserDelete
     UserDelete {
-        /// The user.
         name: String,
     },
-    /// Auth.UserChangePassword
     UserChangePassword {
-        /// The user.
         name: String,
         /// The new hash; `None` when the client sent a hash that cannot be decoded.
         password: Option<Secret>,
     },
-    /// Auth.UserGrantRole
     UserGrantRole {
-        /// The user.
         user: String,
-        /// The role.
         role: String,
     },
-    /// Auth.UserRevokeRole
     UserRevokeRole {
-        /// The user.
         user: String,
-        /// The role.
         role: String,
     },
-    /// Auth.RoleAdd
     RoleAdd {
-        /// The new role.
         name: String,
     },
-    /// Auth.RoleGet
     RoleGet {
-        /// The role.
         name: String,
     },
-    /// Auth.RoleList
     RoleList,
-    /// Auth.RoleDelete
     RoleDelete {
-        /// The role.
         name: String,
     },
-    /// Auth.RoleGrantPermission
     RoleGrantPermission {
-        /// The role.
         role: String,
         /// The permission. A client may leave it out, and is refused.
         permission: Option<Permission>,
     },
-    /// Auth.RoleRevokePermission
     RoleRevokePermission {
-        /// The role.
         role: String,
         /// The granted range's start …
         key: Bytes,
@@ -210,25 +176,20 @@ pub enum AuthOp {
 /// What an Auth call answers, beside the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthReply {
-    /// No content.
     Done,
-    /// Auth.AuthStatus
     Status(AuthState),
     /// Auth.Authenticate: the token. It is empty if the edge still has to issue one for this
     /// revision.
     Authenticated {
-        /// The token.
         token: Secret,
         /// The auth revision it was issued at.
         revision: u64,
     },
     /// Auth.UserGet: the user's roles.
     User(Vec<String>),
-    /// Auth.UserList
     Users(Vec<String>),
     /// Auth.RoleGet: the role's permissions.
     Role(Vec<Permission>),
-    /// Auth.RoleList
     Roles(Vec<String>),
 }
 
@@ -237,16 +198,12 @@ pub enum AuthReply {
 pub enum TokenChange {
     /// A user has authenticated.
     Assigned {
-        /// The user.
         user: String,
         /// The whole token.
         token: Secret,
     },
     /// The tokens of a user are void, because it was deleted or has another password.
-    Revoked {
-        /// The user.
-        user: String,
-    },
+    Revoked { user: String },
     /// All tokens are void: authentication was switched off.
     Cleared,
 }
@@ -254,23 +211,19 @@ pub enum TokenChange {
 /// A client's call to the Auth service: like [`AuthOp`], but with passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthQuery {
-    /// Auth.Authenticate
     Authenticate {
-        /// The user.
         name: String,
         /// As given.
         password: Secret,
     },
     /// Auth.UserAdd with a password, which may be empty.
     UserAdd {
-        /// The new user.
         name: String,
         /// As given.
         password: Secret,
     },
     /// Auth.UserChangePassword with a password that is not empty.
     UserChangePassword {
-        /// The user.
         name: String,
         /// As given.
         password: Secret,

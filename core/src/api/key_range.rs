@@ -17,11 +17,9 @@ use bytes::Bytes;
 pub struct KeyRange {
     /// First key. Not empty, except in a watch, where etcd reads an empty key as `"\0"`.
     pub start: Bytes,
-    /// Where the range stops.
     pub end: RangeEnd,
 }
 
-/// Where a [`KeyRange`] stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeEnd {
     /// The range is the one key `start` (an empty `range_end`).
@@ -33,7 +31,6 @@ pub enum RangeEnd {
 }
 
 impl KeyRange {
-    /// The range of one key.
     pub fn single(key: impl Into<Bytes>) -> KeyRange {
         KeyRange { start: key.into(), end: RangeEnd::Single }
     }
@@ -48,7 +45,6 @@ impl KeyRange {
         KeyRange { start: key, end }
     }
 
-    /// Whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
             RangeEnd::Single => key == self.start,

@@ -27,7 +27,6 @@ use crate::support::varint::{put_varint, take_varint, varint_len};
 /// A key-value pair at one revision, borrowed from its encoded bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue<'a> {
-    /// The key.
     pub key: &'a [u8],
     /// Revision of the put that created the key.
     pub create_revision: Revision,
@@ -35,7 +34,6 @@ pub struct KeyValue<'a> {
     pub mod_revision: Revision,
     /// Number of puts since the key was created, that one included.
     pub version: i64,
-    /// The value.
     pub value: &'a [u8],
     /// The lease it is attached to.
     pub lease: LeaseId,
@@ -93,7 +91,6 @@ impl<'a> KeyValue<'a> {
         Some(kv)
     }
 
-    /// The same pair without its value.
     pub fn without_value(self) -> KeyValue<'a> {
         KeyValue { value: b"", ..self }
     }

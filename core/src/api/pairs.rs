@@ -95,7 +95,6 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.ahead = bytes.saturating_add(bytes / 8);
     }
 
-    /// Adds a pair.
     pub fn push(&mut self, pair: Pair<'_>) {
         let shared = pair.len() >= SHARED_BYTES;
         let here = 1 + varint_len(pair.len() as u64) + if shared { 0 } else { pair.len() };
@@ -166,12 +165,10 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.chunks.push(std::mem::take(&mut self.last).into());
     }
 
-    /// Number of pairs.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are no pairs.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -219,7 +216,6 @@ impl<const FIELD: u8> Pairs<FIELD> {
         (count, false)
     }
 
-    /// Each pair.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut chunks = self.chunks.iter().map(|chunk| &chunk[..]).chain([&self.last[..]]);
         let mut rest: &[u8] = &[];

@@ -21,7 +21,6 @@ use crate::support::varint::put_varint;
 /// [`crate::watch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
-    /// KV.Range
     Range(Range),
     /// A later piece of KV.RangeStream, from the member's own state. Its count is valid only if it
     /// has all remaining keys.
@@ -32,42 +31,30 @@ pub enum Query {
     Write(Write),
     /// One message of a Lease.LeaseKeepAlive stream
     LeaseKeepAlive {
-        /// Which lease.
         id: LeaseId,
     },
-    /// Lease.LeaseTimeToLive
     LeaseTimeToLive {
-        /// Which lease.
         id: LeaseId,
         /// List the attached keys.
         keys: bool,
     },
-    /// Lease.LeaseLeases
     LeaseLeases,
-    /// Cluster.MemberList
     MemberList {
         /// Whether to wait for a read index.
         linearizable: bool,
     },
-    /// Maintenance.Downgrade
     Downgrade(Downgrade),
-    /// Maintenance.Status
     Status,
-    /// Maintenance.Defragment
     Defragment,
-    /// Maintenance.Hash
     Hash,
-    /// Maintenance.HashKV
     HashKv {
         /// Hash the records up to this revision; 0 is the newest.
         revision: i64,
     },
-    /// Maintenance.MoveLeader
     MoveLeader {
         /// The new leader.
         to: MemberId,
     },
-    /// A call of the Auth service
     Auth(AuthQuery),
 }
 
@@ -75,9 +62,7 @@ pub enum Query {
 /// The writes of the Auth service are in [`AuthQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// KV.Put
     Put(Put),
-    /// KV.DeleteRange
     DeleteRange(DeleteRange),
     /// KV.Compact; `physical` waits until this member has removed the old revisions.
     Compact {
@@ -93,9 +78,7 @@ pub enum Write {
         /// Seconds, not yet raised to the minimum.
         ttl: i64,
     },
-    /// Lease.LeaseRevoke
     LeaseRevoke {
-        /// Which lease.
         id: LeaseId,
     },
     /// Cluster.MemberAdd; the id is chosen at the edge
@@ -113,14 +96,12 @@ pub enum Write {
     Alarm(AlarmOp),
 }
 
-/// What Maintenance.Downgrade asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Downgrade {
     /// Check whether a downgrade to this version, as the client gave it, is possible.
     Validate(String),
     /// Begin a downgrade to this version.
     Enable(String),
-    /// Stop a downgrade.
     Cancel,
 }
 
@@ -139,44 +120,33 @@ pub type Answered = Result<Answer, Rejection>;
 /// A complete, successful answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// For the response header.
     pub header: Header,
-    /// The answer itself.
     pub body: AnswerBody,
 }
 
 /// One kind for each kind of query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnswerBody {
-    /// KV.Range
     Range(RangeAnswer),
     /// KV.Put: the previous encoded pair, if asked for and there was one
     Put(Option<Bytes>),
-    /// KV.DeleteRange
     DeleteRange(DeleteAnswer),
-    /// KV.Txn
     Txn(TxnAnswer),
-    /// KV.Compact
     Compact,
-    /// Lease.LeaseGrant
     LeaseGrant {
-        /// The granted id.
         id: LeaseId,
         /// The granted seconds.
         ttl: i64,
     },
-    /// Lease.LeaseRevoke
     LeaseRevoke,
     /// Lease.LeaseKeepAlive; 0 when there is no such lease
     LeaseKeepAlive {
-        /// Which lease.
         id: LeaseId,
         /// Seconds.
         ttl: i64,
     },
     /// Lease.LeaseTimeToLive; -1 and 0 when there is no such lease
     LeaseTimeToLive {
-        /// Which lease.
         id: LeaseId,
         /// Seconds left.
         ttl: i64,
@@ -187,32 +157,23 @@ pub enum AnswerBody {
     },
     /// Lease.LeaseLeases: an encoded [`lease_status`] for each lease
     LeaseLeases(Pairs),
-    /// Cluster.MemberList
     MemberList(Vec<Member>),
     /// Cluster.MemberAdd: the new member, and all members by id
     MemberAdd {
         /// The new member.
         member: Member,
-        /// All members.
         members: Vec<Member>,
     },
     /// Cluster.MemberPromote, MemberUpdate and MemberRemove: all members by id
     Members(Vec<Member>),
     /// Maintenance.Downgrade: the cluster's version
     Downgrade(Version),
-    /// Maintenance.Status
     Status(StatusAnswer),
-    /// Maintenance.Alarm
     Alarms(Vec<Alarm>),
-    /// Maintenance.Defragment
     Defragment,
-    /// Maintenance.Hash
     Hash(u32),
-    /// Maintenance.HashKV
     HashKv(KvHash),
-    /// Maintenance.MoveLeader
     MoveLeader,
-    /// A call of the Auth service
     Auth(AuthReply),
 }
 
@@ -253,16 +214,13 @@ pub struct RangeAnswer {
     pub count: i64,
 }
 
-/// A removal's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteAnswer {
-    /// Number of keys removed.
     pub deleted: i64,
     /// The previous encoded pairs, in key order, if asked for.
     pub prev_kvs: Pairs<3>,
 }
 
-/// A transaction's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnAnswer {
     /// Whether all compares held, so that `success` ran.
@@ -274,11 +232,8 @@ pub struct TxnAnswer {
 /// The result of one operation of a transaction; the revision is for its inner header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpAnswer {
-    /// A read.
     Range(Revision, RangeAnswer),
-    /// A put.
     Put(Revision, Option<Bytes>),
-    /// A removal.
     DeleteRange(Revision, DeleteAnswer),
     /// A nested transaction; its header is empty.
     Txn(TxnAnswer),

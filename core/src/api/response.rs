@@ -13,31 +13,25 @@ use crate::api::auth::AuthReply;
 use crate::api::request::Range;
 use crate::id::{Index, LeaseId, MemberId, RevSub, Revision, Term};
 
-/// The answer to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// The store revision for the response header.
     pub revision: Revision,
     /// The raft term for the response header.
     pub term: Term,
-    /// The answer itself.
     pub body: Body,
 }
 
 /// One kind for each [`Ask`](crate::api::request::Ask) and [`Op`](crate::api::request::Op).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// See [`PutDone`].
     Put(PutDone),
-    /// See [`DeleteDone`].
     DeleteRange(DeleteDone),
-    /// See [`TxnDone`].
     Txn(TxnDone),
     /// The compaction is decided. The header has the current revision.
     Compact,
     /// The lease and the TTL granted, in seconds.
     LeaseGrant {
-        /// Which lease.
         id: LeaseId,
         /// Seconds.
         ttl: i64,
@@ -46,11 +40,9 @@ pub enum Body {
     LeaseRevoke,
     /// All active alarms.
     Alarms(Vec<Alarm>),
-    /// A call of the Auth service.
     Auth(AuthReply),
     /// The operation was carried out, and the answer has no content.
     Done,
-    /// A member was added.
     MemberAdd {
         /// The new member.
         member: Member,
@@ -83,23 +75,19 @@ pub enum Body {
     TransferLeadership,
 }
 
-/// A put's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutDone {
     /// The position of the previous pair, if asked for and if there was one.
     pub prev: Option<RevSub>,
 }
 
-/// A removal's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteDone {
-    /// Number of keys removed.
     pub deleted: u64,
     /// The positions of the previous pairs, in key order, if asked for.
     pub prev: Vec<RevSub>,
 }
 
-/// A transaction's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnDone {
     /// Whether all compares held, so that `success` ran.
@@ -117,7 +105,6 @@ pub enum OpDone {
         revision: Revision,
         /// The read sees changes strictly below this.
         below: RevSub,
-        /// The read itself.
         range: Range,
     },
     /// The put and the revision for its inner header.
@@ -128,7 +115,6 @@ pub enum OpDone {
     Txn(TxnDone),
 }
 
-/// The kind of an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
     /// The quota is exhausted.
@@ -150,9 +136,7 @@ impl AlarmKind {
 /// One active alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// The member it concerns.
     pub member: MemberId,
-    /// Its kind.
     pub kind: AlarmKind,
 }
 
@@ -169,11 +153,9 @@ impl fmt::Display for Alarm {
 /// A member as the cluster knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
     pub id: MemberId,
     /// Empty until the member has started and published its name.
     pub name: String,
-    /// The URLs for its peers.
     pub peer_urls: Vec<String>,
     /// The URLs for clients, as published.
     pub client_urls: Vec<String>,
@@ -188,9 +170,7 @@ pub struct Event {
     pub at: RevSub,
     /// The position of the key's previous version, unless there was none or it was deleted.
     pub prev: Option<RevSub>,
-    /// Whether the key was deleted.
     pub delete: bool,
-    /// The key.
     pub key: Bytes,
     /// The encoded `mvccpb.KeyValue` of the event: for a delete only key and mod_revision.
     pub kv: Bytes,

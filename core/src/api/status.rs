@@ -13,7 +13,6 @@ pub enum Role {
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads.
     Leader,
     /// Follows without a vote.
     Learner,
@@ -22,11 +21,8 @@ pub enum Role {
 /// A node's public state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Current term.
     pub term: Term,
-    /// The leader, if one is known.
     pub leader: Option<MemberId>,
-    /// This member's role.
     pub role: Role,
     /// Highest committed index.
     pub commit: Index,

@@ -45,7 +45,6 @@ impl CompactionHashes {
     /// Most hashes that are kept (etcd's number).
     pub const MAX: usize = 10;
 
-    /// Remembers a hash.
     pub fn remember(&self, hash: KvHash) {
         let hashes = &mut self.lock().finished;
         let place = hashes.partition_point(|known| known.revision < hash.revision);

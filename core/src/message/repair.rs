@@ -26,7 +26,6 @@ pub enum Repair {
     Records {
         /// The number of the question.
         number: u64,
-        /// The records.
         answer: RecordsAnswer,
     },
     /// Asks for the end of the receiver's log, and for its entries.

@@ -6,12 +6,10 @@
 /// A report about a disk, or the leader's answer. Each may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceNote {
-    /// The sender's disk is full.
     Full {
         /// The leader may clear the sender's NOSPACE alarm only while fewer bytes are stored.
         clear_below_bytes: u64,
     },
-    /// The sender's disk has room again.
     HasRoom,
     /// The voters with room are a majority.
     Spared,

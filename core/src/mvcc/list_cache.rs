@@ -115,7 +115,6 @@ impl ListCache {
         look(&mut changes, bytes, end);
     }
 
-    /// Keeps a piece.
     pub(super) fn keep(&self, changes: Box<[RevSub]>, pairs: &[u8]) {
         let piece = Known { changes, pairs: Bytes::copy_from_slice(pairs), used: false };
         if let Some(mut pieces) = self.pieces() {

@@ -104,7 +104,6 @@ impl Log {
         log
     }
 
-    /// The last entry.
     pub fn last(&self) -> Position {
         let index = self.cached + self.entries.len() as u64 - 1;
         Position::new(index, self.term_of(index).expect("the last entry's term is known"))

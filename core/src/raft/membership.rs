@@ -89,7 +89,6 @@ fn add_marker(member: MemberId, incarnation: Incarnation) -> Command {
     Command::own(member, incarnation, Op::Member(add))
 }
 
-/// Whether an entry removes a member.
 fn removes(entry: &Entry, member: MemberId) -> bool {
     let decoded = || codec::decode_change(&entry.data);
     entry.kind == EntryKind::ConfChange
@@ -158,7 +157,6 @@ impl Raft {
         self.raw.progress(self.raw.id()).is_some()
     }
 
-    /// Whether a leader is handing over.
     pub fn is_handing_over(&self) -> bool {
         self.raw.is_handing_over()
     }

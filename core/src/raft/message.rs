@@ -114,7 +114,6 @@ pub fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {
     Entry { at: Position::new(entry.index, entry.term), kind, data: data.clone() }
 }
 
-/// An entry for raft.
 pub fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
     let mut to = eraftpb::Entry::default();
     to.set_entry_type(match entry.kind {

@@ -39,7 +39,6 @@ pub struct Reads<T> {
 }
 
 impl<T> Reads<T> {
-    /// Starts without readers.
     pub fn new(member: MemberId, incarnation: Incarnation, retry_after: Duration) -> Reads<T> {
         Reads {
             member,
@@ -146,7 +145,6 @@ impl<T> Reads<T> {
         self.indexed.iter().flat_map(|(_, readers)| readers)
     }
 
-    /// Drops the readers that `keep` refuses.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         self.gathering.retain(&mut keep);
         for batch in self.asked.values_mut() {

@@ -40,7 +40,6 @@ impl Raft {
         }
     }
 
-    /// The last committed entry.
     pub(crate) fn last_committed(&self) -> Position {
         self.raw.last_committed()
     }

@@ -27,7 +27,6 @@ pub struct Arena {
 }
 
 impl Arena {
-    /// A copy of `bytes`.
     pub fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() >= ALONE_BYTES {
             return Bytes::copy_from_slice(bytes);

@@ -29,12 +29,10 @@ impl<T> Default for Ascending<T> {
 }
 
 impl<T> Ascending<T> {
-    /// How many entries there are.
     pub fn len(&self) -> usize {
         self.used
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.used == 0
     }
@@ -55,12 +53,10 @@ impl<T> Ascending<T> {
         self.place(key).is_some_and(|place| self.places[place].1.is_some())
     }
 
-    /// The entry with this key.
     pub fn get(&self, key: u64) -> Option<&T> {
         self.places[self.place(key)?].1.as_ref()
     }
 
-    /// Takes an entry out.
     pub fn remove(&mut self, key: u64) -> Option<T> {
         let place = self.place(key)?;
         let value = self.places[place].1.take()?;

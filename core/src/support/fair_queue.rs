@@ -126,7 +126,6 @@ impl<G: Ord + Clone, F: Ord + Clone, T> FairQueue<G, F, T> {
         })
     }
 
-    /// Whether no item waits.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

@@ -64,7 +64,6 @@ impl fmt::Debug for Kept {
 }
 
 impl History {
-    /// No kept states.
     pub fn new() -> History {
         History { states: VecDeque::new(), next_check: Instant::NEVER }
     }

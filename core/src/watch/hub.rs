@@ -535,7 +535,6 @@ impl Hub {
         !self.streams.is_empty()
     }
 
-    /// The numbers of streams and watchers.
     pub fn counts(&self) -> HubCounts {
         let of = |stream: &Stream| {
             let (watchers, behind) = stream.counts();

@@ -24,12 +24,10 @@ pub(super) struct KeyIndex<T> {
 }
 
 impl<T: Ord + Copy> KeyIndex<T> {
-    /// An empty index.
     pub fn new(rng: Rng) -> KeyIndex<T> {
         KeyIndex { exact: BTreeMap::new(), ranges: IntervalMap::new(rng) }
     }
 
-    /// Adds a target.
     pub fn insert(&mut self, keys: &KeyRange, target: T) {
         match stop_of(keys) {
             Some(stop) => self.ranges.insert(&keys.start, &stop, target),

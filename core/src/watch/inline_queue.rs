@@ -11,7 +11,6 @@
 
 use std::collections::VecDeque;
 
-/// The queue.
 #[derive(Debug)]
 pub(super) struct InlineQueue<T> {
     first: Option<T>,
@@ -25,7 +24,6 @@ impl<T> Default for InlineQueue<T> {
 }
 
 impl<T> InlineQueue<T> {
-    /// Adds an element at the end.
     pub fn push(&mut self, element: T) {
         match &self.first {
             None => self.first = Some(element),
@@ -33,7 +31,6 @@ impl<T> InlineQueue<T> {
         }
     }
 
-    /// Takes the first element.
     pub fn pop(&mut self) -> Option<T> {
         let first = self.first.take();
         if !self.others.is_empty() {
@@ -42,17 +39,14 @@ impl<T> InlineQueue<T> {
         first
     }
 
-    /// The first element.
     pub fn front(&self) -> Option<&T> {
         self.first.as_ref()
     }
 
-    /// The first element, to be changed.
     pub fn front_mut(&mut self) -> Option<&mut T> {
         self.first.as_mut()
     }
 
-    /// The last element, to be changed.
     pub fn back_mut(&mut self) -> Option<&mut T> {
         match self.others.is_empty() {
             true => self.first.as_mut(),
@@ -60,17 +54,14 @@ impl<T> InlineQueue<T> {
         }
     }
 
-    /// The elements in their order.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.first.iter().chain(&self.others)
     }
 
-    /// Number of elements.
     pub fn len(&self) -> usize {
         usize::from(self.first.is_some()) + self.others.len()
     }
 
-    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.first.is_none()
     }

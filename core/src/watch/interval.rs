@@ -61,7 +61,6 @@ struct Node<T> {
 }
 
 impl<T: Ord + Copy> IntervalMap<T> {
-    /// An empty map.
     pub fn new(rng: Rng) -> IntervalMap<T> {
         IntervalMap { nodes: Vec::new(), free: Vec::new(), root: None, rng }
     }

@@ -49,7 +49,6 @@ use progress::Progress;
 use synced::Synced;
 use unsynced::Unsynced;
 
-/// A stream's state.
 #[derive(Debug)]
 pub(super) struct Stream {
     id: WatchStreamId,
@@ -82,7 +81,6 @@ pub(super) struct PollContext<'a> {
     pub log: &'a EventLog,
     /// States with compacted changes, for spared watchers.
     pub history: &'a mut History,
-    /// The bounds.
     pub options: &'a HubOptions,
     /// The store, for history and previous pairs.
     pub view: &'a dyn View,
@@ -134,7 +132,6 @@ impl PollContext<'_> {
 }
 
 impl Stream {
-    /// A stream without watchers.
     pub fn new(id: WatchStreamId, tick: Instant, period: Duration, rng: Rng) -> Stream {
         Stream {
             id,
@@ -313,7 +310,6 @@ impl Stream {
             || (self.progress.is_requested() && self.unsynced.is_empty())
     }
 
-    /// The loads of its history.
     pub fn loads(&mut self) -> &mut Loads {
         &mut self.unsynced.loads
     }

@@ -19,7 +19,6 @@ use super::inline_queue::InlineQueue;
 use crate::api::key_range::KeyRange;
 use crate::id::Revision;
 
-/// A watcher of a stream.
 #[derive(Debug)]
 pub(super) struct Watcher {
     /// Which keys it wants.
@@ -39,7 +38,6 @@ pub(super) struct Watcher {
     pub fragment: bool,
     /// Whether it is in its stream's list of watchers with queued events.
     pub listed: bool,
-    /// How far it is.
     pub phase: Phase,
     no_put: bool,
     no_delete: bool,
@@ -158,7 +156,6 @@ impl Queue {
         self.owed = revision;
     }
 
-    /// Whether there are no events.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }

@@ -30,7 +30,6 @@ impl Watchers {
         }
     }
 
-    /// The watcher of an id.
     pub fn get(&self, id: i64) -> Option<&Watcher> {
         match &self.one {
             Some((one, watcher)) if *one == id => Some(watcher),
@@ -63,13 +62,11 @@ impl Watchers {
         one.chain(self.others.iter().map(|(id, watcher)| (*id, watcher)))
     }
 
-    /// All watchers, to be changed.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &mut Watcher)> {
         let one = self.one.iter_mut().map(|(id, watcher)| (*id, watcher));
         one.chain(self.others.iter_mut().map(|(id, watcher)| (*id, watcher)))
     }
 
-    /// Number of watchers.
     pub fn len(&self) -> usize {
         usize::from(self.one.is_some()) + self.others.len()
     }

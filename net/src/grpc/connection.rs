@@ -88,7 +88,6 @@ impl Drop for Backlogged {
     }
 }
 
-/// See the module.
 pub(super) struct Task<IO: AsyncRead + AsyncWrite + Unpin> {
     pub(super) io: IO,
     shared: Rc<SharedConnection>,

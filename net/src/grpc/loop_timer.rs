@@ -18,7 +18,6 @@ use holdfast_core::time::Instant;
 
 use super::Sleep;
 
-/// See the module.
 #[derive(Default)]
 pub struct LoopTimer(Option<(Instant, Sleep)>);
 

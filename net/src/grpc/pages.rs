@@ -29,7 +29,6 @@ pub const PAGES_MAX: usize = 1024;
 /// The most requests of one connection that hold a [turn](PageAnswer::turn).
 const TURNS_MAX: usize = 8;
 
-/// A request for a page.
 pub struct PageRequest {
     /// Its method, path and fields.
     pub head: PageHead,
@@ -37,13 +36,11 @@ pub struct PageRequest {
     pub certified_user: Option<Arc<str>>,
     /// The client's address.
     pub remote: Option<std::net::SocketAddr>,
-    /// Its body.
     pub body: PageBody,
     /// Takes its answer.
     pub answer: PageAnswer,
 }
 
-/// The body of a request.
 pub struct PageBody(mpsc::Receiver<Option<Bytes>>);
 
 impl PageBody {

@@ -47,9 +47,7 @@ pub struct MethodTally {
     pub begun: Count,
     /// Calls that ended, by the number of their code.
     pub ended: [Count; CODES],
-    /// Messages from clients.
     pub received: Count,
-    /// Messages to clients.
     pub sent: Count,
     /// Durations of the calls that succeeded.
     pub good: Latency,
@@ -57,7 +55,6 @@ pub struct MethodTally {
     pub bad: Latency,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct CallStatistics {
     methods: Box<[MethodTally]>,

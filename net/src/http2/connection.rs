@@ -140,7 +140,6 @@ enum Phase {
     Open,
 }
 
-/// See the module.
 pub struct Connection {
     options: Http2Options,
     now: Instant,
@@ -352,7 +351,6 @@ impl Connection {
         self.end
     }
 
-    /// The number of open calls.
     pub fn calls_open(&self) -> usize {
         self.slab.open()
     }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use crate::call::Method;
 
-/// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tag {
     /// A field that no request may have.
@@ -22,9 +21,7 @@ pub(super) enum Tag {
     MethodPost,
     /// Another `:method`.
     MethodOther,
-    /// `:scheme`
     Scheme,
-    /// `:authority`
     Authority,
     /// `:path` of a method that is served.
     Path(Method),
@@ -34,21 +31,14 @@ pub(super) enum Tag {
     ContentTypeGrpc,
     /// Another `content-type`.
     ContentTypeOther,
-    /// `content-length`
     ContentLength(u64),
-    /// `grpc-timeout`
     Timeout(Duration),
-    /// An invalid `grpc-timeout`.
     TimeoutMalformed,
-    /// `grpc-encoding`
     Encoding(Encoding),
     /// `hasleader`, and whether it is `true`.
     HasLeader(bool),
-    /// `token`
     Token,
-    /// `authorization`
     Authorization,
-    /// `client-api-version`
     ClientApiVersion,
     /// A field that this server ignores.
     Ordinary,
@@ -59,14 +49,12 @@ pub(super) enum Tag {
 pub(super) enum Encoding {
     /// No compression.
     Identity,
-    /// gzip.
     Gzip,
     /// An encoding that this server does not support.
     Unknown,
 }
 
 impl Tag {
-    /// The tag of a field.
     #[cfg(test)]
     pub(super) fn of(name: &[u8], value: &[u8]) -> Tag {
         Tag::of_named(name, is_name(name), value)

@@ -21,7 +21,6 @@ pub(super) const END_HEADERS: u8 = 0x4;
 pub(super) const PADDED: u8 = 0x8;
 pub(super) const PRIORITY: u8 = 0x20;
 
-/// A frame's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Data,
@@ -140,7 +139,6 @@ pub(super) fn number_31(payload: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::from_be_bytes(*number) & MAX_31, rest))
 }
 
-/// Writes a frame's head.
 #[inline]
 pub(super) fn put_head(out: &mut Vec<u8>, kind: Kind, flags: u8, place: (u32, usize)) {
     let (stream, length) = place;
@@ -168,13 +166,11 @@ pub(super) fn put_window(out: &mut Vec<u8>, stream: u32, by: u32) {
     out.extend_from_slice(&by.to_be_bytes());
 }
 
-/// PING
 pub(super) fn put_ping(out: &mut Vec<u8>, flags: u8, data: [u8; 8]) {
     put_head(out, Kind::Ping, flags, (0, 8));
     out.extend_from_slice(&data);
 }
 
-/// GOAWAY
 pub(super) fn put_goaway(out: &mut Vec<u8>, last: u32, reason: Reason, text: &str) {
     put_head(out, Kind::Goaway, 0, (0, 8 + text.len()));
     out.extend_from_slice(&last.to_be_bytes());

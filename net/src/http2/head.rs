@@ -27,7 +27,6 @@ const SHOWN_BYTES_MAX: usize = 128;
 /// A valid call.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// The method that is called.
     pub(super) method: Method,
     /// The metadata that etcd reads.
     pub(super) metadata: Metadata,
@@ -67,9 +66,7 @@ pub type PageFields = Vec<(Vec<u8>, Vec<u8>)>;
 /// The head of a request for a page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PageHead {
-    /// `:method`
     pub method: String,
-    /// `:path`
     pub path: Vec<u8>,
     /// The fields without the pseudo-headers. Some may be missing if the path is a method of gRPC.
     pub fields: PageFields,
@@ -80,13 +77,11 @@ pub struct PageHead {
 /// The result of evaluating a header list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    /// A call.
     Call(Head),
     /// A refused call. The answer has this `:status` and this gRPC status, and is sent at once.
     Refused(u16, GrpcStatus),
     /// A call with a compression that this server does not support.
     UnknownEncoding(GrpcStatus),
-    /// A request for a page.
     Page(Box<PageHead>),
     /// A valid HTTP/2 request that is not gRPC, and is not served.
     Foreign(NotGrpc),

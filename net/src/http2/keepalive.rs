@@ -29,7 +29,6 @@ pub(super) enum Due {
     GiveUp,
 }
 
-/// The keepalive of one connection.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     options: KeepaliveOptions,

@@ -14,7 +14,6 @@ use holdfast_core::limits::Limits;
 use super::keepalive::KeepaliveOptions;
 use super::police::Rate;
 
-/// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http2Options {
     /// The largest request message. In etcd this is `--max-request-bytes` plus 512 KiB.

@@ -20,7 +20,6 @@ use crate::payload::{Payload, SHARED_BYTES};
 /// The capacity that an empty buffer always keeps.
 const KEPT_BYTES: usize = 16 << 10;
 
-/// See the module.
 pub(super) struct Outbox {
     /// Bytes that are appended here follow everything that was written before.
     pub(super) bytes: Vec<u8>,

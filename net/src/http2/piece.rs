@@ -32,7 +32,6 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// Creates a piece from a message.
     pub(super) fn new(body: Payload) -> Piece {
         Piece { prefix: prefix(body.len()), sent: 0, body }
     }

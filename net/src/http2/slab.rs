@@ -85,7 +85,6 @@ pub(super) struct Stream {
 
     /// Bytes that the client allows us to send.
     pub(super) send_window: i64,
-    /// Whether the answer's head is sent.
     pub(super) head_sent: bool,
     /// Messages that wait for a window or for the connection's buffer.
     pub(super) queue: VecDeque<Piece>,
@@ -102,7 +101,6 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Whether something waits to be sent.
     #[inline]
     pub(super) fn is_waiting(&self) -> bool {
         !self.queue.is_empty() || self.packer.as_ref().is_some_and(|packer| packer.is_busy())
@@ -197,7 +195,6 @@ pub(super) struct Slab {
 }
 
 impl Slab {
-    /// The number of open streams.
     pub(super) fn open(&self) -> usize {
         self.open.len()
     }

@@ -68,7 +68,6 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
     }
 }
 
-/// The length of a message's frame.
 pub fn frame_len(message: &Message) -> usize {
     let payload = match message {
         Message::Raft(raft) => {
@@ -398,7 +397,6 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// The fields of a frame's payload.
     pub(super) fn of(frame: &Frame) -> Fields {
         Fields { kind: frame.kind, rest: frame.payload.clone() }
     }
@@ -421,7 +419,6 @@ impl Fields {
         self.rest.try_get_u8().map_err(|_| self.short())
     }
 
-    /// A u16.
     pub(super) fn u16(&mut self) -> Result<u16, FrameError> {
         self.rest.try_get_u16_le().map_err(|_| self.short())
     }
@@ -430,7 +427,6 @@ impl Fields {
         self.rest.try_get_u32_le().map_err(|_| self.short())
     }
 
-    /// A u64.
     pub(super) fn u64(&mut self) -> Result<u64, FrameError> {
         self.rest.try_get_u64_le().map_err(|_| self.short())
     }

@@ -34,19 +34,14 @@ pub enum Kind {
     Inquire = 3,
     /// The answer to `Inquire`, and the last frame.
     Roster = 4,
-    /// `Message::Raft`
     Raft = 16,
-    /// `Message::LeaseAsk`
     LeaseAsk = 17,
-    /// `Message::LeaseAnswer`
     LeaseAnswer = 18,
-    /// `Message::Transfer`
     Transfer = 19,
     /// Asks whether the other side is alive. No payload.
     Ping = 20,
     /// The answer to a ping. No payload.
     Pong = 21,
-    /// `Message::ChangeRefused`
     ChangeRefused = 22,
     /// `Message::HashAsk`, from protocol 2 on
     HashAsk = 23,
@@ -92,7 +87,6 @@ impl Kind {
 /// A frame with a correct checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// The type of `payload`.
     pub kind: Kind,
     /// Everything after the header.
     pub payload: Bytes,
@@ -182,7 +176,6 @@ pub enum FrameError {
     TooLarge {
         /// The length of the whole frame.
         length: u64,
-        /// The limit.
         max: u64,
     },
     /// The payload or the header is damaged.
@@ -198,7 +191,6 @@ pub enum FrameError {
     UnknownKind(u8),
     /// The payload is invalid for its kind.
     Malformed {
-        /// The kind of the frame.
         kind: Kind,
         /// The invalid part.
         what: &'static str,

@@ -42,11 +42,8 @@ pub enum Role {
 /// The information that this side sends about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPeer {
-    /// The id of its cluster.
     pub cluster: ClusterId,
-    /// The id of this member.
     pub member: MemberId,
-    /// See [`PeerHello`].
     pub hello: PeerHello,
     /// The URLs where this member can be reached, because the other member may not have them in its
     /// list yet.
@@ -85,7 +82,6 @@ pub enum LinkEvent {
     /// A member that wants to join asks for the members of the cluster. The owner answers with
     /// [`Link::tell_roster`], and closes the connection.
     Inquired,
-    /// A message.
     Message(Message),
     /// The other side is alive: it has sent a ping, which was answered, or the answer to a ping.
     Alive,
@@ -183,7 +179,6 @@ pub enum LinkError {
     RefusedBy(Refusal),
     /// This side has refused the other.
     Refused {
-        /// The reason.
         why: Refusal,
         /// The cluster that the other side has stated.
         cluster: ClusterId,
@@ -193,12 +188,7 @@ pub enum LinkError {
     /// A message arrived before the end of the handshake, or a frame of the handshake after it.
     OutOfOrder(Kind),
     /// A Raft message has a sender or a receiver that is not at this connection.
-    Misaddressed {
-        /// The sender in the message.
-        from: MemberId,
-        /// The receiver in the message.
-        to: MemberId,
-    },
+    Misaddressed { from: MemberId, to: MemberId },
 }
 
 impl fmt::Display for LinkError {
@@ -244,7 +234,6 @@ enum Phase {
     Greeting,
     /// The handshake with this member is complete.
     Open(MemberId),
-    /// The link has ended.
     Closed,
 }
 

@@ -25,10 +25,8 @@ pub(super) const ROSTER_BYTES_MAX: usize = 1 << 20;
 /// The smallest encoded member: id, flag, name, and two lists.
 const MEMBER_BYTES: usize = 8 + 1 + 4 + 4 + 4;
 
-/// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberList {
-    /// The id of the cluster.
     pub cluster: ClusterId,
     /// The present members, as far as the answering member knows.
     pub members: Vec<Member>,
@@ -117,13 +115,11 @@ fn take_member(fields: &mut Fields) -> Result<Member, FrameError> {
     Ok(Member { id, name, peer_urls, client_urls: take_texts(fields)?, is_learner })
 }
 
-/// Appends a list of strings.
 pub(super) fn put_texts(texts: &[String], out: &mut BytesMut) {
     put_len(texts.len(), out);
     texts.iter().for_each(|text| put_bytes(text.as_bytes(), out));
 }
 
-/// Reads a list of strings.
 pub(super) fn take_texts(fields: &mut Fields) -> Result<Vec<String>, FrameError> {
     let count = fields.count(4)?;
     (0..count).map(|_| take_text(fields)).collect()

@@ -78,7 +78,6 @@ pub enum Received {
     Question,
     /// A member wants to connect to a peer.
     Call {
-        /// Its cluster.
         cluster: ClusterId,
         /// The peer that it expects.
         to: MemberId,

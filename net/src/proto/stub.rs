@@ -30,7 +30,6 @@ pub struct Rpc<Q, A> {
 }
 
 impl<Q, A> Rpc<Q, A> {
-    /// Creates the method with this path.
     pub const fn new(path: &'static str) -> Rpc<Q, A> {
         Rpc { path, types: PhantomData }
     }

@@ -20,17 +20,13 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 /// A connection.
 #[derive(Debug)]
 pub enum Socket {
-    /// Over TCP.
     Tcp(TcpStream),
-    /// Over a unix socket.
     Unix(UnixStream),
 }
 
 /// A connection on its way to another thread.
 pub enum Detached {
-    /// Over TCP.
     Tcp(std::net::TcpStream),
-    /// Over a unix socket.
     Unix(std::os::unix::net::UnixStream),
 }
 
@@ -126,9 +122,7 @@ impl AsyncWrite for Socket {
 /// Accepts connections.
 #[derive(Debug)]
 pub enum Listener {
-    /// Over TCP.
     Tcp(TcpListener),
-    /// Over a unix socket.
     Unix(UnixListener, FileOfSocket),
 }
 

@@ -12,7 +12,6 @@ const HEADER: u32 = 1;
 /// The part of every header that does not change while a member runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The cluster's id.
     pub cluster: ClusterId,
     /// The answering member's id, not the leader's.
     pub member: MemberId,

@@ -10,9 +10,7 @@ use crate::proto::health::health_check_response::ServingStatus;
 /// The state of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serving {
-    /// The service answers.
     Serving,
-    /// The service does not answer.
     NotServing,
     /// There is no service with that name. Only Watch reports this. Check ends with
     /// [`unknown_health_service`].

@@ -49,7 +49,6 @@ pub(super) fn decode_compact(message: &Bytes) -> Result<Query, GrpcStatus> {
     Ok(Query::Write(Write::Compact { revision: request.revision, physical: request.physical }))
 }
 
-/// Checks a read.
 pub(super) fn range(request: pb::RangeRequest) -> Result<Range, Rejection> {
     if request.key.is_empty() {
         return Err(Rejection::EmptyKey);
@@ -72,7 +71,6 @@ pub(super) fn range(request: pb::RangeRequest) -> Result<Range, Rejection> {
     })
 }
 
-/// Checks a write.
 pub(super) fn put(request: pb::PutRequest) -> Result<Put, Rejection> {
     if request.key.is_empty() {
         return Err(Rejection::EmptyKey);
@@ -93,7 +91,6 @@ pub(super) fn put(request: pb::PutRequest) -> Result<Put, Rejection> {
     })
 }
 
-/// Checks a delete.
 pub(super) fn delete_range(request: pb::DeleteRangeRequest) -> Result<DeleteRange, Rejection> {
     if request.key.is_empty() {
         return Err(Rejection::EmptyKey);

@@ -152,7 +152,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Decodes into `range`.
 pub(super) fn range_request(mut r: Reader, range: &mut RangeRequest) -> Result<(), Malformed> {
     while let Some(field) = r.next()? {
         match field {
@@ -175,7 +174,6 @@ pub(super) fn range_request(mut r: Reader, range: &mut RangeRequest) -> Result<(
     Ok(())
 }
 
-/// Decodes into `put`.
 pub(super) fn put_request(mut r: Reader, put: &mut PutRequest) -> Result<(), Malformed> {
     while let Some(field) = r.next()? {
         match field {
@@ -191,7 +189,6 @@ pub(super) fn put_request(mut r: Reader, put: &mut PutRequest) -> Result<(), Mal
     Ok(())
 }
 
-/// Decodes into `delete`.
 pub(super) fn delete_request(
     mut r: Reader,
     delete: &mut DeleteRangeRequest,
@@ -207,7 +204,6 @@ pub(super) fn delete_request(
     Ok(())
 }
 
-/// Decodes into `renewal`.
 pub(super) fn keep_alive_request(
     mut r: Reader,
     renewal: &mut LeaseKeepAliveRequest,
@@ -232,7 +228,6 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// The scope of the outermost transaction.
     pub(super) fn outermost(ops_max: usize) -> Scope {
         Scope { depth: 0, ops_max }
     }
@@ -247,7 +242,6 @@ impl Scope {
     }
 }
 
-/// Decodes into `txn`.
 pub(super) fn txn_request(
     mut r: Reader,
     scope: Scope,

@@ -13,7 +13,6 @@ use crate::payload::PayloadBuilder;
 const VARINT: u32 = 0;
 const LEN: u32 = 2;
 
-/// Writes an unsigned scalar.
 pub(super) fn uint(out: &mut BytesMut, field: u32, value: u64) {
     if value != 0 {
         encode_varint(u64::from(field << 3 | VARINT), out);
@@ -21,7 +20,6 @@ pub(super) fn uint(out: &mut BytesMut, field: u32, value: u64) {
     }
 }
 
-/// The length of what [`uint`] writes.
 pub(super) fn uint_len(field: u32, value: u64) -> usize {
     if value == 0 { 0 } else { tag_len(field) + encoded_len_varint(value) }
 }
@@ -31,22 +29,18 @@ pub(super) fn int(out: &mut BytesMut, field: u32, value: i64) {
     uint(out, field, value as u64);
 }
 
-/// The length of what [`int`] writes.
 pub(super) fn int_len(field: u32, value: i64) -> usize {
     uint_len(field, value as u64)
 }
 
-/// Writes a bool.
 pub(super) fn flag(out: &mut BytesMut, field: u32, value: bool) {
     uint(out, field, u64::from(value));
 }
 
-/// The length of what [`flag`] writes.
 pub(super) fn flag_len(field: u32, value: bool) -> usize {
     uint_len(field, u64::from(value))
 }
 
-/// Writes a string.
 pub(super) fn text(out: &mut BytesMut, field: u32, value: &str) {
     if !value.is_empty() {
         open(out, field, value.len());
@@ -54,7 +48,6 @@ pub(super) fn text(out: &mut BytesMut, field: u32, value: &str) {
     }
 }
 
-/// The length of what [`text`] writes.
 pub(super) fn text_len(field: u32, value: &str) -> usize {
     if value.is_empty() { 0 } else { framed_len(field, value.len()) }
 }

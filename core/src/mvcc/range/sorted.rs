@@ -15,7 +15,6 @@ use super::{Found, limit_of};
 use crate::api::kv::KeyValue;
 use crate::api::request::{Range, SortOrder, SortTarget};
 
-/// The keys in sorted order.
 #[derive(Debug)]
 pub(super) struct Sorted {
     target: SortTarget,
@@ -34,7 +33,6 @@ enum SortKey {
 }
 
 impl Sorted {
-    /// Sorts as `range` demands.
     pub fn new(range: &Range) -> Sorted {
         let (target, descend) = (range.target, range.order == SortOrder::Descend);
         Sorted { target, descend, limit: limit_of(range), keys: BTreeMap::new() }

@@ -32,7 +32,6 @@ impl Names for Counter {
     }
 }
 
-/// See the module.
 pub(super) struct World {
     connection: Connection,
     names: Counter,

@@ -18,12 +18,10 @@ use crate::http2::field::{Tag, is_name};
 /// The default of SETTINGS_HEADER_TABLE_SIZE. This server does not change it.
 const TABLE_BYTES_MAX: usize = 4096;
 
-/// One header field.
 #[derive(Clone, Copy, Debug)]
 pub struct Field<'a> {
     /// The name, in lower case if the sender follows the rules.
     pub name: &'a [u8],
-    /// The value.
     pub value: &'a [u8],
     /// Its meaning in a request to this server.
     pub(in crate::http2) tag: Tag,

@@ -22,7 +22,6 @@ const HAS_PREV: u8 = 2;
 /// No index or term gets this large. The index of a virtual tail may.
 const NUMBERS_END: u64 = 1 << 62;
 
-/// The length of a message's payload.
 pub(super) fn payload_len(message: &Repair) -> usize {
     let record = |record: &Record| {
         RECORD_BYTES + record.prev.map_or(0, |_| REVISION_BYTES) + record.kv.len()
