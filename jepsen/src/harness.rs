@@ -33,10 +33,10 @@
 
 mod authority;
 mod cluster;
-mod connection;
 mod error;
 mod folder;
 mod layout;
+mod member_access;
 pub mod mock_s3;
 mod process;
 mod programs;
@@ -49,11 +49,11 @@ pub use rustix::process::Signal;
 
 pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
-pub(crate) use connection::channel as open_channel;
-pub use connection::{MemberAccess, Stream};
 pub use error::Error;
 pub use folder::Folder;
 pub use layout::{Layout, Scheme, free_port};
+pub(crate) use member_access::channel as open_channel;
+pub use member_access::{MemberAccess, Stream};
 pub use process::{Process, kill_all, kill_all_at_exit};
 pub use programs::{build_etcd, check_built, default_holdfast, version};
 pub use side::Side;

@@ -6,7 +6,7 @@
 //! | `site` | runs the members, and reads their logs |
 //! | `terminal` | runs the commands of `docs/TAKEOVER.md` |
 //! | `operator` | chooses the steps and the kills |
-//! | `witness` | watches every revision, compacts, and keeps a lease |
+//! | `visitor` | watches every revision, compacts, and keeps a lease |
 //! | `kubernetes` | runs an API server, and a client of it |
 //!
 //! Worked example: with two folders of etcd, seed 3 takes the second one and goes back before the switch.
@@ -15,7 +15,7 @@ mod kubernetes;
 mod operator;
 mod site;
 mod terminal;
-mod witness;
+mod visitor;
 
 use std::fs;
 use std::io::Write;
@@ -36,7 +36,7 @@ use crate::harness::{check_built, default_holdfast};
 use kubernetes::Kubernetes;
 use operator::Operator;
 use site::Site;
-use witness::{Progress, Witness};
+use visitor::{Progress, Witness};
 
 const WORKLOADS: [Workload; 5] =
     [Workload::Registers, Workload::Lists, Workload::Sets, Workload::Watches, Workload::Leases];
@@ -145,10 +145,10 @@ fn play(plan: &Plan, options: &Options, folder: &Path) -> Result<String, String>
         options.kube_apiserver.as_ref().map(|it| Kubernetes::start(it, &operator.site));
     let kubernetes = kubernetes.transpose()?;
     let (runtime, progress) = (event_loop()?, Progress::new(kubernetes.is_some()));
-    let witness = runtime.block_on(Witness::new(setting.clone(), &progress))?;
+    let visitor = runtime.block_on(Witness::new(setting.clone(), &progress))?;
     let clients = Clients::start(setting, WORKLOADS.to_vec())?;
     let (history, mut results) = std::thread::scope(|scope| {
-        let witness = scope.spawn(|| event_loop()?.block_on(witness.run()));
+        let visitor = scope.spawn(|| event_loop()?.block_on(visitor.run()));
         let kubernetes = scope.spawn(|| match kubernetes {
             Some(kubernetes) => kubernetes.run(&progress),
             None => Ok("Kubernetes: skipped without --kube-apiserver".to_owned()),
@@ -158,7 +158,7 @@ fn play(plan: &Plan, options: &Options, folder: &Path) -> Result<String, String>
         let (history, read) = runtime.block_on(clients.finish(moved.is_ok()));
         progress.is_ending.store(true, SeqCst);
         let objects = kubernetes.join().expect("the client of Kubernetes does not panic");
-        let events = witness.join().expect("the witness does not panic");
+        let events = visitor.join().expect("the visitor does not panic");
         let moved =
             moved.and_then(|report| read.and_then(|()| operator.check_end()).map(|()| report));
         let revisions = events.and_then(|events| events.check(&history));

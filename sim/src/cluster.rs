@@ -21,27 +21,27 @@ use crate::context::event::Event;
 use crate::hardware::clock::Moment;
 use crate::hardware::disk::SimDisk;
 use crate::hardware::network::{Network, Quality};
-use member::Slot;
+use slot::Slot;
 
 pub(crate) mod asked;
 pub(crate) mod edges;
 pub(crate) mod endpoint;
 mod grpc_server;
-pub(crate) mod member;
 pub(crate) mod member_log;
-pub(crate) mod mixed;
 pub(crate) mod open_requests;
 mod peers;
 pub(crate) mod shown_entries;
 pub(crate) mod shutdown;
+pub(crate) mod slot;
 pub(crate) mod start;
+pub(crate) mod takeover;
 
 /// See the module.
 pub(crate) struct Cluster {
     members: Vec<Slot>,
     pub network: Network,
     /// Only a take-over has this queue.
-    pub border: Option<VecDeque<mixed::BorderWork>>,
+    pub border: Option<VecDeque<takeover::BorderWork>>,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
     /// The entries that leaders have sent or may lose, and that no member has applied yet.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_core::api::status::Role;
 
 use crate::cluster::Cluster;
-use crate::cluster::member::{PlannedCrash, Process};
+use crate::cluster::slot::{PlannedCrash, Process};
 use crate::config::{SeedConfig, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, Phase};

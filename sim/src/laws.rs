@@ -83,7 +83,7 @@
 //! | D3 | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
 //! | D4 | No member sends damaged bytes of its files to a peer. | `cluster/peers.rs` |
 //! | D5 | At the end of a run, a start of each damaged member would find all its data. | `world/liveness.rs` |
-//! | D6 | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/member.rs` |
+//! | D6 | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/slot.rs` |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
 //! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | F1 | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |

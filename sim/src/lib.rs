@@ -31,8 +31,8 @@ pub mod world;
 #[doc(hidden)]
 pub mod shared {
     pub use crate::cluster::asked::Asked;
-    pub use crate::cluster::member::panic_message;
     pub use crate::cluster::member_log::LogOf;
+    pub use crate::cluster::slot::panic_message;
     pub use crate::cluster::start::auth_options;
     pub use crate::context::counts::OPERATIONS_MIN;
     pub use crate::context::print_trace;

@@ -15,7 +15,7 @@ use crate::clients::workload::Client;
 use crate::clients::workload::watch::WatchClient;
 use crate::cluster::Cluster;
 use crate::cluster::endpoint::Endpoint;
-use crate::cluster::member::{OWN_CALL, Slot};
+use crate::cluster::slot::{OWN_CALL, Slot};
 use crate::config::{RngPurpose, SeedConfig, WorkMix};
 use crate::context::Context;
 use crate::context::event::Event;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-use super::{Cluster, Error, Tls, connection};
+use super::{Cluster, Error, Tls, member_access};
 use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, RangeRequest, StatusRequest};
 
 /// The time between two attempts.
@@ -140,7 +140,7 @@ impl Cluster {
 
     async fn try_connect(&self, at: usize) -> Option<Channel> {
         let tls = self.tls().map(Tls::client_config);
-        connection::channel(self.layout.client_address(at), tls).await.ok()
+        member_access::channel(self.layout.client_address(at), tls).await.ok()
     }
 
     async fn try_read(&self, at: usize) -> Option<Channel> {

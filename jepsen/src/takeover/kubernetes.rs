@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::patiently;
 use super::site::{PLACES, Site};
-use super::witness::Progress;
+use super::visitor::Progress;
 use crate::faults::programs::at;
 use crate::harness::{Process, free_port};
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::site::{PLACES, ROOT, Site};
 use super::terminal::Terminal;
-use super::witness::LEASE;
+use super::visitor::LEASE;
 use super::{Plan, patiently};
 use crate::dice::Dice;
 

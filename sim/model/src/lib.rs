@@ -30,10 +30,10 @@ pub mod auth;
 mod hash;
 mod intervals;
 mod members;
-mod mixed;
 mod range;
 mod read;
 pub mod space;
+mod takeover;
 mod txn;
 
 /// One version of a key.
@@ -107,7 +107,7 @@ pub struct Model {
     members: members::Members,
     /// All states of the membership, each with the number of commands that led to it.
     members_were: Vec<(usize, BTreeMap<MemberId, Member>)>,
-    etcd: Option<mixed::EtcdPast>,
+    etcd: Option<takeover::EtcdPast>,
 }
 
 impl Default for Model {

@@ -7,7 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest, Sha256};
 
 use crate::axis::Axis;
-use crate::run::{Finding, Operation, Outcome, Page};
+use crate::page::{Finding, Operation, Outcome, Page};
 use crate::text::{self, LONG, SHORT};
 use crate::{lanes, latency};
 

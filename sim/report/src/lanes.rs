@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::axis::Axis;
-use crate::run::{Operation, Outcome, Page, Role};
+use crate::page::{Operation, Outcome, Page, Role};
 use crate::text::{self, SHORT};
 
 const ROWS_MAX: usize = 64;

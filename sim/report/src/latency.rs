@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::axis::Axis;
 use crate::lanes;
-use crate::run::{Operation, Outcome};
+use crate::page::{Operation, Outcome};
 use crate::text::{self, SHORT};
 
 const HEIGHT: u32 = 220;

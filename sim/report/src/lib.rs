@@ -15,10 +15,10 @@ mod axis;
 mod document;
 mod lanes;
 mod latency;
-mod run;
+mod page;
 mod text;
 
-pub use run::{Fault, Finding, Member, Operation, Outcome, Page, Role, RoleSpan};
+pub use page::{Fault, Finding, Member, Operation, Outcome, Page, Role, RoleSpan};
 
 impl Page {
     /// The page as an HTML document.

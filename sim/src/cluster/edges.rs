@@ -32,7 +32,7 @@ use holdfast_storage::disk::FileName;
 
 use super::Cluster;
 use super::endpoint::Endpoint;
-use super::member::{Slot, panic_message};
+use super::slot::{Slot, panic_message};
 use crate::context::Context;
 use crate::hardware::clock::{Clock, Moment};
 use crate::laws::{Requests, Seen};

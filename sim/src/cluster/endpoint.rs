@@ -13,7 +13,7 @@ use holdfast_member::edge::{CallQuery, Edge};
 use holdfast_net::call::StreamId;
 
 use super::grpc_server::GrpcServer;
-use super::member::OWN_CALL;
+use super::slot::OWN_CALL;
 use crate::clients::history::OpId;
 use crate::laws::Requests;
 

@@ -12,8 +12,8 @@ use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
 
 use super::Cluster;
-use super::member::{PlannedCrash, Slot};
-use super::mixed::BorderWork;
+use super::slot::{PlannedCrash, Slot};
+use super::takeover::BorderWork;
 use crate::config::{member_id, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, decode};

@@ -26,7 +26,7 @@ use holdfast_core::support::rng::Rng;
 
 use super::schedule::{BadDisk, Damage, Failure, FaultKind, Files};
 use super::{FaultHandler, Faults, resolve};
-use crate::cluster::member::{PlannedCrash, Slot};
+use crate::cluster::slot::{PlannedCrash, Slot};
 use crate::config::{RngPurpose, member_id, place_of};
 use crate::context::Context;
 use crate::context::counts::OPERATIONS_MIN;

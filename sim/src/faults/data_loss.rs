@@ -17,7 +17,7 @@ use holdfast_core::id::MemberId;
 
 use super::FaultHandler;
 use crate::cluster::Cluster;
-use crate::cluster::member::Slot;
+use crate::cluster::slot::Slot;
 use crate::config::{RngPurpose, member_id};
 use crate::context::Context;
 use crate::hardware::disk::SimDisk;

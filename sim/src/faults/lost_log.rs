@@ -22,8 +22,8 @@ use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp};
 
 use super::bad_disk::places::witness;
 use crate::cluster::Cluster;
-use crate::cluster::member::panic_message;
 use crate::cluster::shown_entries::{ShownEntries, is_segment};
+use crate::cluster::slot::panic_message;
 use crate::context::Context;
 use crate::hardware::disk::SimDisk;
 

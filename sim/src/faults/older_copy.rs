@@ -32,8 +32,8 @@ use holdfast_core::id::{MemberId, Position, Term};
 
 use super::schedule::{Direction, FaultKind};
 use super::{FaultHandler, Faults, links_around};
-use crate::cluster::member::Slot;
 use crate::cluster::shown_entries::ShownEntries;
+use crate::cluster::slot::Slot;
 use crate::config::{RngPurpose, member_id};
 use crate::context::event::{Event, Phase};
 use crate::hardware::disk::SimDisk;

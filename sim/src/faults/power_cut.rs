@@ -14,8 +14,8 @@ use std::time::Duration;
 use super::lost_log::start_with_lost_log;
 use super::schedule::{Fault, FaultKind, When};
 use super::{FaultHandler, Faults, resolve};
-use crate::cluster::member::PlannedCrash;
-use crate::cluster::mixed::BorderWork;
+use crate::cluster::slot::PlannedCrash;
+use crate::cluster::takeover::BorderWork;
 use crate::context::Context;
 use crate::context::event::{Event, Phase};
 

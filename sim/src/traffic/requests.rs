@@ -15,7 +15,7 @@ use crate::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::clients::workload::users::Account;
 use crate::clients::workload::{KnownRevisions, learn_leases};
 use crate::cluster::endpoint::Endpoint;
-use crate::cluster::member::Slot;
+use crate::cluster::slot::Slot;
 use crate::context::Context;
 use crate::context::event::{Event, Phase};
 use crate::laws::Seen;

@@ -32,7 +32,7 @@ use holdfast_member::archive::{Archive, ArchiveConfig};
 use holdfast_storage::snapshot::Snapshot;
 
 use crate::cluster::Cluster;
-use crate::cluster::member::Process;
+use crate::cluster::slot::Process;
 use crate::config::CLUSTER;
 use crate::context::Context;
 use crate::context::event::Phase;

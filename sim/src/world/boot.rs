@@ -10,8 +10,8 @@ use holdfast_member::driver::Driver;
 use holdfast_member::driver::recovery::boot;
 
 use super::World;
-use crate::cluster::member::{Process, panic_message};
 use crate::cluster::open_requests::OpenRequests;
+use crate::cluster::slot::{Process, panic_message};
 use crate::cluster::start::new_edges;
 
 impl World {

@@ -39,7 +39,7 @@ use holdfast_core::support::rng::Rng;
 use super::RunOptions;
 use super::report::Report;
 use super::scenario::quiet;
-use crate::cluster::member::panic_message;
+use crate::cluster::slot::panic_message;
 use crate::laws::Violation;
 use site::Site;
 

@@ -15,7 +15,7 @@ use holdfast_member::driver::Driver;
 
 use super::World;
 use crate::cluster::member_log::LogOf;
-use crate::cluster::mixed::BorderWork;
+use crate::cluster::takeover::BorderWork;
 use crate::config::place_of;
 use crate::context::races::Race;
 use crate::laws::Seen;

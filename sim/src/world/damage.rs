@@ -29,7 +29,7 @@ use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::RunOptions;
 use super::scenario::{Scenario, Verdict, quiet};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::SeedConfig;
 use crate::faults::bad_disk::places::Place;
 use crate::hardware::disk::damage::Damage;

@@ -24,7 +24,7 @@ use holdfast_storage::engine::Sizes;
 use super::RunOptions;
 use super::report::Report;
 use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, StorageMix};
 use crate::hardware::disk::Latency;
 

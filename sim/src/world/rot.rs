@@ -31,7 +31,7 @@ use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::RunOptions;
 use super::scenario::{Scenario, quiet};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, member_id};
 use crate::hardware::disk::SimDisk;
 

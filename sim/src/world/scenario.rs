@@ -18,7 +18,7 @@ use holdfast_member::restore::{NewState, copy};
 
 use super::report::Report;
 use super::{RunOptions, World};
-use crate::cluster::member::{OWN_CALL, Slot};
+use crate::cluster::slot::{OWN_CALL, Slot};
 use crate::config::{SeedConfig, WorkMix, member_id};
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::Latency;

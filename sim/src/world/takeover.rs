@@ -28,7 +28,7 @@ use holdfast_core::machine::mixed::Release;
 use super::report::Report;
 use super::scenario::Verdict;
 use super::{RunOptions, World};
-use crate::cluster::mixed::BorderWork;
+use crate::cluster::takeover::BorderWork;
 use crate::config::{FaultMix, SeedConfig, VARIATION, WorkMix};
 use crate::context::event::{Event, Phase};
 use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, schedule};

@@ -19,7 +19,7 @@ use holdfast_member::edge::Edge;
 use super::World;
 use super::liveness::{Liveness, check_campaign};
 use crate::cluster::edges::Edges;
-use crate::cluster::member::{Process, panic_message};
+use crate::cluster::slot::{Process, panic_message};
 use crate::context::races::Race;
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;

@@ -24,7 +24,7 @@ use holdfast_core::support::rng::Rng;
 
 use super::{PACE, SimArchive};
 use crate::cluster::Cluster;
-use crate::cluster::member::Process;
+use crate::cluster::slot::Process;
 use crate::config::member_id;
 use crate::context::Context;
 use crate::context::event::Phase;

@@ -26,7 +26,7 @@ use holdfast_storage::engine::Engine;
 use super::clients::{Clients, Observed};
 use super::first_start::Waiting;
 use super::links::Links;
-use crate::cluster::member::Slot;
+use crate::cluster::slot::Slot;
 use crate::config::SeedConfig;
 use crate::context::{founders, print_trace};
 use crate::hardware::clock::{Moment, RATE_TRUE};

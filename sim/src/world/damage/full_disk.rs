@@ -17,7 +17,7 @@ use holdfast_core::id::LeaseId;
 use super::RunOptions;
 use super::report::Report;
 use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::SeedConfig;
 use crate::laws::Seen;
 

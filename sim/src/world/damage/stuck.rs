@@ -13,7 +13,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::support::rng::Rng;
 
 use super::{MEMBERS, SCRUB_INTERVAL};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, member_id};
 use crate::faults::links_around;
 use crate::faults::schedule::Direction;

@@ -22,7 +22,7 @@ use holdfast_member::edge::CallQuery;
 
 use super::clients::urls;
 use super::{ADVANCES, FOUNDERS, PLACES, Planned, RELEASE, TakeOver, Verdict, World};
-use crate::cluster::member::OWN_CALL;
+use crate::cluster::slot::OWN_CALL;
 use crate::config::{RngPurpose, place_of};
 use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;

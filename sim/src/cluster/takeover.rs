@@ -7,7 +7,7 @@ use holdfast_core::entry::Entry;
 use holdfast_core::message::Message;
 
 use super::Cluster;
-use super::member::Slot;
+use super::slot::Slot;
 
 /// The work that an event leaves for the take-over.
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
