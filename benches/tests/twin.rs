@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_jepsen::harness::Cluster;
 use holdfast_jepsen::twin::client::schema::Schema;
 use holdfast_jepsen::twin::recorded;
-use holdfast_jepsen::twin::script::Table;
+use holdfast_jepsen::twin::script::Script;
 use holdfast_server::{Config, Member};
 
 /// Starts the only member of a cluster in this process. The cluster owns the member's folder.
@@ -18,8 +18,8 @@ fn start(cluster: Cluster) -> (Member, Cluster) {
     (Member::spawn(config).expect("its ports are free"), cluster)
 }
 
-fn tables() -> Vec<PathBuf> {
-    recorded::files().expect("there are tables")
+fn scripts() -> Vec<PathBuf> {
+    recorded::files().expect("there are scripts")
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn what_etcd_answered_is_what_holdfast_answers() {
     let runtime = runtime.expect("an event loop");
     let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut found = Vec::new();
-    for path in tables() {
+    for path in scripts() {
         let differences = runtime.block_on(recorded::differences(&path, parent, start));
         found.extend(differences.unwrap_or_else(|what| panic!("{}: {what}", path.display())));
     }
@@ -40,10 +40,10 @@ fn what_etcd_answered_is_what_holdfast_answers() {
 #[test]
 fn every_call_is_recorded() {
     let mut called = std::collections::BTreeSet::new();
-    for path in tables() {
-        let table = Table::load(&path).unwrap_or_else(|what| panic!("{what}"));
+    for path in scripts() {
+        let script = Script::load(&path).unwrap_or_else(|what| panic!("{what}"));
         called.extend(
-            table.entries.iter().filter_map(|entry| entry.step.method()).map(str::to_owned),
+            script.entries.iter().filter_map(|entry| entry.step.method()).map(str::to_owned),
         );
     }
     let schema = Schema::new(false);

@@ -36,7 +36,7 @@ use crate::harness::{check_built, default_holdfast};
 use kubernetes::Kubernetes;
 use operator::Operator;
 use site::Site;
-use visitor::{Progress, Witness};
+use visitor::{Progress, Visitor};
 
 const WORKLOADS: [Workload; 5] =
     [Workload::Registers, Workload::Lists, Workload::Sets, Workload::Watches, Workload::Leases];
@@ -145,7 +145,7 @@ fn play(plan: &Plan, options: &Options, folder: &Path) -> Result<String, String>
         options.kube_apiserver.as_ref().map(|it| Kubernetes::start(it, &operator.site));
     let kubernetes = kubernetes.transpose()?;
     let (runtime, progress) = (event_loop()?, Progress::new(kubernetes.is_some()));
-    let visitor = runtime.block_on(Witness::new(setting.clone(), &progress))?;
+    let visitor = runtime.block_on(Visitor::new(setting.clone(), &progress))?;
     let clients = Clients::start(setting, WORKLOADS.to_vec())?;
     let (history, mut results) = std::thread::scope(|scope| {
         let visitor = scope.spawn(|| event_loop()?.block_on(visitor.run()));

@@ -35,7 +35,7 @@ use client::{Access, ClusterClient};
 use generate::{Area, Generator};
 use restored::Target;
 use run::{Outcome, Source};
-use script::{Setting, Table};
+use script::{Script, Setting};
 
 /// A comparison of answers.
 #[derive(Clone, Debug, Parser)]
@@ -170,33 +170,33 @@ impl Twins<'_> {
         let path = self.options.out.join(format!("{name}.txt"));
         let ways: String = ways.iter().map(|way| format!(" --{way}")).collect();
         let head = vec![format!("twin --area {} --seed {seed}{ways}", area.name())];
-        let table = Table { head, setting, entries: outcome.entries.clone() };
-        fs::write(&path, table.text()).map_err(|cause| in_file(&path, &cause))?;
+        let script = Script { head, setting, entries: outcome.entries.clone() };
+        fs::write(&path, script.text()).map_err(|cause| in_file(&path, &cause))?;
         say(&format!("{} of seed {seed}", area.name()), &outcome, &path);
         Ok(outcome.is_good())
     }
 
     async fn script(&self, path: &Path) -> Result<bool, String> {
-        let mut table = Table::load(path)?;
+        let mut script = Script::load(path)?;
         if self.options.record {
-            let (_cluster, mut side) = self.start(Side::Etcd, &table.setting).await?;
-            let recorded = run::record(&mut side, &table).await?;
+            let (_cluster, mut side) = self.start(Side::Etcd, &script.setting).await?;
+            let recorded = run::record(&mut side, &script).await?;
             fs::write(path, recorded.text()).map_err(|cause| in_file(path, &cause))?;
             println!("recorded {} steps in {}", recorded.entries.len(), path.display());
             return Ok(true);
         }
-        table.entries.truncate(self.options.until.unwrap_or(usize::MAX));
+        script.entries.truncate(self.options.until.unwrap_or(usize::MAX));
         if self.options.shrink {
-            return self.shrink(table, path).await;
+            return self.shrink(script, path).await;
         }
-        let source = Source::Script(&table.entries);
-        let outcome = self.compare(&table.setting, source, self.options.differences).await?;
+        let source = Source::Script(&script.entries);
+        let outcome = self.compare(&script.setting, source, self.options.differences).await?;
         say(&path.display().to_string(), &outcome, path);
         Ok(outcome.is_good())
     }
 
-    async fn shrink(&self, table: Table, path: &Path) -> Result<bool, String> {
-        let Some(small) = shrink::shrink(self, table).await? else {
+    async fn shrink(&self, script: Script, path: &Path) -> Result<bool, String> {
+        let Some(small) = shrink::shrink(self, script).await? else {
             println!("{}: nothing differs", path.display());
             return Ok(true);
         };

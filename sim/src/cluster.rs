@@ -41,7 +41,7 @@ pub(crate) struct Cluster {
     members: Vec<Slot>,
     pub network: Network,
     /// Only a take-over has this queue.
-    pub border: Option<VecDeque<takeover::BorderWork>>,
+    pub takeover: Option<VecDeque<takeover::TakeoverWork>>,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
     /// The entries that leaders have sent or may lose, and that no member has applied yet.
@@ -64,7 +64,7 @@ impl Cluster {
         Cluster {
             members: members.collect(),
             network,
-            border: None,
+            takeover: None,
             last_chunk: None,
             sent_entries: BTreeMap::new(),
         }

@@ -31,7 +31,7 @@ pub mod world;
 #[doc(hidden)]
 pub mod shared {
     pub use crate::cluster::asked::Asked;
-    pub use crate::cluster::member_log::LogOf;
+    pub use crate::cluster::member_log::MemberLog;
     pub use crate::cluster::slot::panic_message;
     pub use crate::cluster::start::auth_options;
     pub use crate::context::counts::OPERATIONS_MIN;

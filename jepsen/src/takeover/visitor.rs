@@ -38,7 +38,7 @@ pub(super) struct Progress {
     pub needed: AtomicI64,
 }
 
-pub(super) struct Witness<'a> {
+pub(super) struct Visitor<'a> {
     setting: Setting,
     progress: &'a Progress,
     events: Events,
@@ -61,9 +61,9 @@ impl Progress {
     }
 }
 
-impl<'a> Witness<'a> {
+impl<'a> Visitor<'a> {
     /// Grants the lease.
-    pub async fn new(setting: Setting, progress: &'a Progress) -> Result<Witness<'a>, String> {
+    pub async fn new(setting: Setting, progress: &'a Progress) -> Result<Visitor<'a>, String> {
         let channel = crate::harness::open_channel(
             setting.endpoints.addresses[0],
             setting.endpoints.tls.clone(),
@@ -71,7 +71,7 @@ impl<'a> Witness<'a> {
         let mut leases = LeaseClient::new(channel.await.map_err(|why| format!("e1: {why}"))?);
         let granted = leases.lease_grant(pb::LeaseGrantRequest { ttl: 20, id: LEASE }).await;
         granted.map_err(|why| format!("e1 grants no lease: {why}"))?;
-        Ok(Witness { setting, progress, events: Events::default(), compacted: 0, last: None })
+        Ok(Visitor { setting, progress, events: Events::default(), compacted: 0, last: None })
     }
 
     pub async fn run(mut self) -> Result<Events, String> {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::certificates::Certificates;
 use super::client::ClusterClient;
-use super::script::Table;
+use super::script::Script;
 use super::{in_file, prepare, run};
 use crate::harness::{Cluster, Folder};
 
@@ -41,18 +41,18 @@ pub async fn differences<Running>(
     start: impl FnOnce(Cluster) -> Running,
 ) -> Result<Vec<String>, String> {
     let name = file.file_stem().unwrap_or_default().to_string_lossy();
-    let table = Table::load(file)?;
-    if table.entries.iter().all(|entry| entry.lines.is_empty()) {
+    let script = Script::load(file)?;
+    if script.entries.iter().all(|entry| entry.lines.is_empty()) {
         return Err(format!("{name} is not recorded"));
     }
     let folder = Folder::replacing(&parent.join(format!("twin-{name}")))?;
     let certificates = Certificates::make(&folder.path().join("certificates"))?;
     let (mut cluster, access) =
-        prepare("holdfast".as_ref(), folder, &table.setting, &certificates)?;
+        prepare("holdfast".as_ref(), folder, &script.setting, &certificates)?;
     cluster.layout.flags.push("--unsafe-no-fsync".to_owned());
     let addresses = cluster.client_addresses(0);
     let _running = start(cluster);
     let mut client = ClusterClient::connect("holdfast", &addresses, access).await?;
-    let outcome = run::replay(&mut client, &table).await?;
+    let outcome = run::replay(&mut client, &script).await?;
     Ok(outcome.differences.iter().map(|found| format!("{name}: {}", found.text())).collect())
 }

@@ -8,7 +8,7 @@ use super::differences::known;
 use super::differences::report::Difference;
 use super::generate::Generator;
 use super::script::step::{Act, Step};
-use super::script::{Entry, Table};
+use super::script::{Entry, Script};
 
 /// The waiting times for etcd. The number of its lines is not known before.
 const REFERENCE: Quiet =
@@ -105,25 +105,25 @@ fn judge(outcome: &mut Outcome, at: usize, (step, theirs, ours): (&Step, &[Strin
     outcome.differences.push(Difference { at, step, theirs, ours });
 }
 
-/// Runs a table's steps on one side. Returns the table with the answers.
+/// Runs a script's steps on one side. Returns the script with the answers.
 ///
 /// # Errors
 /// A step is invalid.
-pub async fn record(side: &mut ClusterClient, table: &Table) -> Result<Table, String> {
-    let mut recorded = table.clone();
+pub async fn record(side: &mut ClusterClient, script: &Script) -> Result<Script, String> {
+    let mut recorded = script.clone();
     for entry in &mut recorded.entries {
         entry.lines = side.run(&entry.step, REFERENCE, None).await?;
     }
     Ok(recorded)
 }
 
-/// Runs a recorded table on Holdfast alone.
+/// Runs a recorded script on Holdfast alone.
 ///
 /// # Errors
 /// A step is invalid.
-pub async fn replay(side: &mut ClusterClient, table: &Table) -> Result<Outcome, String> {
+pub async fn replay(side: &mut ClusterClient, script: &Script) -> Result<Outcome, String> {
     let mut outcome = Outcome::default();
-    for (nth, entry) in table.entries.iter().enumerate() {
+    for (nth, entry) in script.entries.iter().enumerate() {
         let ours = side.run(&entry.step, OURS, Some(entry.lines.len())).await?;
         judge(&mut outcome, nth + 1, (&entry.step, &entry.lines, ours));
     }

@@ -11,7 +11,7 @@
 //! < ok header{revision:2}         a line of its answer
 //! ```
 //!
-//! Law: what is written reads back as the same table.
+//! Law: what is written reads back as the same script.
 
 pub mod step;
 
@@ -31,7 +31,7 @@ pub struct Entry {
     pub lines: Vec<String>,
 }
 
-/// The cluster of a table, and the way in which clients reach it.
+/// The cluster of a script, and the way in which clients reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The number of members.
@@ -52,8 +52,8 @@ impl Default for Setting {
 
 /// A script, or recorded answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Table {
-    /// The first remarks, about the whole table.
+pub struct Script {
+    /// The first remarks, about the whole script.
     pub head: Vec<String>,
     /// The cluster.
     pub setting: Setting,
@@ -61,48 +61,51 @@ pub struct Table {
     pub entries: Vec<Entry>,
 }
 
-impl Table {
+#[doc(hidden)]
+pub use Script as Table;
+
+impl Script {
     /// Reads a file.
     ///
     /// # Errors
-    /// The file cannot be read, or is not a table.
-    pub fn load(path: &Path) -> Result<Table, String> {
+    /// The file cannot be read, or is not a script.
+    pub fn load(path: &Path) -> Result<Script, String> {
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|cause| format!("{}: {cause}", path.display()))?;
-        Table::parse(&text).map_err(|what| format!("{}: {what}", path.display()))
+        Script::parse(&text).map_err(|what| format!("{}: {what}", path.display()))
     }
 
     /// Reads text.
     ///
     /// # Errors
     /// A line is invalid.
-    pub fn parse(text: &str) -> Result<Table, String> {
-        let mut table = Table::default();
+    pub fn parse(text: &str) -> Result<Script, String> {
+        let mut script = Script::default();
         let mut remarks = Vec::new();
         let mut in_head = true;
         for line in text.lines() {
             let (mark, rest) = line.split_once(' ').unwrap_or((line, ""));
             match mark {
                 "" if in_head && !remarks.is_empty() => {
-                    table.head = std::mem::take(&mut remarks);
+                    script.head = std::mem::take(&mut remarks);
                     in_head = false;
                 }
                 "" => {}
                 "#" => remarks.push(rest.to_owned()),
-                "!" => table.set(rest).ok_or_else(|| format!("no setting: {line}"))?,
+                "!" => script.set(rest).ok_or_else(|| format!("no setting: {line}"))?,
                 ">" => {
                     in_head = false;
                     let (remarks, step) = (std::mem::take(&mut remarks), Step::parse(rest)?);
-                    table.entries.push(Entry { remarks, step, lines: Vec::new() });
+                    script.entries.push(Entry { remarks, step, lines: Vec::new() });
                 }
                 "<" => {
-                    let entry = table.entries.last_mut().ok_or("an answer to nothing")?;
+                    let entry = script.entries.last_mut().ok_or("an answer to nothing")?;
                     entry.lines.push(rest.to_owned());
                 }
                 _ => return Err(format!("no line of a table: {line}")),
             }
         }
-        Ok(table)
+        Ok(script)
     }
 
     fn set(&mut self, text: &str) -> Option<()> {
@@ -116,7 +119,7 @@ impl Table {
         Some(())
     }
 
-    /// The table as text.
+    /// The script as text.
     pub fn text(&self) -> String {
         let mut out = String::new();
         let mut line = |mark: &str, rest: &str| {
@@ -146,16 +149,16 @@ mod tests {
     #[test]
     fn what_is_written_reads_back() {
         let text = "# About it.\n! members 3\n! flag --a=1\n! json\n! tls\n\n# Why.\n> KV.Put key:\"a\"\n< ok header{revision:2}\n\n> gather\n";
-        let table = Table::parse(text).expect("a table");
-        assert_eq!((table.head.len(), table.setting.members, table.entries.len()), (1, 3, 2));
-        assert_eq!(table.entries[0].lines, ["ok header{revision:2}"]);
-        assert_eq!(table.text(), text);
+        let script = Script::parse(text).expect("a script");
+        assert_eq!((script.head.len(), script.setting.members, script.entries.len()), (1, 3, 2));
+        assert_eq!(script.entries[0].lines, ["ok header{revision:2}"]);
+        assert_eq!(script.text(), text);
     }
 
     #[test]
     fn nonsense_is_refused() {
         for text in ["< ok", "> nonsense", "! members x", "what"] {
-            assert!(Table::parse(text).is_err(), "{text}");
+            assert!(Script::parse(text).is_err(), "{text}");
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::Twins;
 use super::differences::report::Difference;
 use super::run::Source;
-use super::script::{Entry, Table};
+use super::script::{Entry, Script};
 
 /// The largest number of attempts.
 const ATTEMPTS: usize = 60;
@@ -16,42 +16,42 @@ const ATTEMPTS: usize = 60;
 ///
 /// # Errors
 /// The comparison cannot run at all.
-pub async fn shrink(twins: &Twins<'_>, mut table: Table) -> Result<Option<Table>, String> {
-    let Some(first) = last_difference(twins, &table, &table.entries).await? else {
+pub async fn shrink(twins: &Twins<'_>, mut script: Script) -> Result<Option<Script>, String> {
+    let Some(first) = last_difference(twins, &script, &script.entries).await? else {
         return Ok(None);
     };
-    table.entries.truncate(first.at);
+    script.entries.truncate(first.at);
     let kind = first.kind();
-    let mut piece = table.entries.len().div_ceil(2);
+    let mut piece = script.entries.len().div_ceil(2);
     let mut attempts = 0;
     while piece > 0 && attempts < ATTEMPTS {
         let mut at = 0;
         // The last step shows the difference, so it stays.
-        while at + 1 < table.entries.len() && attempts < ATTEMPTS {
-            let end = (at + piece).min(table.entries.len() - 1);
-            let mut fewer = table.entries.clone();
+        while at + 1 < script.entries.len() && attempts < ATTEMPTS {
+            let end = (at + piece).min(script.entries.len() - 1);
+            let mut fewer = script.entries.clone();
             fewer.drain(at..end);
             attempts += 1;
-            let found = last_difference(twins, &table, &fewer).await?;
+            let found = last_difference(twins, &script, &fewer).await?;
             match found.filter(|found| found.kind() == kind) {
                 Some(found) => {
                     fewer.truncate(found.at);
                     eprintln!("  {} steps", fewer.len());
-                    table.entries = fewer;
+                    script.entries = fewer;
                 }
                 None => at = end,
             }
         }
         piece /= 2;
     }
-    Ok(Some(table))
+    Ok(Some(script))
 }
 
 async fn last_difference(
     twins: &Twins<'_>,
-    table: &Table,
+    script: &Script,
     entries: &[Entry],
 ) -> Result<Option<Difference>, String> {
-    let outcome = twins.compare(&table.setting, Source::Script(entries), usize::MAX).await?;
+    let outcome = twins.compare(&script.setting, Source::Script(entries), usize::MAX).await?;
     Ok(outcome.differences.into_iter().next_back())
 }

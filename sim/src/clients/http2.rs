@@ -127,7 +127,7 @@ pub struct Habits {
     pub window: u32,
     /// The window of the connection, to which the client enlarges it when half of it is used.
     pub connection: u32,
-    /// Whether the client enlarges windows only in [`Caller::ease`].
+    /// Whether the client enlarges windows only in [`Http2Client::ease`].
     pub slow: bool,
     /// The percentage of frames that are padded or split.
     pub irregular_percent: u64,
@@ -152,7 +152,7 @@ struct Call {
 
 /// The client side of a connection.
 #[derive(Debug)]
-pub struct Caller {
+pub struct Http2Client {
     rng: Rng,
     habits: Habits,
     reader: Reader,
@@ -169,10 +169,13 @@ pub struct Caller {
     pings: u64,
 }
 
-impl Caller {
+#[doc(hidden)]
+pub use Http2Client as Caller;
+
+impl Http2Client {
     /// Begins a new connection. The preface is ready to be sent.
-    pub fn new(rng: Rng, habits: Habits) -> Caller {
-        let mut caller = Caller {
+    pub fn new(rng: Rng, habits: Habits) -> Http2Client {
+        let mut caller = Http2Client {
             rng,
             reader: Reader::default(),
             encoder: Encoder::default(),
@@ -554,7 +557,7 @@ mod tests {
     fn a_call_comes_back_with_its_message_and_its_status() {
         let habits =
             Habits { window: 70_000, connection: 65_535, slow: false, irregular_percent: 0 };
-        let mut caller = Caller::new(Rng::new(1), habits);
+        let mut caller = Http2Client::new(Rng::new(1), habits);
         let purpose = Purpose::Op(OpId(3));
         let stream = caller.call("/etcdserverpb.KV/Put", Kind::Unary, purpose, &[]);
         caller.say(stream, b"message", true);
@@ -576,7 +579,7 @@ mod tests {
         for seed in 0..50 {
             let habits =
                 Habits { window: 70_000, connection: 65_535, slow: false, irregular_percent: 50 };
-            let mut caller = Caller::new(Rng::new(seed), habits);
+            let mut caller = Http2Client::new(Rng::new(seed), habits);
             let stream = caller.call("/x/y", Kind::Unary, Purpose::Probe(Probe::Unknown), &[]);
             caller.out().clear();
             caller.say(stream, &[7; 100_000], true);

@@ -9,12 +9,12 @@ use crate::laws::Terms;
 
 /// Gives the checkers access to a member's log.
 #[doc(hidden)]
-pub struct LogOf<'a> {
+pub struct MemberLog<'a> {
     pub driver: &'a Driver,
     pub disk: &'a SimDisk,
 }
 
-impl LogOf<'_> {
+impl MemberLog<'_> {
     /// An entry, from memory or from the disk.
     pub fn entry(&self, index: Index) -> Option<Entry> {
         if let Some(entry) = self.driver.node().log_entry(index) {
@@ -25,7 +25,7 @@ impl LogOf<'_> {
     }
 }
 
-impl Terms for LogOf<'_> {
+impl Terms for MemberLog<'_> {
     fn term_at(&self, index: Index) -> Option<Term> {
         self.driver.node().log_term(index)
     }

@@ -13,7 +13,7 @@ use holdfast_net::peer::codec;
 
 use super::Cluster;
 use super::slot::{PlannedCrash, Slot};
-use super::takeover::BorderWork;
+use super::takeover::TakeoverWork;
 use crate::config::{member_id, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, decode};
@@ -180,7 +180,7 @@ impl Cluster {
         };
         let connection = self.network.connection(from, place);
         if self.members[place].is_etcd {
-            self.leave_for_border(|| BorderWork::Sent {
+            self.leave_for_takeover(|| TakeoverWork::Sent {
                 from,
                 to: place,
                 message: message.clone(),

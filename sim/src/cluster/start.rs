@@ -28,7 +28,7 @@ use super::Cluster;
 use super::edges::{Edges, SimMailbox};
 use super::endpoint::{Direct, Endpoint};
 use super::grpc_server::{GrpcServer, GrpcServerConfig, REQUEST_POOL_BYTES};
-use super::member_log::LogOf;
+use super::member_log::MemberLog;
 use super::shown_entries::ShownEntries;
 use super::slot::{OWN_CALL, Process};
 use crate::config::{CLUSTER, ReadersMix, TOKEN_TTL, member_id};
@@ -47,7 +47,7 @@ impl Cluster {
         slot.shown = ShownEntries::default();
         let term = process.driver.node().status().term;
         let snapshot = process.driver.engine().snapshot();
-        let terms = LogOf { driver: &process.driver, disk: &slot.disk.clone() };
+        let terms = MemberLog { driver: &process.driver, disk: &slot.disk.clone() };
         cx.say(|| {
             format!("m{member} is up at {}", holdfast_core::store::View::mark(&snapshot).applied)
         });

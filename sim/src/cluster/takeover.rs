@@ -1,4 +1,6 @@
 //! What the shared parts of a run know about members of etcd. `world/takeover.rs` runs these members.
+//!
+//! Faults and peers use this file, and `world` uses them. So it cannot lie in `world/takeover`.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::slot::Slot;
 
 /// The work that an event leaves for the take-over.
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
-pub(crate) enum BorderWork {
+pub(crate) enum TakeoverWork {
     /// A member of Holdfast has sent a message to an etcd.
     Sent { from: usize, to: usize, message: Message },
     /// The committed log has got this entry.
@@ -29,8 +31,8 @@ impl Slot {
 
 impl Cluster {
     /// Has no effect outside a take-over.
-    pub(crate) fn leave_for_border(&mut self, work: impl FnOnce() -> BorderWork) {
-        if let Some(waiting) = &mut self.border {
+    pub(crate) fn leave_for_takeover(&mut self, work: impl FnOnce() -> TakeoverWork) {
+        if let Some(waiting) = &mut self.takeover {
             waiting.push_back(work());
         }
     }
@@ -47,7 +49,7 @@ impl Cluster {
     }
 
     fn among(&self, number: usize, fits: impl Fn(&Slot) -> bool) -> usize {
-        let mut fitting = self.iter().filter(|slot| self.border.is_some() && fits(slot)).cycle();
+        let mut fitting = self.iter().filter(|slot| self.takeover.is_some() && fits(slot)).cycle();
         fitting.nth(number).map_or(number, |slot| slot.number)
     }
 }

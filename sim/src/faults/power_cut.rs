@@ -15,7 +15,7 @@ use super::lost_log::start_with_lost_log;
 use super::schedule::{Fault, FaultKind, When};
 use super::{FaultHandler, Faults, resolve};
 use crate::cluster::slot::PlannedCrash;
-use crate::cluster::takeover::BorderWork;
+use crate::cluster::takeover::TakeoverWork;
 use crate::context::Context;
 use crate::context::event::{Event, Phase};
 
@@ -86,7 +86,7 @@ impl FaultHandler<'_> {
     /// A member crashes. `power` says whether its machine loses the power.
     pub(crate) fn crash(&mut self, member: usize, power: bool, lasts: Duration) {
         if self.cluster[member].etcd_status.is_some() {
-            self.cluster.leave_for_border(|| BorderWork::Crash { member, lasts });
+            self.cluster.leave_for_takeover(|| TakeoverWork::Crash { member, lasts });
         }
         if self.cluster[member].process.is_none() {
             return;

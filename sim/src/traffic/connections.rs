@@ -24,7 +24,7 @@ use holdfast_net::sniff::{Sniffed, sniff};
 use super::TrafficHandler;
 use super::links::ClientLinks;
 use crate::clients::history::OpId;
-use crate::clients::http2::{Caller, Habits};
+use crate::clients::http2::{Habits, Http2Client};
 use crate::clients::tls::ClientSession;
 use crate::clients::wire::multi_step;
 use crate::clients::workload::hostile::Hostile;
@@ -39,7 +39,7 @@ use crate::hardware::pipe::{Found, Piece, Pipe, Shared, Socket};
 
 /// The client of a connection.
 pub(super) enum ClientKind {
-    Honest(Box<Caller>),
+    Honest(Box<Http2Client>),
     Hostile(Box<Hostile>),
 }
 
@@ -163,7 +163,7 @@ impl Connections {
             useless_frames: USELESS_FRAMES_MAX,
             who: match hostile {
                 true => ClientKind::Hostile(Box::new(Hostile::new(rng.fork(1)))),
-                false => ClientKind::Honest(Box::new(Caller::new(rng.fork(1), habits))),
+                false => ClientKind::Honest(Box::new(Http2Client::new(rng.fork(1), habits))),
             },
             rng: rng.fork(2),
         };
@@ -325,7 +325,7 @@ impl Connections {
         }
     }
 
-    pub(super) fn caller(&mut self, connection: u64) -> Option<&mut Caller> {
+    pub(super) fn caller(&mut self, connection: u64) -> Option<&mut Http2Client> {
         match &mut self.all.get_mut(&connection)?.who {
             ClientKind::Honest(caller) => Some(caller),
             ClientKind::Hostile(_) => None,

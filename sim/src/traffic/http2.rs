@@ -16,7 +16,7 @@ use holdfast_member::auth::Credential;
 use super::TrafficHandler;
 use super::connections::ClientKind;
 use crate::clients::history::{OpId, Record};
-use crate::clients::http2::{Caller, End, Heard, Kind, Note, Probe, Purpose, timeout};
+use crate::clients::http2::{End, Heard, Http2Client, Kind, Note, Probe, Purpose, timeout};
 use crate::clients::wire::{Breach, answer, multi_step, request};
 use crate::cluster::shutdown::{STOP_LOOKS, stopped_within};
 use crate::config::{CLUSTER, member_id};
@@ -511,7 +511,7 @@ pub fn token_of(by: &Credential) -> Option<(&str, &str)> {
     }
 }
 
-fn probe(caller: &mut Caller, probe: Probe) {
+fn probe(caller: &mut Http2Client, probe: Probe) {
     if !caller.may_call() {
         return;
     }

@@ -14,8 +14,8 @@ use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
 
 use super::World;
-use crate::cluster::member_log::LogOf;
-use crate::cluster::takeover::BorderWork;
+use crate::cluster::member_log::MemberLog;
+use crate::cluster::takeover::TakeoverWork;
 use crate::config::place_of;
 use crate::context::races::Race;
 use crate::laws::Seen;
@@ -35,7 +35,7 @@ impl World {
                 }
                 Fact::BecameRole { role: Role::Leader, term } => {
                     self.cx.counts.elections += 1;
-                    let terms = LogOf { driver, disk: &disk };
+                    let terms = MemberLog { driver, disk: &disk };
                     self.cx.see(&Seen::Elected { member, term: *term, terms: &terms });
                 }
                 Fact::SnapshotInstalled { .. } => {
@@ -75,7 +75,7 @@ impl World {
             return;
         }
         let disk = self.cluster[member].disk.clone();
-        let terms = LogOf { driver, disk: &disk };
+        let terms = MemberLog { driver, disk: &disk };
         let (term, commit) = (status.term, status.commit);
         let durable = driver.node().durable_last().index;
         self.cx.see(&Seen::Leads { member, term, commit, durable, terms: &terms });
@@ -106,14 +106,14 @@ impl World {
 
     fn extend_log(&mut self, member: usize, driver: &Driver, at: Position, digest: u32) {
         let disk = self.cluster[member].disk.clone();
-        let entry = LogOf { driver, disk: &disk }.entry(at.index);
+        let entry = MemberLog { driver, disk: &disk }.entry(at.index);
         // A damaged log may not have the entry any more, but a leader has sent it.
         let sent = self.cluster.sent_entries.remove(&at);
         self.cluster.sent_entries.retain(|other, _| other.index > at.index);
         let entry = entry.or(sent.filter(|_| disk.has_had_damaged_log()));
         self.commit(member, entry.as_ref(), (at, digest));
         if let Some(entry) = entry {
-            self.cluster.leave_for_border(|| BorderWork::Committed(entry));
+            self.cluster.leave_for_takeover(|| TakeoverWork::Committed(entry));
         }
     }
 

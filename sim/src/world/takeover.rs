@@ -28,7 +28,7 @@ use holdfast_core::machine::mixed::Release;
 use super::report::Report;
 use super::scenario::Verdict;
 use super::{RunOptions, World};
-use crate::cluster::takeover::BorderWork;
+use crate::cluster::takeover::TakeoverWork;
 use crate::config::{FaultMix, SeedConfig, VARIATION, WorkMix};
 use crate::context::event::{Event, Phase};
 use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, schedule};
@@ -117,7 +117,7 @@ impl TakeOver {
         let mut world = World::of(options, config, faults);
         world.cx.verifier.set_model(Model::of_etcd());
         world.cx.genesis.clear();
-        world.cluster.border = Some(Default::default());
+        world.cluster.takeover = Some(Default::default());
         let operator = Operator::new(world.cx.config.seed);
         let (etcds, planned, counts) = Default::default();
         TakeOver { world, etcds, replay, links, operator, planned, numbers: 0, counts }
@@ -127,7 +127,7 @@ impl TakeOver {
         self.world.prepare();
         while self.world.cx.phase() != Phase::Over && self.world.cx.verifier.violation().is_none() {
             let Some(event) = self.world.cx.next_event(Moment::NEVER) else { break };
-            if let Err(what) = self.handle(event).and_then(|()| self.do_border_work()) {
+            if let Err(what) = self.handle(event).and_then(|()| self.do_waiting_work()) {
                 // An etcd that has panicked does not start again.
                 return self.world.cx.broke(AGREES, what);
             }
@@ -194,12 +194,13 @@ impl TakeOver {
         })
     }
 
-    fn do_border_work(&mut self) -> Verdict {
-        while let Some(work) = self.world.cluster.border.as_mut().and_then(|all| all.pop_front()) {
+    fn do_waiting_work(&mut self) -> Verdict {
+        while let Some(work) = self.world.cluster.takeover.as_mut().and_then(|all| all.pop_front())
+        {
             match work {
-                BorderWork::Sent { from, to, message } => self.cross(from, to, message)?,
-                BorderWork::Committed(entry) => self.committed_by_holdfast(&entry)?,
-                BorderWork::Crash { member, lasts } => self.stop_etcd(member, lasts),
+                TakeoverWork::Sent { from, to, message } => self.cross(from, to, message)?,
+                TakeoverWork::Committed(entry) => self.committed_by_holdfast(&entry)?,
+                TakeoverWork::Crash { member, lasts } => self.stop_etcd(member, lasts),
             }
         }
         Ok(())

@@ -112,9 +112,9 @@ impl<'a> List<'a> {
         let has_written = |at: usize| history[at].answer().is_some_and(|is| !is.has_missed);
         let written = self.appends.iter().filter(|(at, _)| has_written(*at));
         let mut states = self.reads.iter().chain(written);
-        let (witness, longest) = states.clone().max_by_key(|(_, elements)| elements.len())?;
+        let (proof, longest) = states.clone().max_by_key(|(_, elements)| elements.len())?;
         if let Some((at, _)) = states.find(|(_, elements)| !longest.starts_with(elements)) {
-            verdict.report(format!("{key} had two orders, so an append is lost"), [*at, *witness]);
+            verdict.report(format!("{key} had two orders, so an append is lost"), [*at, *proof]);
             return None;
         }
         let mut unused: BTreeMap<&str, usize> =
@@ -123,12 +123,12 @@ impl<'a> List<'a> {
             Some(writer) if !history[writer].has_failed() => Some(writer),
             Some(writer) => {
                 let text = format!("G1a: {key} has {element:?}, whose transaction failed");
-                verdict.report(text, [writer, *witness]);
+                verdict.report(text, [writer, *proof]);
                 None
             }
             None => {
                 let text = format!("{key} has {element:?} more often than it was appended");
-                verdict.report(text, [*witness]);
+                verdict.report(text, [*proof]);
                 None
             }
         });

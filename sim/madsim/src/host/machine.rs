@@ -30,7 +30,7 @@ use holdfast_tls::{Credentials, MemberTls, Side, TlsSettings};
 use tokio::sync::Notify;
 
 use super::edges::{Edges, GrpcOnly};
-use super::observer::Witness;
+use super::observer::SimObserver;
 use super::{crash, stop_member};
 use crate::runtime::HostRuntime;
 use crate::world::{World, world};
@@ -93,11 +93,11 @@ impl Machine for SimMachine {
         let queue = SimQueue { host: self.0, runtime: runtime.clone(), ended, wake: wake.clone() };
         let disks = Disks { disk, queue: Rc::new(queue), wake, archive: None };
         let edges = Rc::new(Edges::new(runtime.clone()));
-        let witness = Rc::new(Witness::new(self.0, number, edges.clone()));
+        let observer = Rc::new(SimObserver::new(self.0, number, edges.clone()));
         let serve = async {
             let helpers = Helpers::inline(seed);
             let mut member =
-                Member::start(runtime.clone(), disks, helpers, config, witness).await?;
+                Member::start(runtime.clone(), disks, helpers, config, observer).await?;
             edges.start(&mut member, seed);
             serve_until_stopped(&member, (Rc::new(GrpcOnly), edges), control, || ()).await
         };

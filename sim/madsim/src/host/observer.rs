@@ -16,14 +16,14 @@ use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::{Driver, DriverOrder};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_sim::laws::Seen;
-use holdfast_sim::shared::{LogOf, commands_of, is_write};
+use holdfast_sim::shared::{MemberLog, commands_of, is_write};
 
 use super::edges::Edges;
 use crate::world::host_state::Host;
 use crate::world::{World, truth, world};
 
 /// Observes one run of a member.
-pub(super) struct Witness {
+pub(super) struct SimObserver {
     world: Rc<World>,
     host: usize,
     member: usize,
@@ -31,7 +31,7 @@ pub(super) struct Witness {
     has_turned: Cell<bool>,
 }
 
-impl Observer for Witness {
+impl Observer for SimObserver {
     fn before_turn(&self, driver: &Driver) {
         if self.has_turned.replace(true) {
             return;
@@ -42,7 +42,7 @@ impl Observer for Witness {
         self.set_status(status);
         world.note(format_args!("h{} runs m{member} from {}", self.host, status.applied));
         world.count(|counts| counts.boots += 1);
-        let terms = LogOf { driver, disk: &disk };
+        let terms = MemberLog { driver, disk: &disk };
         world.see(&Seen::Booted { member, term: status.term, terms: &terms, view: &view });
         if self.host().state.borrow().is_full {
             world.see(&Seen::Full { member });
@@ -55,7 +55,7 @@ impl Observer for Witness {
         self.set_status(output.status);
         self.edges.report(world.verifier.borrow_mut().requests_mut());
         let disk = self.host().disk();
-        let terms = LogOf { driver, disk: &disk };
+        let terms = MemberLog { driver, disk: &disk };
         output.facts.iter().for_each(|fact| self.take_fact(fact, &terms));
         if let Status { role: Role::Leader, term, commit, .. } = output.status {
             let durable = driver.node().durable_last().index;
@@ -100,9 +100,9 @@ impl Observer for Witness {
     }
 }
 
-impl Witness {
-    pub fn new(host: usize, member: usize, edges: Rc<Edges>) -> Witness {
-        Witness { world: world(), host, member, edges, has_turned: Cell::new(false) }
+impl SimObserver {
+    pub fn new(host: usize, member: usize, edges: Rc<Edges>) -> SimObserver {
+        SimObserver { world: world(), host, member, edges, has_turned: Cell::new(false) }
     }
 
     fn host(&self) -> &Host {
@@ -115,7 +115,7 @@ impl Witness {
         }
     }
 
-    fn take_fact(&self, fact: &Fact, terms: &LogOf<'_>) {
+    fn take_fact(&self, fact: &Fact, terms: &MemberLog<'_>) {
         let (world, member) = (&self.world, self.member);
         match fact {
             Fact::Applied { at, digest, .. } if at.index == world.committed().index.next() => {
@@ -152,7 +152,7 @@ impl Witness {
         }
     }
 
-    fn extend_log(&self, log: &LogOf<'_>, at: Position, digest: u32) {
+    fn extend_log(&self, log: &MemberLog<'_>, at: Position, digest: u32) {
         let world = &self.world;
         // A damaged log may not have the entry any more, but a leader has sent it.
         let sent = world.sent_entries.borrow_mut().remove(&at);

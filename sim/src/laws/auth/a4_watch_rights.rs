@@ -30,13 +30,13 @@ struct Asked {
 
 /// The members' states, and the open requests.
 #[derive(Default)]
-pub(in crate::laws) struct RightToWatch {
+pub(in crate::laws) struct WatchRights {
     newest: Newest,
     /// The present stream of each client, with its open requests in order.
     asked: BTreeMap<usize, (u64, VecDeque<Asked>)>,
 }
 
-impl Checker for RightToWatch {
+impl Checker for WatchRights {
     fn id(&self) -> &'static str {
         "A4"
     }
@@ -65,7 +65,7 @@ impl Checker for RightToWatch {
     }
 }
 
-impl RightToWatch {
+impl WatchRights {
     fn judged(
         &mut self,
         scene: &Scene<'_>,

@@ -19,12 +19,12 @@ use crate::model::Model;
 
 /// The members' states, and the open requests.
 #[derive(Default)]
-pub(in crate::laws) struct RightToCall {
+pub(in crate::laws) struct LocalRights {
     newest: Newest,
     asked: BTreeMap<OpId, PossibleStates>,
 }
 
-impl Checker for RightToCall {
+impl Checker for LocalRights {
     fn id(&self) -> &'static str {
         "A5"
     }
@@ -86,7 +86,7 @@ fn may(model: &Model, steps: usize, user: &str, query: &Query) -> bool {
     }
 }
 
-impl RightToCall {
+impl LocalRights {
     fn judge(&self, scene: &Scene<'_>, op: OpId, span: PossibleStates) -> Result<(), String> {
         let record = scene.history.record(op);
         let user = record.user.as_deref().unwrap_or_default();

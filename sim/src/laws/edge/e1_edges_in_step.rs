@@ -13,9 +13,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The edge of each running member that has looked last, with its last entry and its term.
 #[derive(Default)]
-pub(in crate::laws) struct InStep(BTreeMap<usize, (usize, Index, Term)>);
+pub(in crate::laws) struct EdgesInStep(BTreeMap<usize, (usize, Index, Term)>);
 
-impl Checker for InStep {
+impl Checker for EdgesInStep {
     fn id(&self) -> &'static str {
         "E1"
     }
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn neither_state_nor_term_goes_back_within_a_member() {
         let after_the_first = |member, applied, term| {
-            let (trial, mut checker) = (Trial::default(), InStep::default());
+            let (trial, mut checker) = (Trial::default(), EdgesInStep::default());
             let first = Seen::EdgeLooked { member: 0, edge: 1, applied: Index(7), term: Term(3) };
             trial.see(&mut checker, &first).expect("it is the first");
             let (applied, term) = (Index(applied), Term(term));

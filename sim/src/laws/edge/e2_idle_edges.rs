@@ -11,9 +11,9 @@ use crate::laws::{Checker, Scene, Seen};
 const SOON: Duration = Duration::from_secs(1);
 
 /// Has no state.
-pub(in crate::laws) struct LetGo;
+pub(in crate::laws) struct IdleEdges;
 
-impl Checker for LetGo {
+impl Checker for IdleEdges {
     fn id(&self) -> &'static str {
         "E2"
     }
@@ -42,7 +42,7 @@ mod tests {
         let files = ["old", "new"].map(|name| FileName::new("data", name));
         let waits = |until, kept| {
             let seen = Seen::EdgeWaits { member: 0, edge: 1, until, kept, used: &files[1..] };
-            Trial::default().see(&mut LetGo, &seen)
+            Trial::default().see(&mut IdleEdges, &seen)
         };
         waits(Moment::NEVER, &files[1..]).expect("the member uses that file, too");
         waits(Moment(1_000), &files[..]).expect("it was woken");

@@ -17,7 +17,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The state of each connection, as its client knows it.
 #[derive(Default)]
-pub(in crate::laws) struct Rules(BTreeMap<u64, Line>);
+pub(in crate::laws) struct Protocol(BTreeMap<u64, Line>);
 
 /// A frame of the client that the server has not acknowledged yet.
 enum Awaited {
@@ -48,7 +48,7 @@ struct Stream {
     given_up: Option<u64>,
 }
 
-impl Checker for Rules {
+impl Checker for Protocol {
     fn id(&self) -> &'static str {
         "H2"
     }

@@ -20,9 +20,9 @@ use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state, because the scene contains the log and the revisions that clients know.
-pub(in crate::laws) struct Witness;
+pub(in crate::laws) struct StrictSerializability;
 
-impl Checker for Witness {
+impl Checker for StrictSerializability {
     fn id(&self) -> &'static str {
         "K1"
     }

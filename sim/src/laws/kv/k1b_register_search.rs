@@ -11,7 +11,7 @@ use crate::clients::workload::register::PREFIX;
 use crate::laws::{Checker, Scene, Seen};
 
 /// Reports the result of the search at the end of a run.
-pub(in crate::laws) struct Search;
+pub(in crate::laws) struct RegisterSearch;
 
 /// The number of searched registers in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub fn search_all(history: &History) -> Result<Searched, String> {
     Ok(searched)
 }
 
-impl Checker for Search {
+impl Checker for RegisterSearch {
     fn id(&self) -> &'static str {
         "K1b"
     }

@@ -24,14 +24,14 @@ struct Reported {
 
 /// The newest answers of the members.
 #[derive(Default)]
-pub(in crate::laws) struct Monotonic {
+pub(in crate::laws) struct MonotonicRevisions {
     /// The newest answers of each member.
     newest: BTreeMap<usize, Reported>,
     /// For each open request, the newest answers of its member when it was sent.
     asked: BTreeMap<OpId, Reported>,
 }
 
-impl Checker for Monotonic {
+impl Checker for MonotonicRevisions {
     fn id(&self) -> &'static str {
         "K2"
     }
@@ -50,7 +50,7 @@ impl Checker for Monotonic {
     }
 }
 
-impl Monotonic {
+impl MonotonicRevisions {
     fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Result<(), String> {
         let before = self.asked.remove(&op);
         let record = scene.history.record(op);
@@ -102,7 +102,7 @@ mod tests {
     /// The checker's verdict on the last of several answers of one member, which have these
     /// revisions. The newest revision is 3.
     fn reported(revisions: &[i64]) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
+        let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
         trial.commit(put("a", "x"));
         trial.commit(put("a", "y"));
         let mut verdict = Ok(());
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn nor_does_its_term_go_back() {
-        let (mut trial, mut checker) = (Trial::default(), Monotonic::default());
+        let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
         let mut reported = |term| {
             let op = trial.ask(Query::Status);
             trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");

@@ -13,9 +13,9 @@ use super::ranges::{AnsweredRange, answered_ranges};
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
-pub(in crate::laws) struct RangesMeanWhatTheySay;
+pub(in crate::laws) struct RangeOptions;
 
-impl Checker for RangesMeanWhatTheySay {
+impl Checker for RangeOptions {
     fn id(&self) -> &'static str {
         "K3"
     }
@@ -85,7 +85,7 @@ mod tests {
             (trial.model.revision(), trial.model.range(trial.model.revision(), instead));
         let op = trial.ask(Query::Range(range));
         trial.answer(op, answered(revision, AnswerBody::Range(answer)));
-        trial.see(&mut RangesMeanWhatTheySay, &Seen::Returned { op })
+        trial.see(&mut RangeOptions, &Seen::Returned { op })
     }
 
     #[test]
@@ -127,7 +127,7 @@ mod tests {
         let op = trial.ask(Query::Range(range));
         let revision = trial.model.revision();
         trial.answer(op, answered(revision, AnswerBody::Range(answer)));
-        let verdict = trial.see(&mut RangesMeanWhatTheySay, &Seen::Returned { op });
+        let verdict = trial.see(&mut RangeOptions, &Seen::Returned { op });
         assert!(verdict.is_err_and(|what| what.contains("more")));
     }
 }

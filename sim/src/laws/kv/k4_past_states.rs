@@ -6,9 +6,9 @@ use crate::clients::history::Outcome;
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
-pub(in crate::laws) struct PastState;
+pub(in crate::laws) struct PastStates;
 
-impl Checker for PastState {
+impl Checker for PastStates {
     fn id(&self) -> &'static str {
         "K4"
     }
@@ -56,7 +56,7 @@ mod tests {
         let body = AnswerBody::Range(trial.model.range(Revision(shown), &range));
         let op = trial.ask(Query::Range(range));
         trial.answer(op, answered(Revision(received), body));
-        trial.see(&mut PastState, &Seen::Returned { op })
+        trial.see(&mut PastStates, &Seen::Returned { op })
     }
 
     #[test]

@@ -16,9 +16,9 @@ use crate::clients::history::Outcome;
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
-pub(in crate::laws) struct WritesOnce;
+pub(in crate::laws) struct DuplicateKeys;
 
-impl Checker for WritesOnce {
+impl Checker for DuplicateKeys {
     fn id(&self) -> &'static str {
         "K6"
     }
@@ -128,7 +128,7 @@ mod tests {
         let mut trial = Trial::default();
         let op = trial.ask(Query::Txn(txn.clone()));
         trial.answer(op, outcome);
-        trial.see(&mut WritesOnce, &Seen::Returned { op })
+        trial.see(&mut DuplicateKeys, &Seen::Returned { op })
     }
 
     #[test]

@@ -14,9 +14,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The model's hashes, by revision and compacted revision.
 #[derive(Default)]
-pub(in crate::laws) struct TrueHash(BTreeMap<(Revision, Revision), u32>);
+pub(in crate::laws) struct HashKvChecker(BTreeMap<(Revision, Revision), u32>);
 
-impl Checker for TrueHash {
+impl Checker for HashKvChecker {
     fn id(&self) -> &'static str {
         "K7"
     }
@@ -63,7 +63,7 @@ mod tests {
     /// Writes `a`, `b`, `a` at revisions 2 to 4, and compacts at revision 3.
     #[test]
     fn a_hash_is_that_of_its_history() {
-        let (mut trial, mut checker) = (Trial::default(), TrueHash::default());
+        let (mut trial, mut checker) = (Trial::default(), HashKvChecker::default());
         for op in
             [put("a", "x"), put("b", "x"), put("a", "y"), Op::Compact { revision: Revision(3) }]
         {

@@ -35,14 +35,14 @@ struct Life {
 
 /// The leases of each id, and the members' states.
 #[derive(Default)]
-pub(in crate::laws) struct OwnLife {
+pub(in crate::laws) struct GrantedAnew {
     lives: BTreeMap<LeaseId, Vec<Life>>,
     /// The commands that grant or end a lease. Each member's state is checked after each of them.
     marks: Vec<(usize, LeaseId)>,
     newest: Newest,
 }
 
-impl Checker for OwnLife {
+impl Checker for GrantedAnew {
     fn id(&self) -> &'static str {
         "L10"
     }
@@ -67,7 +67,7 @@ impl Checker for OwnLife {
     }
 }
 
-impl OwnLife {
+impl GrantedAnew {
     fn follow_log(&mut self, scene: &Scene<'_>, op: &Op, step: usize) -> Result<(), String> {
         let done = scene.model.steps()[step].verdict.is_ok();
         let (id, expires) = match op {

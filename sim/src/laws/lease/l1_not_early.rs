@@ -17,7 +17,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The time until which each lease must live, and the end of the last lease with the same id.
 #[derive(Default)]
-pub(in crate::laws) struct NeverEarly {
+pub(in crate::laws) struct NotEarly {
     promised: BTreeMap<i64, Moment>,
     ended: BTreeMap<i64, Moment>,
 }
@@ -35,7 +35,7 @@ pub(in crate::laws) fn promise(scene: &Scene<'_>, record: &Record) -> Option<(Le
     Some((*id, record.invoked.after(shortest)))
 }
 
-impl Checker for NeverEarly {
+impl Checker for NotEarly {
     fn id(&self) -> &'static str {
         "L1"
     }

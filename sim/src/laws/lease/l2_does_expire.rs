@@ -19,14 +19,14 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The leases, and the beginning of the quiet time.
 #[derive(Default)]
-pub(in crate::laws) struct Expires {
+pub(in crate::laws) struct DoesExpire {
     /// The beginning of the quiet time, or the last election after it.
     quiet: Option<Moment>,
     /// The TTL of each lease, and the time of its grant or last renewal.
     leases: BTreeMap<LeaseId, (i64, Moment)>,
 }
 
-impl Checker for Expires {
+impl Checker for DoesExpire {
     fn id(&self) -> &'static str {
         "L2"
     }
@@ -62,7 +62,7 @@ impl Checker for Expires {
     }
 }
 
-impl Expires {
+impl DoesExpire {
     fn expired(&mut self, scene: &Scene<'_>, id: LeaseId) -> Result<(), String> {
         let lease = self.leases.remove(&id);
         let (Some(quiet), Some((ttl, since))) = (self.quiet, lease) else { return Ok(()) };
@@ -96,8 +96,8 @@ mod tests {
     fn no_lease_is_left_in_the_end() {
         let mut trial = Trial::default();
         trial.commit(Op::LeaseGrant { id: LeaseId(7), ttl: 3 });
-        assert!(trial.see(&mut Expires::default(), &Seen::Settled).is_err());
+        assert!(trial.see(&mut DoesExpire::default(), &Seen::Settled).is_err());
         trial.commit(Op::LeaseRevoke { id: LeaseId(7) });
-        trial.see(&mut Expires::default(), &Seen::Settled).expect("it is gone");
+        trial.see(&mut DoesExpire::default(), &Seen::Settled).expect("it is gone");
     }
 }

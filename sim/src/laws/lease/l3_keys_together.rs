@@ -19,12 +19,12 @@ struct Revocation {
 /// The ends of leases that had keys, by the index of their entry, and the last entry that was
 /// checked on each member.
 #[derive(Default)]
-pub(in crate::laws) struct AllAtOnce {
+pub(in crate::laws) struct KeysTogether {
     revocations: BTreeMap<u64, Vec<Revocation>>,
     checked: BTreeMap<usize, u64>,
 }
 
-impl Checker for AllAtOnce {
+impl Checker for KeysTogether {
     fn id(&self) -> &'static str {
         "L3"
     }
@@ -49,7 +49,7 @@ impl Checker for AllAtOnce {
     }
 }
 
-impl AllAtOnce {
+impl KeysTogether {
     fn note(&mut self, scene: &Scene<'_>, id: LeaseId, step: usize) {
         let after = &scene.model.steps()[step];
         let before =

@@ -16,7 +16,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The time of each election, and the existing leases.
 #[derive(Default)]
-pub(in crate::laws) struct NeverShortened {
+pub(in crate::laws) struct NewLeaderTtl {
     elected: BTreeMap<Term, Moment>,
     granted: BTreeMap<LeaseId, Granted>,
 }
@@ -31,7 +31,7 @@ struct Granted {
     notes: Vec<(Term, i64)>,
 }
 
-impl Checker for NeverShortened {
+impl Checker for NewLeaderTtl {
     fn id(&self) -> &'static str {
         "L4"
     }
@@ -110,7 +110,7 @@ mod tests {
     /// The checker's verdict if a lease of 3 s is granted at 1 s, a leader is elected at `elected`
     /// s, and the lease ends at `ended` s.
     fn verdict(elected: u64, ended: u64, end: Op) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), NeverShortened::default());
+        let (mut trial, mut checker) = (Trial::default(), NewLeaderTtl::default());
         let mut commit = |trial: &mut Trial, second, op: Op| {
             trial.now = Moment(second * 1_000_000_000);
             let step = trial.commit(op.clone());

@@ -25,9 +25,9 @@ struct Life {
 
 /// The leases of each id, in order.
 #[derive(Default)]
-pub(in crate::laws) struct AcknowledgedLives(BTreeMap<LeaseId, Vec<Life>>);
+pub(in crate::laws) struct KeepaliveAlive(BTreeMap<LeaseId, Vec<Life>>);
 
-impl Checker for AcknowledgedLives {
+impl Checker for KeepaliveAlive {
     fn id(&self) -> &'static str {
         "L5"
     }
@@ -75,7 +75,7 @@ impl Checker for AcknowledgedLives {
     }
 }
 
-impl AcknowledgedLives {
+impl KeepaliveAlive {
     /// Checks that a renewed lease had not ended with its keys at the revision in the answer.
     fn check_revision(&self, id: LeaseId, received: Revision) -> Result<(), String> {
         let lives = self.0.get(&id).map_or(&[][..], |lives| &lives[..]);
@@ -119,7 +119,7 @@ mod tests {
     /// The checker's verdict on a renewal that returns `ttl`, with commands before the request, and
     /// between the request and the answer.
     fn verdict(before: &[Op], between: &[Op], ttl: i64) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), AcknowledgedLives::default());
+        let (mut trial, mut checker) = (Trial::default(), KeepaliveAlive::default());
         let mut commit = |trial: &mut Trial, op: &Op| {
             let step = trial.commit(op.clone());
             let id = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: 1 };

@@ -22,9 +22,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The lock, as the answers to clients describe it.
 #[derive(Default)]
-pub(in crate::laws) struct Fenced(Lock);
+pub(in crate::laws) struct LocksGuard(Lock);
 
-impl Checker for Fenced {
+impl Checker for LocksGuard {
     fn id(&self) -> &'static str {
         "L6"
     }
@@ -68,7 +68,7 @@ impl Checker for Fenced {
     }
 }
 
-impl Fenced {
+impl LocksGuard {
     /// The key of a lease may be removed, so its client may have lost the lock.
     fn ended(&mut self, lease: Option<LeaseId>) -> Result<(), String> {
         lease.map_or(Ok(()), |lease| self.0.learn(Event::Ended { lease: lease.0 }))

@@ -10,13 +10,13 @@ use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
 
-use super::voters::{Configs, Voters, is_quorum};
+use super::voters::{VoterSets, Voters, is_quorum};
 use crate::laws::{Checker, Scene, Seen};
 
 /// The granted votes, and the ids that each member knows to be removed.
 #[derive(Default)]
 pub(in crate::laws) struct WhoVotes {
-    configs: Configs,
+    voters: VoterSets,
     votes: BTreeMap<(MemberId, Term), BTreeSet<MemberId>>,
     removed: BTreeMap<usize, BTreeSet<MemberId>>,
     /// The voters whom a member asks in its present term. The requests wait until its own vote is
@@ -30,7 +30,7 @@ impl Checker for WhoVotes {
     }
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
-        self.configs.see(scene, seen);
+        self.voters.see(scene, seen);
         match seen {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
                 RaftKind::RequestVote => self.asked(scene, *member, *to),
@@ -43,7 +43,7 @@ impl Checker for WhoVotes {
             },
             Seen::Elected { member, term, .. } => self.elected(scene, *member, *term),
             Seen::Fact { member, fact: Fact::BecameRole { .. } } => {
-                self.asked.insert(*member, self.configs.of(scene, *member)[0].clone());
+                self.asked.insert(*member, self.voters.of(scene, *member)[0].clone());
                 Ok(())
             }
             Seen::Fact { member, fact: Fact::MembersChanged { change, .. } } => {
@@ -62,7 +62,7 @@ impl WhoVotes {
     fn asked(&self, scene: &Scene<'_>, member: usize, to: MemberId) -> Result<(), String> {
         scene.compared();
         let asked = self.asked.get(&member);
-        match self.configs.of(scene, member).into_iter().chain(asked).any(|one| one.contains(&to)) {
+        match self.voters.of(scene, member).into_iter().chain(asked).any(|one| one.contains(&to)) {
             true => Ok(()),
             false => Err(format!("member {member} asks {to} for its vote, which has none")),
         }
@@ -73,11 +73,11 @@ impl WhoVotes {
         let own = scene.history.member_id(member);
         let given = self.votes.get(&(own, term));
         let has = |id| id == own || given.is_some_and(|given| given.contains(&id));
-        let configs = self.configs.of(scene, member);
-        if configs.iter().any(|voters| voters.contains(&own) && is_quorum(voters, has)) {
+        let sets = self.voters.of(scene, member);
+        if sets.iter().any(|voters| voters.contains(&own) && is_quorum(voters, has)) {
             return Ok(());
         }
-        let voters = configs[1];
+        let voters = sets[1];
         Err(format!("member {member} leads in {term} by the votes of {given:?} of {voters:?}"))
     }
 

@@ -10,13 +10,13 @@ use holdfast_core::entry::EntryKind;
 use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
-use super::voters::{Configs, Voters, is_quorum};
+use super::voters::{VoterSets, Voters, is_quorum};
 use crate::laws::{Checker, Scene, Seen};
 
 /// The acknowledgements that each leader has received, and the last entry that it has committed.
 #[derive(Default)]
-pub(in crate::laws) struct QuorumsMeet {
-    configs: Configs,
+pub(in crate::laws) struct MajoritiesMeet {
+    voters: VoterSets,
     /// The last entry that each member has acknowledged, by leader and term.
     acknowledged: BTreeMap<(MemberId, Term), BTreeMap<MemberId, Index>>,
     committed: BTreeMap<usize, Index>,
@@ -24,13 +24,13 @@ pub(in crate::laws) struct QuorumsMeet {
     proposed: BTreeMap<(usize, Term), Index>,
 }
 
-impl Checker for QuorumsMeet {
+impl Checker for MajoritiesMeet {
     fn id(&self) -> &'static str {
         "R11"
     }
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
-        self.configs.see(scene, seen);
+        self.voters.see(scene, seen);
         match seen {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
                 RaftKind::AppendResponse if !message.reject => {
@@ -58,7 +58,7 @@ impl Checker for QuorumsMeet {
     }
 }
 
-impl QuorumsMeet {
+impl MajoritiesMeet {
     fn commits(
         &self,
         scene: &Scene<'_>,
@@ -77,15 +77,15 @@ impl QuorumsMeet {
                 last.is_some_and(|last| last >= index)
             })
         };
-        let either = self.configs.of(scene, member);
+        let either = self.voters.of(scene, member);
         if !either.iter().any(|voters| count(voters, commit)) {
             return Err(format!(
                 "member {member} commits {commit} in {term} with {acknowledged:?} of {:?}",
                 either[1]
             ));
         }
-        for change in self.configs.changes(before, commit) {
-            let voters = self.configs.at(Index(change.0 - 1));
+        for change in self.voters.changes(before, commit) {
+            let voters = self.voters.at(Index(change.0 - 1));
             if !count(voters, change) {
                 return Err(format!(
                     "member {member} commits the change at {change} in {term} with {acknowledged:?} of \
@@ -112,7 +112,7 @@ impl QuorumsMeet {
                 continue;
             }
             scene.compared();
-            let (applied, earlier) = (self.configs.applied(member), std::mem::replace(last, index));
+            let (applied, earlier) = (self.voters.applied(member), std::mem::replace(last, index));
             if applied < earlier {
                 return Err(format!(
                     "member {member} proposes the change at {index} and has applied {applied}, but \

@@ -8,12 +8,12 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The members that have lost their data, and those of them that are running.
 #[derive(Default)]
-pub(in crate::laws) struct LostIsLost {
+pub(in crate::laws) struct LostData {
     lost: BTreeSet<usize>,
     running: BTreeSet<usize>,
 }
 
-impl Checker for LostIsLost {
+impl Checker for LostData {
     fn id(&self) -> &'static str {
         "R12"
     }
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn who_has_lost_its_data_may_stop_and_nothing_else() {
         let trial = Trial::default();
-        let mut checker = LostIsLost::default();
+        let mut checker = LostData::default();
         for seen in [Seen::Wiped { member: 1 }, Seen::Settled] {
             trial.see(&mut checker, &seen).expect("it does not run");
         }

@@ -12,12 +12,12 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The highest term in which each member has sent a message, and its votes.
 #[derive(Default)]
-pub(in crate::laws) struct NoStepBack {
+pub(in crate::laws) struct TermAndVote {
     spoken: BTreeMap<usize, Term>,
     votes: BTreeMap<(usize, Term), MemberId>,
 }
 
-impl Checker for NoStepBack {
+impl Checker for TermAndVote {
     fn id(&self) -> &'static str {
         "R3"
     }

@@ -11,13 +11,13 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The digest of the state at some entries, with the first member that had the state.
 #[derive(Default)]
-pub(in crate::laws) struct EqualState(BTreeMap<Position, (u32, usize)>);
+pub(in crate::laws) struct EqualStates(BTreeMap<Position, (u32, usize)>);
 
 /// States are compared at each index that is a multiple of this. They are also compared after
 /// restarts and snapshots, and wherever the digest is known already.
 const EVERY: u64 = 32;
 
-impl Checker for EqualState {
+impl Checker for EqualStates {
     fn id(&self) -> &'static str {
         "R5"
     }
@@ -38,7 +38,7 @@ impl Checker for EqualState {
     }
 }
 
-impl EqualState {
+impl EqualStates {
     fn compare(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
         let applied = view.mark().applied;
         let digest = scene.digest(view)?;

@@ -9,14 +9,14 @@ use crate::laws::{Checker, Scene, Seen, state_comparison};
 
 /// Counts the states that the members have published.
 #[derive(Default)]
-pub(in crate::laws) struct ReplayEqual {
+pub(in crate::laws) struct Recovery {
     published: u64,
 }
 
 /// One of so many published states is compared.
 const EVERY: u64 = 8;
 
-impl Checker for ReplayEqual {
+impl Checker for Recovery {
     fn id(&self) -> &'static str {
         "R6"
     }

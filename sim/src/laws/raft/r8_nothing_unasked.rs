@@ -16,9 +16,9 @@ use crate::clients::workload::lock::LockCall;
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
-pub(in crate::laws) struct Validity;
+pub(in crate::laws) struct NothingUnasked;
 
-impl Checker for Validity {
+impl Checker for NothingUnasked {
     fn id(&self) -> &'static str {
         "R8"
     }

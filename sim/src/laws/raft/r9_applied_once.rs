@@ -12,12 +12,12 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The ids of all applied requests, and the last entry that each member has applied.
 #[derive(Default)]
-pub(in crate::laws) struct Once {
+pub(in crate::laws) struct AppliedOnce {
     applied: BTreeSet<RequestId>,
     places: BTreeMap<usize, Index>,
 }
 
-impl Checker for Once {
+impl Checker for AppliedOnce {
     fn id(&self) -> &'static str {
         "R9"
     }
@@ -48,7 +48,7 @@ impl Checker for Once {
     }
 }
 
-impl Once {
+impl AppliedOnce {
     fn applies(&mut self, member: usize, index: Index) -> Result<(), String> {
         let last = self.places.insert(member, index);
         match last {
@@ -68,14 +68,14 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, put};
 
-    fn committed(checker: &mut Once, sequence: u64) -> Result<(), String> {
+    fn committed(checker: &mut AppliedOnce, sequence: u64) -> Result<(), String> {
         let id = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence };
         let (who, op) = (&Identity::default(), &put("a", "x"));
         let at = Position::new(1, 1);
         Trial::default().see(checker, &Seen::Committed { id, who, op, step: 0, at })
     }
 
-    fn applied(checker: &mut Once, index: u64) -> Result<(), String> {
+    fn applied(checker: &mut AppliedOnce, index: u64) -> Result<(), String> {
         let (at, revision) = (Position::new(index, 1), Revision(1));
         let fact = &Fact::Applied { at, digest: 0, revision };
         Trial::default().see(checker, &Seen::Fact { member: 0, fact })
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_request_is_applied_once() {
-        let mut checker = Once::default();
+        let mut checker = AppliedOnce::default();
         for sequence in [1, 2, 0, 0, 3] {
             committed(&mut checker, sequence).expect("each is new, or the cluster's own");
         }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_member_leaves_no_entry_out_and_repeats_none() {
-        let mut checker = Once::default();
+        let mut checker = AppliedOnce::default();
         for index in [4, 5, 6] {
             applied(&mut checker, index).expect("one after the other");
         }

@@ -21,7 +21,7 @@ pub(in crate::laws) type Voters = BTreeSet<MemberId>;
 
 /// The configurations of a run.
 #[derive(Default)]
-pub(in crate::laws) struct Configs {
+pub(in crate::laws) struct VoterSets {
     /// The voters after each membership change, by the index of its entry. Index 0 has the first
     /// voters.
     all: BTreeMap<Index, Voters>,
@@ -33,7 +33,7 @@ pub(in crate::laws) struct Configs {
     applied: BTreeMap<usize, (Moment, Index, Index)>,
 }
 
-impl Configs {
+impl VoterSets {
     /// Follows membership changes and applied entries.
     pub fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) {
         if self.all.is_empty() {

@@ -17,7 +17,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The digests of published states, the first difference, and the first reports of the members.
 #[derive(Default)]
-pub(in crate::laws) struct CorruptIffParted {
+pub(in crate::laws) struct Divergence {
     states: BTreeMap<Position, (u32, usize)>,
     differ: Option<Position>,
     said: Option<(usize, MemberId, Index)>,
@@ -30,7 +30,7 @@ pub(in crate::laws) struct CorruptIffParted {
 /// States are compared at each index that is a multiple of this.
 const EVERY: u64 = 32;
 
-impl Checker for CorruptIffParted {
+impl Checker for Divergence {
     fn id(&self) -> &'static str {
         "A2"
     }
@@ -72,7 +72,7 @@ impl Checker for CorruptIffParted {
     }
 }
 
-impl CorruptIffParted {
+impl Divergence {
     /// Whether a member has had damage within the time that a comparison of hashes takes.
     fn has_damage(&self, scene: &Scene<'_>) -> bool {
         let timeout = scene.swarm.limits.request_timeout;

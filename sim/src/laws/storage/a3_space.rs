@@ -34,7 +34,7 @@ use crate::model::space::{cost, slack};
 
 /// The members' disks and alarms, and the highest number of stored bytes so far.
 #[derive(Default)]
-pub(in crate::laws) struct OnlyWhatAdds {
+pub(in crate::laws) struct Space {
     full: BTreeSet<usize>,
     published: u64,
     most: u64,
@@ -51,7 +51,7 @@ pub(in crate::laws) struct OnlyWhatAdds {
 /// Law 5 is checked for one of so many published states.
 const EVERY: u64 = 4;
 
-impl Checker for OnlyWhatAdds {
+impl Checker for Space {
     fn id(&self) -> &'static str {
         "A3"
     }
@@ -97,7 +97,7 @@ impl Checker for OnlyWhatAdds {
     }
 }
 
-impl OnlyWhatAdds {
+impl Space {
     /// Notes who has raised an alarm.
     fn note(&mut self, op: &Op) {
         match op {
@@ -250,7 +250,7 @@ mod tests {
         let after = trial.ask(Query::Write(Write::Put(plain("a", "2"))));
         let verdict = |op| {
             let refused = Seen::Refused { op, rejection: Rejection::NoSpace };
-            trial.see(&mut OnlyWhatAdds::default(), &refused)
+            trial.see(&mut Space::default(), &refused)
         };
         assert_eq!(verdict(during), Ok(()));
         assert!(verdict(after).is_err());

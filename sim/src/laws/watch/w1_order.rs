@@ -9,9 +9,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The last revision that each watcher has received.
 #[derive(Default)]
-pub(in crate::laws) struct Ordered(BTreeMap<WatcherId, Revision>);
+pub(in crate::laws) struct Order(BTreeMap<WatcherId, Revision>);
 
-impl Checker for Ordered {
+impl Checker for Order {
     fn id(&self) -> &'static str {
         "W1"
     }

@@ -10,9 +10,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// All events that each watcher has received. A key changes at most once in a revision.
 #[derive(Default)]
-pub(in crate::laws) struct Unique(BTreeSet<(WatcherId, Revision, Bytes)>);
+pub(in crate::laws) struct Once(BTreeSet<(WatcherId, Revision, Bytes)>);
 
-impl Checker for Unique {
+impl Checker for Once {
     fn id(&self) -> &'static str {
         "W2"
     }

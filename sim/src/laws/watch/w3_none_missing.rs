@@ -12,9 +12,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The first revision that each watcher has not received yet.
 #[derive(Default)]
-pub(in crate::laws) struct Reliable(BTreeMap<WatcherId, Revision>);
+pub(in crate::laws) struct NoneMissing(BTreeMap<WatcherId, Revision>);
 
-impl Checker for Reliable {
+impl Checker for NoneMissing {
     fn id(&self) -> &'static str {
         "W3"
     }
@@ -41,7 +41,7 @@ impl Checker for Reliable {
     }
 }
 
-impl Reliable {
+impl NoneMissing {
     fn events(
         &mut self,
         scene: &Scene<'_>,

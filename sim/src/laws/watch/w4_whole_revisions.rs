@@ -11,9 +11,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The last revision of the last response of each watcher.
 #[derive(Default)]
-pub(in crate::laws) struct Atomic(BTreeMap<WatcherId, Revision>);
+pub(in crate::laws) struct WholeRevisions(BTreeMap<WatcherId, Revision>);
 
-impl Checker for Atomic {
+impl Checker for WholeRevisions {
     fn id(&self) -> &'static str {
         "W4"
     }

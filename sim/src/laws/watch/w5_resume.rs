@@ -11,9 +11,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The revision at which each watcher last started or resumed.
 #[derive(Default)]
-pub(in crate::laws) struct Resumable(BTreeMap<WatcherId, Revision>);
+pub(in crate::laws) struct Resume(BTreeMap<WatcherId, Revision>);
 
-impl Checker for Resumable {
+impl Checker for Resume {
     fn id(&self) -> &'static str {
         "W5"
     }
@@ -60,7 +60,7 @@ mod tests {
     /// The checker's verdict if a watcher that starts at revision 5 gets this notice. Revision 4 is
     /// the compacted revision.
     fn receive(notice: &Notice) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), Resumable::default());
+        let (mut trial, mut checker) = (Trial::default(), Resume::default());
         for _ in 0..5 {
             trial.commit(put("a", "x"));
         }

@@ -6,9 +6,9 @@ use crate::clients::workload::watch::Notice;
 use crate::laws::{Checker, Scene, Seen};
 
 /// Has no state.
-pub(in crate::laws) struct Content;
+pub(in crate::laws) struct ExactPairs;
 
-impl Checker for Content {
+impl Checker for ExactPairs {
     fn id(&self) -> &'static str {
         "W7"
     }

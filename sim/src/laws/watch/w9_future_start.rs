@@ -14,9 +14,9 @@ use crate::laws::{Checker, Scene, Seen};
 
 /// The start revision that each watcher has asked for, or 0 if it started at the present.
 #[derive(Default)]
-pub(in crate::laws) struct SilentUntilStart(BTreeMap<WatcherId, Revision>);
+pub(in crate::laws) struct FutureStart(BTreeMap<WatcherId, Revision>);
 
-impl Checker for SilentUntilStart {
+impl Checker for FutureStart {
     fn id(&self) -> &'static str {
         "W9"
     }

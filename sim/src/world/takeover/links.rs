@@ -33,7 +33,7 @@ use crate::laws::Seen;
 
 const OFFER_PAUSE: Duration = Duration::from_millis(500);
 
-/// The border of all members of Holdfast.
+/// The links between the members of Holdfast and those of etcd.
 pub(super) struct Links {
     inbound: Inbound,
     /// The snapshot that each member offers to its driver.
@@ -87,7 +87,7 @@ impl TakeOver {
             return self.expel(*removed);
         }
         let World { cluster, cx, .. } = &mut self.world;
-        // A member that has joined after the switch has no border.
+        // A member that has joined after the switch does not talk to etcd.
         let is_late = |n: usize| cluster[n].founders.as_ref().is_some_and(|all| !all.is_empty());
         if !cluster.is_connected(a, b) && !is_late(a) && !is_late(b) {
             let connection = cluster.network.set_connection(a, b, true).number;
