@@ -29,6 +29,8 @@ mod lost_log;
 mod older_copy;
 mod power_cut;
 mod process_end;
+#[doc(hidden)]
+pub mod rules;
 pub mod schedule;
 pub mod shrink;
 

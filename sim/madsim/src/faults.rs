@@ -15,6 +15,7 @@ use holdfast_core::machine;
 use holdfast_core::support::rng::Rng;
 use holdfast_host::start::control::Stop;
 use holdfast_sim::config::RngPurpose;
+use holdfast_sim::faults::rules;
 use holdfast_sim::faults::schedule::{Direction, Target, When};
 use holdfast_sim::hardware::clock::Clock;
 use holdfast_sim::laws::Seen;
@@ -41,7 +42,7 @@ struct Injection<'a> {
 /// Carries out a fault whose time has come. `alone` is the lock of the faults that run one at a time.
 pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
     let is_alone = match fault.kind {
-        Kind::BadDisk(what) => bad_disks::destroys_data(what),
+        Kind::BadDisk(what) => rules::destroys_data(what),
         Kind::OlderCopy | Kind::LostDisk | Kind::ForceNew | Kind::Grow { .. } | Kind::Shrink => {
             true
         }
@@ -81,14 +82,14 @@ fn resolve(world: &World, target: Target) -> &Host {
 async fn agreed(world: &World) -> bool {
     while world.is_chaos() {
         let members = world.members();
-        let votes: Vec<_> = members.iter().map(|(_, one)| (one.id, one.is_learner)).collect();
+        let votes = rules::votes(members.iter().map(|(_, one)| one));
         let mut agree = world.hosts.iter().filter(|host| host.is_in_use()).count() == members.len();
         for (host, member) in &members {
             let known = host.visit(|driver| machine::membership(&driver.engine().snapshot())).await;
             agree &= host.is_serving() && host.id() == Some(member.id);
             agree &= known.is_some_and(|known| {
                 let listed = known.members.values().filter(|one| !one.peer_urls.is_empty());
-                listed.map(|one| (one.id, one.is_learner)).eq(votes.iter().copied())
+                rules::votes(listed) == votes
                     && votes.iter().all(|(id, _)| known.births.contains_key(id))
             });
         }
@@ -151,6 +152,10 @@ impl<'a> Injection<'a> {
                 }
             }
         }
+    }
+
+    fn can_spare_a_voter(&self) -> bool {
+        rules::can_spare_a_voter(&self.world.model())
     }
 
     fn voters(&self) -> usize {

@@ -121,10 +121,9 @@ fn is_of_lost_disk(host: &Host, fault: &Fault) -> bool {
 fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
     let before = state.process.as_ref().map_or(0, |process| process.failures_before);
-    let has_failed = state.disk.failures() > before && fault.cause.contains("(os error 5)");
     let lacks_room = state.is_full && state.disk.lacks_room_to_start(fault, state.is_damaged);
     let is_starting = state.process.as_ref().is_some_and(|process| process.status.is_none());
-    has_failed || lacks_room && is_starting
+    state.disk.explains(fault, before) || lacks_room && is_starting
 }
 
 /// A member cannot join while its peers are out of reach, or have not heard of it.

@@ -1,5 +1,7 @@
 //! Reads a member's log for the checkers, from memory or from the disk.
 
+use std::collections::BTreeMap;
+
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_member::driver::Driver;
@@ -22,6 +24,14 @@ impl MemberLog<'_> {
         }
         let read = self.driver.wal().entries(self.disk, index, index.next(), 1);
         read.ok()?.into_iter().next()
+    }
+
+    /// The entry that this member is the first to apply. A damaged log may not have it any more, but
+    /// a leader has `sent` it. Forgets the sent entries up to this one.
+    pub fn applied(&self, at: Position, sent: &mut BTreeMap<Position, Entry>) -> Option<Entry> {
+        let copy = sent.remove(&at).filter(|_| self.disk.has_had_damaged_log());
+        sent.retain(|other, _| other.index > at.index);
+        self.entry(at.index).or(copy)
     }
 }
 

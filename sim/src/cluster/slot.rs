@@ -204,22 +204,6 @@ impl Slot {
         self.process.is_some() && self.process_number == process
     }
 
-    /// Whether it runs, and knows of no damage. A snapshot that is arriving may have damage that the
-    /// member notices only after the installation.
-    pub(crate) fn is_up_without_damage(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| {
-            let driver = &process.driver;
-            driver.node().virtual_tail().is_none()
-                && driver.engine().damage().places == 0
-                && !driver.engine().is_receiving()
-        })
-    }
-
-    /// Whether the disk has failed since the last start, and a fault gives its error as the reason.
-    pub(crate) fn explains(&self, fault: &Fault) -> bool {
-        self.disk.failures() > self.failures_at_start && fault.cause.contains("(os error 5)")
-    }
-
     /// The resources that all its edges hold, if clients use HTTP/2.
     pub(crate) fn held(&self) -> Option<Held> {
         let mut sum = (0, 0, 0);

@@ -67,7 +67,7 @@ impl Cluster {
         }
         let slot = &mut self.members[member];
         let excused = slot.full && slot.disk.lacks_room_to_start(fault, slot.is_damaged)
-            || slot.explains(fault);
+            || slot.disk.explains(fault, slot.failures_at_start);
         let cut = slot.disk.is_cut();
         cx.say(|| format!("m{member} does not start: {fault}"));
         if cut {

@@ -1,13 +1,7 @@
-//! Carries out the faults of bad disks, within what a cluster promises to survive.
+//! Carries out the faults of bad disks, within the numbered [`rules`].
 //!
-//! Errors of writes and flushes lose nothing that was acknowledged, so they may hit any member at any
-//! time. All other faults are *episodes*, and only one runs at a time. It ends when a start from a copy
-//! of each damaged disk would lack nothing. These rules keep one good copy of each thing:
-//!  1. The cluster has three voters or more, and no member has lost data in another way.
-//!  2. Only one member is damaged, except in values of which another member keeps a good copy.
-//!  3. No member loses both its witness and its log, or its superblock and anything else.
-//!  4. Damage to a log waits until the witness names the damaged batch. Earlier damage leaves no trace.
-//!  5. After a faked flush, the member returns like one with an older copy of its disk.
+//! A fault that destroys data is an *episode*. It ends when a start from a copy of each damaged disk
+//! would lack nothing.
 //!
 //! [`BadDisk::Ruin`] keeps only rule 4, and spares the witness. The cluster need not recover from it,
 //! but no client may get a wrong answer.
@@ -21,9 +15,10 @@ pub mod places;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::{Position, WalSeq};
+use holdfast_core::id::Position;
 use holdfast_core::support::rng::Rng;
 
+use super::rules::{self, Proof};
 use super::schedule::{BadDisk, Damage, Failure, FaultKind, Files};
 use super::{FaultHandler, Faults, resolve};
 use crate::cluster::slot::{PlannedCrash, Slot};
@@ -64,8 +59,8 @@ struct Victim {
 enum Stage {
     /// The disk as it was when the episode began. Some of its content will come back.
     Ageing(Arc<SimDisk>),
-    /// Rule 4: this process must have synced `seq`, and then its witness must name `batch`.
-    Proving { places: Vec<Place>, process: u64, seq: WalSeq, batch: Option<u64> },
+    /// Rule 4: the damage waits for this process.
+    Proving { places: Vec<Place>, process: u64, proof: Proof },
     /// The disk will fake a flush or garble a write. It has had so many failures before.
     Armed { failures: u64, process: u64 },
     /// The member is damaged. Its log went up to this entry.
@@ -108,13 +103,11 @@ impl FaultHandler<'_> {
         let member = resolve(target, self.cluster);
         let is_failing = self.faults.bad_disks.failing.iter().any(|(one, ..)| *one == member);
         match what {
-            BadDisk::Failure(Failure::FakedFlush | Failure::GarbledWrite) if is_failing => {}
-            BadDisk::Failure(Failure::FakedFlush | Failure::GarbledWrite)
-            | BadDisk::Damage { .. }
-            | BadDisk::EveryMember(_)
-            | BadDisk::Ruin => self.begin_episode(place, member, what),
-            BadDisk::Failure(_) if is_failing || self.is_armed(member) => {}
-            BadDisk::Failure(failure) => {
+            BadDisk::Failure(_) if is_failing => {}
+            BadDisk::Failure(failure) if !rules::destroys_data(what) => {
+                if self.is_armed(member) {
+                    return;
+                }
                 let slot = &mut self.cluster[member];
                 slot.disk.set_failure(Some(failure));
                 slot.failed_writes = 0;
@@ -122,6 +115,7 @@ impl FaultHandler<'_> {
                 self.cx.counts.bad_disks.entry(what.name()).or_default().0 += 1;
                 self.cx.after(fault.lasts, Event::FaultStep { fault: place, on: false });
             }
+            _ => self.begin_episode(place, member, what),
         }
     }
 
@@ -179,7 +173,7 @@ impl FaultHandler<'_> {
             .cluster
             .iter()
             .any(|slot| slot.forced || slot.wiped && all.contains_key(&member_id(slot.number)));
-        all.values().filter(|member| !member.is_learner).count() >= 3
+        rules::can_spare_a_voter(self.cx.model())
             && !has_lost
             && self.faults.older_copy.is_none()
             && !self.traffic.may_shrink_cluster()
@@ -240,18 +234,11 @@ impl FaultHandler<'_> {
         rng: &mut Rng,
     ) -> Option<Victim> {
         let slot = &mut self.cluster[member];
-        let needs_whole_log = matches!(files, Files::Superblock | Files::Witness);
-        if !has_identity(&slot.disk)
-            || needs_whole_log && !starts_whole(slot, self.cx, Position::default(), true)
-        {
-            return None;
-        }
-        let places = places::select(
-            (&slot.disk, slot.shown.written.as_ref()),
-            (damage, files),
-            earlier,
-            rng,
-        );
+        let disk = slot.disk.clone();
+        let has_whole_log = || starts_whole(slot, self.cx, Position::default(), true);
+        rules::may_damage(&disk, files, has_whole_log).then_some(())?;
+        let written = slot.shown.written.as_ref();
+        let places = places::select((&disk, written), (damage, files), earlier, rng);
         self.proving(member, places)
     }
 
@@ -272,21 +259,17 @@ impl FaultHandler<'_> {
 
     fn proving(&self, member: usize, places: Vec<Place>) -> Option<Victim> {
         let slot = &self.cluster[member];
-        let seq = WalSeq(slot.process.as_ref()?.driver.wal().next_seq().0 - 1);
+        let proof = Proof::begin(&slot.process.as_ref()?.driver);
         let process = slot.process_number;
-        (!places.is_empty()).then_some(Victim {
-            member,
-            stage: Stage::Proving { places, process, seq, batch: None },
-        })
+        (!places.is_empty())
+            .then_some(Victim { member, stage: Stage::Proving { places, process, proof } })
     }
 
     fn arm(&mut self, member: usize, failure: Failure) -> Option<Victim> {
         let fakes = failure == Failure::FakedFlush;
         let may_lose = !fakes || self.may_copy(member);
         let slot = &mut self.cluster[member];
-        // Rule 3: the garbled write may be that of the witness.
-        let has_log = fakes || !slot.disk.has_lost_log_file();
-        if !may_lose || !has_identity(&slot.disk) || !has_log {
+        if !may_lose || !has_identity(&slot.disk) || !rules::may_fail(&slot.disk, failure) {
             return None;
         }
         slot.disk.set_failure(Some(failure));
@@ -311,15 +294,14 @@ impl FaultHandler<'_> {
                 Some(self.select(member, (damage, files), Some(&earlier), &mut episode.rng)?.stage)
             }
             (Stage::Ageing(_), _) => None,
-            (Stage::Proving { places, process, seq, mut batch }, _) => {
+            (Stage::Proving { places, process, proof }, _) => {
                 let slot = &self.cluster[member];
-                let wal = slot.process.as_ref().filter(|_| slot.is_running(process))?.driver.wal();
-                batch = batch.or((wal.synced() >= seq).then(|| wal.to_witness()));
-                let is_proven = batch.is_some_and(|batch| wal.is_witnessed(batch));
-                if is_proven || places.iter().all(Place::leaves_a_trace) {
+                let driver = &slot.process.as_ref().filter(|_| slot.is_running(process))?.driver;
+                let proof = proof.advance(driver);
+                if proof.holds(driver) || places.iter().all(Place::leaves_a_trace) {
                     return self.inflict(episode, member, &places);
                 }
-                Some(Stage::Proving { places, process, seq, batch })
+                Some(Stage::Proving { places, process, proof })
             }
         }
     }
@@ -332,7 +314,7 @@ impl FaultHandler<'_> {
         let slot = &mut self.cluster[member];
         let has_healed = !self.faults.is_ruined()
             && self.faults.member_on_older_copy().is_none()
-            && slot.is_up_without_damage()
+            && slot.process.as_ref().is_some_and(|it| rules::knows_no_damage(&it.driver))
             && starts_whole(slot, self.cx, last, false);
         if has_healed {
             slot.is_damaged = false;

@@ -6,16 +6,10 @@
 //! notices the other birth, closes the connection and says why. m1 stops. The operator removes m1,
 //! and adds m3 in its place.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::request::Op;
-use holdfast_core::api::response::Member;
-use holdfast_core::id::MemberId;
-
-use super::FaultHandler;
+use super::{FaultHandler, rules};
 use crate::cluster::Cluster;
 use crate::cluster::slot::Slot;
 use crate::config::{RngPurpose, member_id};
@@ -53,7 +47,7 @@ impl FaultHandler<'_> {
     fn may_wipe(&self, member: usize) -> bool {
         let id = member_id(member);
         let all = self.cx.model().members();
-        let voters = all.values().filter(|member| !member.is_learner);
+        let can_spare = rules::can_spare_a_voter(self.cx.model());
         let is_voter = all.get(&id).is_some_and(|member| !member.is_learner);
         let recovers = self.cluster.iter().any(|slot| slot.wiped || slot.forced)
             || self.faults.member_on_older_copy().is_some()
@@ -65,11 +59,8 @@ impl FaultHandler<'_> {
         let known = listed.clone().chain(asked).all(knows);
         // A membership change takes effect when it is applied. A member that has not applied the
         // last change would ask the lost member for its vote.
-        let votes = |members: &BTreeMap<MemberId, Member>| -> Vec<(MemberId, bool)> {
-            members.values().map(|member| (member.id, member.is_learner)).collect()
-        };
-        let agreed =
-            listed.clone().all(|slot| votes(&slot.admission.membership().members) == votes(all));
+        let votes = |slot: &Slot| rules::votes(slot.admission.membership().members.values());
+        let agreed = listed.clone().all(|slot| votes(slot) == rules::votes(all.values()));
         let complete = listed.clone().all(|slot| slot.started && !slot.over);
         let spare = self.cluster.spare(self.cx).is_some();
         let is_running = self.cluster[member].process.is_some();
@@ -78,7 +69,7 @@ impl FaultHandler<'_> {
         // (`server/host/src/start/join.rs` waits for that).
         let founded_alone = self.cx.genesis.len() == 1 && self.cx.genesis[0].id == id;
         let idle = self.traffic.is_operator_idle() && spare && is_running && !recovers;
-        is_voter && !founded_alone && voters.count() >= 3 && known && agreed && complete && idle
+        is_voter && !founded_alone && can_spare && known && agreed && complete && idle
     }
 
     /// All members except one are lost for ever, and the operator forces the last one to continue
@@ -105,26 +96,15 @@ impl FaultHandler<'_> {
     }
 }
 
-/// Whether one of the last log entries contains a refused removal of this member. If the member
-/// does not know that the entry is committed, a forced start empties it, and R2 would report a
-/// changed entry.
-fn is_being_removed(member: usize, cx: &Context) -> bool {
-    let recent = cx.log().iter().rev().nth(20).map_or(0, |entry| entry.steps_after);
-    let id = member_id(member);
-    let removes = |op: &Op| matches!(op, Op::Member(MemberChange::Remove { id: it }) if *it == id);
-    cx.model().steps()[recent..].iter().any(|step| removes(&step.op))
-}
-
 /// Whether a voter has all entries on its disk that any member has applied.
 fn has_everything(member: usize, cluster: &Cluster, cx: &Context) -> bool {
     let slot = &cluster[member];
     let listed = cx.model().members().get(&member_id(member));
     let Some(process) = &slot.process else { return false };
     let Some(last) = cx.log().last() else { return false };
-    let node = process.driver.node();
-    let has = node.durable_last().index >= last.at.index
-        && node.log_term(last.at.index) == Some(last.at.term);
-    has && !is_being_removed(member, cx)
+    let recent = cx.log().iter().rev().nth(20).map_or(0, |entry| entry.steps_after);
+    rules::has_on_disk(&process.driver, last.at)
+        && !rules::has_removal(&cx.model().steps()[recent..], member_id(member))
         && !slot.wiped
         && !slot.forced
         && !process.is_stopping()

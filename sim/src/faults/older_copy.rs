@@ -31,7 +31,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Position, Term};
 
 use super::schedule::{Direction, FaultKind};
-use super::{FaultHandler, Faults, links_around};
+use super::{FaultHandler, Faults, links_around, rules};
 use crate::cluster::shown_entries::ShownEntries;
 use crate::cluster::slot::Slot;
 use crate::config::{RngPurpose, member_id};
@@ -109,25 +109,19 @@ impl FaultHandler<'_> {
     pub(super) fn may_copy(&self, member: usize) -> bool {
         let slot = &self.cluster[member];
         let all = self.cx.model().members();
-        let voters = all.values().filter(|member| !member.is_learner);
+        let can_spare = rules::can_spare_a_voter(self.cx.model());
         let is_voter = all.get(&member_id(member)).is_some_and(|member| !member.is_learner);
         let other = self.faults.older_copy.is_some();
         let lost =
             self.cluster.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
-        let known = slot
-            .admission
-            .membership()
-            .members
-            .values()
-            .map(|member| (member.id, member.is_learner));
+        let known = rules::votes(slot.admission.membership().members.values());
         let is_running = slot.process.is_some() && !slot.wiped && !slot.forced;
         let alone = !other && !lost;
-        is_voter && voters.count() > 2 && alone && is_running && known.eq(self.who_votes())
+        is_voter && can_spare && alone && is_running && known == self.who_votes()
     }
 
     fn who_votes(&self) -> Vec<(MemberId, bool)> {
-        let all = self.cx.model().members().values();
-        all.map(|member| (member.id, member.is_learner)).collect()
+        rules::votes(self.cx.model().members().values())
     }
 
     fn copied_member(&self) -> Option<usize> {
@@ -249,8 +243,7 @@ impl FaultHandler<'_> {
     /// Whether the others have committed an entry after the last one that the member could have
     /// acknowledged.
     fn has_committed_past(&self, term: Term, last: Position) -> bool {
-        let promised = Position { term, index: last.index };
-        self.cx.log().last().is_some_and(|entry| entry.at > promised)
+        self.cx.log().last().is_some_and(|entry| entry.at > rules::promised(term, last))
     }
 
     /// The leader has told a member which entries it lacks. The member may now connect to all

@@ -47,7 +47,8 @@ impl FaultHandler<'_> {
             self.cluster[member].disk.kill();
             return;
         }
-        if self.cluster[member].explains(fault) {
+        let slot = &self.cluster[member];
+        if slot.disk.explains(fault, slot.failures_at_start) {
             self.cx.counts.stopped_by_disk += 1;
             return self.crash(member, false, Duration::from_millis(300));
         }

@@ -11,10 +11,12 @@ use holdfast_core::api::response::Member;
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Index, MemberId, Position, Revision};
+use holdfast_core::watch::WatchResponse;
 
 use super::timeline::Timeline;
 use super::{Checkers, Committed, Requests, Scene, Seen, Violation};
 use crate::clients::history::{History, OpId, Outcome, Record};
+use crate::clients::workload::watch::is_for_damage;
 use crate::config::SeedConfig;
 use crate::hardware::clock::Moment;
 use crate::model::Model;
@@ -115,9 +117,17 @@ impl Verifier {
         self.history.raise_floor(revision);
     }
 
-    /// Whether the member's files have been damaged at any time since that moment.
-    pub fn has_had_damage(&self, member: usize, since: Moment) -> bool {
-        self.healed.get(&member).is_some_and(|healed| *healed >= since)
+    /// W0: a member may end a watcher for damage only if it has had some since the stream was opened.
+    pub fn judge_watch_end(
+        &self,
+        member: usize,
+        opened: Moment,
+        response: &WatchResponse,
+    ) -> Result<(), String> {
+        if is_for_damage(response) && self.healed.get(&member).is_none_or(|at| *at < opened) {
+            return Err(format!("member {member} ends a watcher for damage, and has none"));
+        }
+        Ok(())
     }
 
     /// Adds an entry to the committed log. [`Verifier::apply`] must follow for each of its commands.

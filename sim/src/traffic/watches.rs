@@ -8,7 +8,6 @@ use holdfast_member::auth::Credential;
 
 use super::{Traffic, TrafficHandler};
 use crate::clients::workload::KnownRevisions;
-use crate::clients::workload::watch::is_for_damage;
 use crate::cluster::Cluster;
 use crate::cluster::endpoint::{Direct, Endpoint};
 use crate::context::Context;
@@ -176,8 +175,8 @@ impl TrafficHandler<'_> {
         }
         let member = self.traffic.watchers[client].member;
         let opened = self.traffic.streams[client].opened;
-        if is_for_damage(response) && !self.cx.verifier.has_had_damage(member, opened) {
-            self.cx.broke("W0", format!("member {member} ends a watcher for damage, and has none"));
+        if let Err(breach) = self.cx.verifier.judge_watch_end(member, opened, response) {
+            self.cx.broke("W0", breach);
         }
         let mut notices = Vec::new();
         if let Err(breach) = self.traffic.watchers[client].receive(response, &mut notices) {

@@ -106,11 +106,7 @@ impl World {
 
     fn extend_log(&mut self, member: usize, driver: &Driver, at: Position, digest: u32) {
         let disk = self.cluster[member].disk.clone();
-        let entry = MemberLog { driver, disk: &disk }.entry(at.index);
-        // A damaged log may not have the entry any more, but a leader has sent it.
-        let sent = self.cluster.sent_entries.remove(&at);
-        self.cluster.sent_entries.retain(|other, _| other.index > at.index);
-        let entry = entry.or(sent.filter(|_| disk.has_had_damaged_log()));
+        let entry = MemberLog { driver, disk: &disk }.applied(at, &mut self.cluster.sent_entries);
         self.commit(member, entry.as_ref(), (at, digest));
         if let Some(entry) = entry {
             self.cluster.leave_for_takeover(|| TakeoverWork::Committed(entry));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_core::watch::{WatchRequest, WatchResponse};
 use holdfast_sim::clients::wire::{answer, request};
-use holdfast_sim::clients::workload::watch::{Notice, WatchClient, is_for_damage};
+use holdfast_sim::clients::workload::watch::{Notice, WatchClient};
 use holdfast_sim::config::RngPurpose;
 use holdfast_sim::hardware::clock::Moment;
 use holdfast_sim::laws::Seen;
@@ -77,8 +77,9 @@ fn receive(
     let (member, events) = (channel.member, response.events.len() as u64);
     world.note(format_args!("m{member} sends {events} events at {}", response.revision));
     world.count(|counts| counts.watch_events += events);
-    if is_for_damage(response) && !world.verifier.borrow().has_had_damage(member, opened) {
-        world.broke("W0", format!("member {member} ends a watcher for damage, and has none"));
+    let verdict = world.verifier.borrow().judge_watch_end(member, opened, response);
+    if let Err(breach) = verdict {
+        world.broke("W0", breach);
     }
     let mut notices = Vec::new();
     if let Err(breach) = client.receive(response, &mut notices) {

@@ -1,4 +1,4 @@
-//! Carries out the faults of bad disks, by the rules of `sim/src/faults/bad_disk.rs`.
+//! Carries out the faults of bad disks, by the [`rules`] of both worlds.
 //!
 //! Worked example: a bit is to flip in the log of h1. The fault waits until the log's witness names
 //! the batch, flips the bit and ends the process. The fault is over when a start from a copy of the
@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::{Position, WalSeq};
+use holdfast_core::id::Position;
 use holdfast_member::driver::Driver;
 use holdfast_member::driver::recovery::BootConfig;
+use holdfast_sim::faults::rules::{self, Proof};
 use holdfast_sim::faults::schedule::{BadDisk, Damage, Failure, Files};
 use holdfast_sim::laws::Seen;
 use holdfast_sim::shared::places::{self, Place, has_identity};
@@ -23,18 +24,11 @@ use crate::world::{TICK, World, truth};
 /// The time between two checks whether a member has healed. Each check recovers a copy of its disk.
 const HEALING_STEP: Duration = Duration::from_millis(400);
 
-/// Errors of writes and flushes lose nothing that was acknowledged.
-pub(super) fn destroys_data(what: BadDisk) -> bool {
-    match what {
-        BadDisk::Failure(failure) => matches!(failure, Failure::FakedFlush | Failure::GarbledWrite),
-        BadDisk::Damage { .. } | BadDisk::EveryMember(_) | BadDisk::Ruin => true,
-    }
-}
-
 impl Injection<'_> {
     pub(super) async fn spoil_disk(&mut self, what: BadDisk) {
         let (world, host) = (self.world, self.host);
-        if destroys_data(what) && (self.voters() < 3 || !has_identity(&host.disk())) {
+        if rules::destroys_data(what) && (!self.can_spare_a_voter() || !has_identity(&host.disk()))
+        {
             return;
         }
         let found_before = world.counts.borrow().damage_found;
@@ -56,8 +50,7 @@ impl Injection<'_> {
     async fn fail(&mut self, failure: Failure) -> Option<bool> {
         let (world, host, disk) = (self.world, self.host, self.host.disk());
         let (before, process) = (disk.failures(), host.process());
-        // The garbled write may be that of the witness, which no member may lose with its log.
-        let is_too_much = failure == Failure::GarbledWrite && disk.has_lost_log_file();
+        let is_too_much = !rules::may_fail(&disk, failure);
         if is_too_much || std::mem::replace(&mut host.state.borrow_mut().is_failing, true) {
             return None;
         }
@@ -95,12 +88,8 @@ impl Injection<'_> {
         if earlier.is_some() {
             world.endure(self.fault.lasts).await;
         }
-        let needs_whole_log = matches!(files, Files::Superblock | Files::Witness);
-        if !has_identity(&host.disk())
-            || needs_whole_log && !starts_whole(world, host, Position::default(), true)
-        {
-            return None;
-        }
+        let has_whole_log = || starts_whole(world, host, Position::default(), true);
+        rules::may_damage(&host.disk(), files, has_whole_log).then_some(())?;
         let (disk, written) = (host.disk(), host.state.borrow().written.clone());
         let (what, rng) = ((damage, files), &mut self.rng);
         let places = places::select((&disk, written.as_ref()), what, earlier.as_ref(), rng);
@@ -153,16 +142,12 @@ impl Injection<'_> {
 /// `None` if its process ends before.
 async fn prove(host: &Host, places: &[Place]) -> Option<Position> {
     if !places.iter().all(Place::leaves_a_trace) {
-        let seq = host.visit(|driver| WalSeq(driver.wal().next_seq().0 - 1)).await?;
-        let to_witness = move |driver: &Driver| {
-            (driver.wal().synced() >= seq).then(|| driver.wal().to_witness())
-        };
-        let batch = loop {
-            if let Some(batch) = host.visit(to_witness).await? {
-                break batch;
-            }
-        };
-        while !host.visit(move |driver| driver.wal().is_witnessed(batch)).await? {}
+        let mut proof = host.visit(Proof::begin).await?;
+        let step =
+            |proof: Proof, driver: &Driver| (!proof.holds(driver)).then(|| proof.advance(driver));
+        while let Some(next) = host.visit(move |driver| step(proof, driver)).await? {
+            proof = next;
+        }
     }
     host.visit(|driver| driver.node().durable_last()).await
 }
@@ -178,15 +163,9 @@ fn set_damaged(world: &World, host: &Host) {
 async fn heal(world: &World, host: &Host, last: Position) -> bool {
     // A leader may replace the entries that are not committed.
     let (last, number) = (last.min(world.committed()), host.number);
-    let knows_no_damage = |driver: &Driver| {
-        let engine = driver.engine();
-        driver.node().virtual_tail().is_none()
-            && engine.damage().places == 0
-            && !engine.is_receiving()
-    };
     let attempt = async || {
         sleep(HEALING_STEP).await;
-        let is_whole = host.visit(knows_no_damage).await == Some(true)
+        let is_whole = host.visit(rules::knows_no_damage).await == Some(true)
             && starts_whole(world, host, last, false);
         is_whole.then_some(()).ok_or_else(|| format!("h{number} has not repaired its files"))
     };

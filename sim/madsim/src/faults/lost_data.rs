@@ -8,11 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::request::Op;
 use holdfast_core::api::status::Status;
-use holdfast_core::id::Position;
-use holdfast_member::driver::Driver;
+use holdfast_sim::faults::rules;
 use holdfast_sim::hardware::disk::SimDisk;
 use holdfast_sim::laws::Seen;
 
@@ -25,7 +22,7 @@ impl Injection<'_> {
     /// Copies the disk while the machine is off, and puts the copy in some time later.
     pub(super) async fn bring_back_copy(&mut self) {
         let (world, host) = (self.world, self.host);
-        if self.voters() < 3 {
+        if !self.can_spare_a_voter() {
             return;
         }
         crash(world, host, true, TICK * 5);
@@ -42,7 +39,7 @@ impl Injection<'_> {
     /// before, it gets its `newest` disk back.
     pub(super) async fn return_without_promises(&self, status: Status, newest: Arc<SimDisk>) {
         let (world, host) = (self.world, self.host);
-        let promised = Position { term: status.term, index: status.last.index };
+        let promised = rules::promised(status.term, status.last);
         host.holds.update(|holds| holds + 1);
         if world.in_chaos(|| world.committed() > promised).await {
             world.note(format_args!("h{} returns with an older disk", host.number));
@@ -66,7 +63,7 @@ impl Injection<'_> {
         // A member that has founded its cluster alone would found it again, unless a peer dials it in
         // time. A partition can prevent that.
         let has_founded_alone = world.config.members == 1 && host.member() == Some(0);
-        let Some(id) = host.id().filter(|_| self.voters() >= 3 && !has_founded_alone) else {
+        let Some(id) = host.id().filter(|_| self.can_spare_a_voter() && !has_founded_alone) else {
             return;
         };
         world.count(|counts| counts.wiped += 1);
@@ -92,11 +89,8 @@ impl Injection<'_> {
     pub(super) async fn force_new(&mut self) {
         let (world, host) = (self.world, self.host);
         let last = world.committed();
-        let has_last = move |driver: &Driver| {
-            let node = driver.node();
-            node.durable_last().index >= last.index && node.log_term(last.index) == Some(last.term)
-        };
-        let has_all = host.visit(has_last).await == Some(true) && world.committed() == last;
+        let has_last = host.visit(move |driver| rules::has_on_disk(driver, last)).await;
+        let has_all = has_last == Some(true) && world.committed() == last;
         let Some(member) = host.member().filter(|_| has_all && self.may_be_forced()) else {
             return;
         };
@@ -116,14 +110,8 @@ impl Injection<'_> {
         }
     }
 
-    /// A forced start empties a refused removal of its member, if it does not know that the entry is
-    /// committed. R2 would report that as a changed entry.
     fn may_be_forced(&self) -> bool {
-        let (id, model) = (self.host.id(), self.world.model());
-        let removes =
-            |op: &Op| matches!(op, Op::Member(MemberChange::Remove { id: it }) if Some(*it) == id);
-        self.world.is_chaos()
-            && self.voters() > 1
-            && !model.steps().iter().any(|step| removes(&step.op))
+        let has_removal = |id| rules::has_removal(self.world.model().steps(), id);
+        self.world.is_chaos() && self.voters() > 1 && !self.host.id().is_some_and(has_removal)
     }
 }

@@ -154,10 +154,7 @@ impl SimObserver {
 
     fn extend_log(&self, log: &MemberLog<'_>, at: Position, digest: u32) {
         let world = &self.world;
-        // A damaged log may not have the entry any more, but a leader has sent it.
-        let sent = world.sent_entries.borrow_mut().remove(&at);
-        world.sent_entries.borrow_mut().retain(|other, _| other.index > at.index);
-        let entry = log.entry(at.index).or(sent.filter(|_| log.disk.has_had_damaged_log()));
+        let entry = log.applied(at, &mut world.sent_entries.borrow_mut());
         let commands = match commands_of(self.member, entry.as_ref(), (at, digest)) {
             Ok(commands) => commands,
             Err(what) => return world.broke("R2", what),

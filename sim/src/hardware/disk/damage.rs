@@ -168,6 +168,12 @@ impl SimDisk {
         self.lock().damaged.iter().filter(|name| name.name().ends_with(".seg")).count()
     }
 
+    /// Whether this disk has failed since a member's start, and the member's fault names that error.
+    #[doc(hidden)]
+    pub fn explains(&self, fault: &Fault, failures_at_start: u64) -> bool {
+        self.failures() > failures_at_start && fault.cause.contains("(os error 5)")
+    }
+
     /// Whether lack of space on this full disk excuses a failed start. Only a first start and a start
     /// with damaged files need room.
     #[doc(hidden)]

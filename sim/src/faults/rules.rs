@@ -1,0 +1,105 @@
+//! The rules that keep faults within what a cluster promises to survive. Both worlds follow them.
+//!
+//! Only one fault that destroys data runs at a time. These rules keep one good copy of each thing:
+//!  1. The cluster has three voters or more, and no member has lost data in another way.
+//!  2. Only one member is damaged, except in values of which another member keeps a good copy.
+//!  3. No member loses both its witness and its log, or its superblock and anything else.
+//!  4. Damage to a log waits until the witness names the damaged batch. Earlier damage leaves no trace.
+//!  5. After a faked flush, the member returns like one with an older copy of its disk.
+//!
+//! Leaves out how a fault is carried out: the event loop does that in steps, and madsim in a task.
+//! [`SimDisk::explains`] and [`SimDisk::lacks_room_to_start`] excuse a member that a disk has stopped.
+
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::request::Op;
+use holdfast_core::api::response::Member;
+use holdfast_core::id::{MemberId, Position, Term, WalSeq};
+use holdfast_member::driver::Driver;
+
+use super::bad_disk::places::has_identity;
+use super::schedule::{BadDisk, Failure, Files};
+use crate::hardware::disk::SimDisk;
+use crate::model::{Model, Step};
+
+/// Errors of writes and flushes lose nothing that was acknowledged, so they may hit any member at any
+/// time.
+pub fn destroys_data(what: BadDisk) -> bool {
+    match what {
+        BadDisk::Failure(failure) => matches!(failure, Failure::FakedFlush | Failure::GarbledWrite),
+        BadDisk::Damage { .. } | BadDisk::EveryMember(_) | BadDisk::Ruin => true,
+    }
+}
+
+/// Rule 1: a majority remains without any one voter.
+pub fn can_spare_a_voter(model: &Model) -> bool {
+    model.members().values().filter(|member| !member.is_learner).count() >= 3
+}
+
+/// Each member, and whether it is a learner. Members must agree on this before one loses data.
+pub fn votes<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<(MemberId, bool)> {
+    members.map(|member| (member.id, member.is_learner)).collect()
+}
+
+/// Rule 3, for damage to these files.
+pub fn may_damage(disk: &SimDisk, files: Files, has_whole_log: impl FnOnce() -> bool) -> bool {
+    has_identity(disk) && (!matches!(files, Files::Superblock | Files::Witness) || has_whole_log())
+}
+
+/// Rule 3, for a failure. A garbled write may be that of the witness.
+pub fn may_fail(disk: &SimDisk, failure: Failure) -> bool {
+    failure != Failure::GarbledWrite || !disk.has_lost_log_file()
+}
+
+/// Rule 4: what one process must still do, so that a start notices damage to its present log.
+#[derive(Clone, Copy)]
+pub enum Proof {
+    Syncing(WalSeq),
+    Witnessing { batch: u64 },
+}
+
+impl Proof {
+    pub fn begin(driver: &Driver) -> Proof {
+        Proof::Syncing(WalSeq(driver.wal().next_seq().0 - 1))
+    }
+
+    pub fn advance(self, driver: &Driver) -> Proof {
+        match self {
+            Proof::Syncing(seq) if driver.wal().synced() >= seq => {
+                Proof::Witnessing { batch: driver.wal().to_witness() }
+            }
+            _ => self,
+        }
+    }
+
+    pub fn holds(self, driver: &Driver) -> bool {
+        matches!(self, Proof::Witnessing { batch } if driver.wal().is_witnessed(batch))
+    }
+}
+
+/// A snapshot that is arriving counts as damage, because the member checks it only after the
+/// installation.
+pub fn knows_no_damage(driver: &Driver) -> bool {
+    driver.node().virtual_tail().is_none()
+        && driver.engine().damage().places == 0
+        && !driver.engine().is_receiving()
+}
+
+/// The last entry that a member may have acknowledged, if it has stopped in `term` with a log up to
+/// `last`. It may return with an older disk when the others have committed a later one.
+pub fn promised(term: Term, last: Position) -> Position {
+    Position { term, index: last.index }
+}
+
+/// A member may be forced to continue alone only with the last committed entry on its disk.
+pub fn has_on_disk(driver: &Driver, entry: Position) -> bool {
+    let node = driver.node();
+    node.durable_last().index >= entry.index && node.log_term(entry.index) == Some(entry.term)
+}
+
+/// A forced start empties a refused removal of its member, if it does not know that the entry is
+/// committed. R2 would report a changed entry, so such a member is not forced.
+pub fn has_removal(steps: &[Step], member: MemberId) -> bool {
+    steps
+        .iter()
+        .any(|step| matches!(step.op, Op::Member(MemberChange::Remove { id }) if id == member))
+}
