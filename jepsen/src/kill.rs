@@ -8,6 +8,9 @@
 //! Then it kills a random member, sometimes two, and in some rounds all of them. It starts them
 //! again after a moment, and waits until every member answers a linearizable read.
 //!
+//! The fault test also kills members, but its episodes last seconds, and its clusters are new after 20
+//! seconds. This test kills one ageing cluster a thousand times, and that cluster may have one member.
+//!
 //! Laws:
 //! 1. Every wait ends. A member that does not answer within [`RECOVERY_MAX`] fails the test.
 //! 2. A member that ends without being killed fails the test.

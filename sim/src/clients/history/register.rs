@@ -5,6 +5,11 @@
 //! algorithm is the search of Wing and Gong in the streaming form of Lowe, which carries a set of
 //! configurations along the events.
 //!
+//! The fault test uses `porcupine-rs` for this. That crate needs a thread to name the access that does
+//! not fit, and a thread and the real clock to give up. madsim allows no thread, and a seed must have
+//! one verdict on every machine. The crate also lacks the two rules of [`search`], so each lost answer
+//! can double its work.
+//!
 //! Laws:
 //!  1. A request takes effect at one instant between its invocation and its return. A request
 //!     without a return takes effect at any later instant, or never.
