@@ -6,8 +6,8 @@
 //! those of a real etcd.
 //!
 //! The program `holdfast-jepsen` runs the long tests. `cargo test` runs short ones from
-//! `server/tests/process` and `benches/tests/twin.rs`. This crate does not depend on the server, so
-//! a change of the server does not rebuild it.
+//! `server/tests/process`. This crate does not depend on the server, so a change of the server does
+//! not rebuild it.
 
 pub mod client;
 pub mod command_line;

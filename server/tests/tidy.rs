@@ -45,7 +45,7 @@ const EDGES: [(&str, &str); 23] = [
     ("fuzz", "archive bolt border core etcdfile host kubernetes member model net sim storage tls"),
     ("fuzz/run", ""),
     ("jepsen", "core net report"),
-    ("benches", "core jepsen member net server storage"),
+    ("benches", "core jepsen member net storage"),
 ];
 
 const FOLDER_ENTRIES_MAX: usize = 18;

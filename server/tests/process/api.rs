@@ -5,3 +5,4 @@ pub mod keys;
 mod memory;
 mod services;
 pub mod streams;
+mod twin;

@@ -1,38 +1,34 @@
-//! Tests that Holdfast gives the answers that were recorded from a real etcd. The members run within
-//! this process, with the same flags, listeners and disks as in a process of their own.
+//! Tests that Holdfast gives the answers that were recorded from a real etcd.
 //!
 //! `jepsen/src/twin/recorded.rs` does the comparison.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use holdfast_jepsen::harness::Cluster;
 use holdfast_jepsen::twin::client::schema::Schema;
 use holdfast_jepsen::twin::recorded;
 use holdfast_jepsen::twin::script::Script;
-use holdfast_server::{Config, Member};
 
-/// Starts the only member of a cluster in this process. The cluster owns the member's folder.
-fn start(cluster: Cluster) -> (Member, Cluster) {
-    let config = Config::from_flags(cluster.arguments(0)).expect("the flags are valid");
-    (Member::spawn(config).expect("its ports are free"), cluster)
+use crate::rig::{binary, scratch};
+
+fn start(mut cluster: Cluster) -> Cluster {
+    cluster.layout.binary = binary().to_owned();
+    cluster.start(0).expect("the program runs");
+    cluster
 }
 
 fn scripts() -> Vec<PathBuf> {
     recorded::files().expect("there are scripts")
 }
 
-#[test]
-fn what_etcd_answered_is_what_holdfast_answers() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("an event loop");
-    let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
+#[tokio::test]
+async fn what_etcd_answered_is_what_holdfast_answers() {
+    let parent = scratch("twin");
     let mut found = Vec::new();
     for path in scripts() {
-        let differences = runtime.block_on(recorded::differences(&path, parent, start));
+        let differences = recorded::differences(&path, parent.path(), start).await;
         found.extend(differences.unwrap_or_else(|what| panic!("{}: {what}", path.display())));
     }
-    runtime.shutdown_timeout(Duration::from_secs(1));
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
