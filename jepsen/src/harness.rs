@@ -13,6 +13,7 @@
 //! | [`Authority`], [`Tls`] | certificates |
 //!
 //! [`mock_s3`] stands in for the bucket of an archive, and [`seccomp`] for a hardened systemd unit.
+//! `etcd` runs the random histories of real etcds.
 //!
 //! Laws:
 //! 1. No process outlives its [`Process`]. [`kill_all`] is for panics that abort, because an abort
@@ -34,6 +35,8 @@
 mod authority;
 mod cluster;
 mod error;
+#[doc(hidden)]
+pub mod etcd;
 mod folder;
 mod layout;
 mod member_access;

@@ -23,19 +23,16 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
+use holdfast_jepsen::harness::etcd::gateway::{self, Gateway};
+use holdfast_jepsen::harness::etcd::version;
 use holdfast_storage::disk::skipped;
 use serde_json::{Value, json};
 
 use crate::rig::{Server, has_all, util};
 
 mod answers;
-mod cluster;
-mod files;
-mod gateway;
 mod history;
-
-use files::{DATABASE, Files};
-use gateway::Gateway;
 
 /// The files of a killed member, and what etcd serves from them.
 struct Case {
@@ -60,7 +57,7 @@ fn random_histories_of_real_etcds_arrive_whole() {
     let (from, to) = ends.expect("TEST_ETCD_SEEDS is a range such as 0..10");
     for seed in from..to {
         for folder in std::env::split_paths(&folders) {
-            let name = format!("{}-seed-{seed}", cluster::version(&folder));
+            let name = format!("{}-seed-{seed}", version(&folder));
             println!("{name}");
             let case = history::run(&folder, seed, &name);
             if let Some(records) = std::env::var_os("TEST_ETCD_RECORD") {

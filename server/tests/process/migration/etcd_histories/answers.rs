@@ -1,8 +1,7 @@
 //! The questions that etcd and Holdfast must answer alike. None of them changes a key.
 
+use holdfast_jepsen::harness::etcd::gateway::{Gateway, base64, list};
 use serde_json::{Map, Value, json};
-
-use super::gateway::{Gateway, base64, list};
 
 pub const USERS: [&str; 3] = ["ann", "bob", "cy"];
 pub const PASSWORDS: [&str; 2] = ["one", "two"];

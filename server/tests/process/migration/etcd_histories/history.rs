@@ -8,13 +8,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_jepsen::dice::Dice;
+use holdfast_jepsen::harness::etcd::Etcd;
+use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
+use holdfast_jepsen::harness::etcd::gateway::{Gateway, ROOT_PASSWORD, base64};
 use serde_json::{Value, json};
 
 use super::Case;
 use super::answers::{self, KEYS, PASSWORDS, RANGES, USERS};
-use super::cluster::Etcd;
-use super::files::{DATABASE, Files};
-use super::gateway::{Gateway, ROOT_PASSWORD, base64};
+use crate::rig::scratch;
 
 const ROLES: [&str; 2] = ["first", "second"];
 
@@ -37,7 +38,7 @@ pub fn run(folder: &Path, seed: u64, name: &str) -> Case {
         format!("--backend-batch-interval={}", pick(&mut dice, &["100ms", "1h", "1h"])),
     ];
     println!("  {}", flags.join(" "));
-    let cluster = Etcd::start(folder, name, &flags);
+    let cluster = Etcd::start(folder, scratch(&format!("{name}-etcd")), &flags);
     let mut history = History { dice, cluster, early_database: Vec::new() };
     history.keep_database();
     history.add_users();

@@ -2,17 +2,19 @@
 //!
 //! Members are named by their place in the harness's cluster. Between two calls, all voters run.
 
+pub mod files;
+pub mod gateway;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::harness::{self, Cluster};
 use serde_json::{Value, json};
 
-use super::files::{DATABASE, Files};
-use super::gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
-use crate::rig::scratch;
+use super::{Cluster, Folder};
+use files::{DATABASE, Files};
+use gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
 
 /// The most members that a history can name.
 const PLACES: usize = 40;
@@ -32,16 +34,16 @@ pub struct Etcd {
 
 /// The version of the etcd in a folder, such as `3.5.16`.
 pub fn version(folder: &Path) -> String {
-    let text = harness::version(&folder.join("etcd"));
+    let text = super::version(&folder.join("etcd"));
     let number = text.split([' ', ';']).nth(2);
     number.unwrap_or_else(|| panic!("{}/etcd does not run", folder.display())).to_owned()
 }
 
 impl Etcd {
     /// Starts a cluster of one member. All members get `flags`.
-    pub fn start(folder: &Path, name: &str, flags: &[String]) -> Etcd {
+    pub fn start(folder: &Path, scratch: Folder, flags: &[String]) -> Etcd {
         let binary = fs::canonicalize(folder.join("etcd")).expect("the folder has etcd");
-        let members = Cluster::in_folder(&binary, scratch(&format!("{name}-etcd")), PLACES);
+        let members = Cluster::in_folder(&binary, scratch, PLACES);
         let mut members = members.expect("ports are free");
         let version = version(folder);
         let has_v2 = version.starts_with("3.4.") || version.starts_with("3.5.");
