@@ -24,7 +24,7 @@ const EDGES: [(&str, &str); 23] = [
     // Tests take certificates, folders and mock servers from the harness in `jepsen`.
     ("net/tls", "core jepsen net storage"),
     // Tests import the databases of recorded logs.
-    ("net/takeover", "core etcdfile member net storage"),
+    ("net/takeover", "core etcdfile jepsen member net storage"),
     ("net/client", "core net tls"),
     ("server/kubernetes", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),

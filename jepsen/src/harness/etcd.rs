@@ -1,12 +1,14 @@
 //! A cluster of real etcd processes, whose members join, leave and are killed.
 //!
-//! Members are named by their place in the harness's cluster. Between two calls, all voters run.
+//! Members are named by their place in the harness's cluster. Between two calls, all voters run. Only
+//! tests use this module, so a failure is a panic.
 
 pub mod files;
 pub mod gateway;
+pub mod trial;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -15,12 +17,13 @@ use serde_json::{Value, json};
 use super::{Cluster, Folder};
 use files::{DATABASE, Files};
 use gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
+use trial::Trial;
 
 /// The most members that a history can name.
 const PLACES: usize = 40;
 
 pub struct Etcd {
-    members: Cluster,
+    pub members: Cluster,
     /// The number of places that were used.
     used: usize,
     /// Whether this version of etcd has the v2 API.
@@ -32,20 +35,13 @@ pub struct Etcd {
     restorer: Option<PathBuf>,
 }
 
-/// The version of the etcd in a folder, such as `3.5.16`.
-pub fn version(folder: &Path) -> String {
-    let text = super::version(&folder.join("etcd"));
-    let number = text.split([' ', ';']).nth(2);
-    number.unwrap_or_else(|| panic!("{}/etcd does not run", folder.display())).to_owned()
-}
-
 impl Etcd {
     /// Starts a cluster of one member. All members get `flags`.
-    pub fn start(folder: &Path, scratch: Folder, flags: &[String]) -> Etcd {
+    pub fn start(trial: &Trial, scratch: Folder, flags: &[String]) -> Etcd {
+        let Trial { folder, version, .. } = trial;
         let binary = fs::canonicalize(folder.join("etcd")).expect("the folder has etcd");
         let members = Cluster::in_folder(&binary, scratch, PLACES);
         let mut members = members.expect("ports are free");
-        let version = version(folder);
         let has_v2 = version.starts_with("3.4.") || version.starts_with("3.5.");
         let quick = ["--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4"];
         let more = quick.into_iter().chain(["--strict-reconfig-check=false"]);
@@ -90,6 +86,13 @@ impl Etcd {
         self.members.start_as(at, &mut command).expect("etcd runs");
     }
 
+    /// Starts a member that was added to the running ones.
+    pub fn launch_added(&mut self, at: usize) {
+        let all = self.members.initial_cluster(&[self.voters(), vec![at]].concat());
+        let all = format!("--initial-cluster={all}");
+        self.launch(at, &[all, "--initial-cluster-state=existing".into()]);
+    }
+
     /// Ends a member as `kill -9` does. Returns a copy of its files.
     pub fn kill(&mut self, at: usize) -> Files {
         self.members.kill(at).expect("it runs");
@@ -120,13 +123,11 @@ impl Etcd {
                 .call("cluster/member/add", json!({ "peerURLs": [url], "isLearner": as_learner }));
             self.id_of(&root, at).map(|id| (id, self.voters()))
         });
-        let all = self.members.initial_cluster(&[&peers[..], &[at]].concat());
-        let all = format!("--initial-cluster={all}");
         // The new member compares its list with that of any other member.
         for peer in peers.iter().filter(|_| as_learner || peers.len() > 1) {
             until("all know the member", || self.id_of(&self.root(*peer), at));
         }
-        self.launch(at, &[all, "--initial-cluster-state=existing".into()]);
+        self.launch_added(at);
         until("the member votes", || {
             // Old versions do not pass a token on to the leader, so each member is asked.
             for peer in peers.iter().filter(|_| as_learner) {

@@ -1,7 +1,7 @@
 //! A client of the JSON gateway, which every version of etcd has. Members may be down, so an error
 //! is a result.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,15 @@ pub struct Gateway {
 }
 
 impl Gateway {
+    pub fn new(port: u16, token: Option<&str>) -> Gateway {
+        Gateway { port, token: token.map(str::to_owned) }
+    }
+
     /// Logs in. While authentication is off, that needs no token.
     pub fn log_in(port: u16, name: &str, password: &str) -> Result<Gateway, String> {
-        let anonymous = Gateway { port, token: None };
+        let anonymous = Gateway::new(port, None);
         match anonymous.call("auth/authenticate", json!({ "name": name, "password": password })) {
-            Ok(answer) => Ok(Gateway { port, token: answer["token"].as_str().map(str::to_owned) }),
+            Ok(answer) => Ok(Gateway::new(port, answer["token"].as_str())),
             Err(error) if error.contains("authentication is not enabled") => Ok(anonymous),
             Err(error) => Err(error),
         }
@@ -47,45 +51,58 @@ impl Gateway {
 
     /// The answer of the v3 API, or the text of its error.
     pub fn call(&self, path: &str, request: Value) -> Result<Value, String> {
-        let answer = receive(self.begin(path, &request)?)?;
+        let answer = receive(self.begin(path, &request)?).and_then(object)?;
         answer["message"].as_str().map(str::to_owned).map_or(Ok(answer), Err)
     }
 
     /// Sends a request of the v3 API, and does not wait for its answer.
     pub fn begin(&self, path: &str, request: &Value) -> Result<TcpStream, String> {
         let token = self.token.as_ref().map(|token| format!("authorization: {token}\r\n"));
-        self.send(&format!("POST /v3/{path}"), &token.unwrap_or_default(), &request.to_string())
+        let (line, body) = (format!("POST /v3/{path}"), request.to_string());
+        send(self.port, &line, &token.unwrap_or_default(), body.as_bytes())
     }
 
     /// The answer of the v2 API, which may describe an error.
     pub fn call_v2(&self, method: &str, path_and_query: &str) -> Result<Value, String> {
-        receive(self.send(&format!("{method} /v2/keys{path_and_query}"), "", "")?)
-    }
-
-    fn send(&self, line: &str, fields: &str, body: &str) -> Result<TcpStream, String> {
-        let length = body.len();
-        let request = format!(
-            "{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{fields}content-length: {length}\r\n\r\n{body}"
-        );
-        let sent = TcpStream::connect(("127.0.0.1", self.port)).and_then(|mut stream| {
-            stream.set_read_timeout(Some(Duration::from_secs(15)))?;
-            stream.write_all(request.as_bytes()).map(|()| stream)
-        });
-        sent.map_err(|error| error.to_string())
+        http(self.port, &format!("{method} /v2/keys{path_and_query}"), "", b"").and_then(object)
     }
 }
 
-fn receive(mut stream: TcpStream) -> Result<Value, String> {
-    let mut response = String::new();
-    stream.read_to_string(&mut response).map_err(|error| error.to_string())?;
-    let (_, body) = response.split_once("\r\n\r\n").ok_or("there is no response")?;
-    // A body in chunks has their lengths in every other line. The JSON has no such line ends.
-    let body: String = match body.starts_with('{') {
-        true => body.to_owned(),
-        false => body.split("\r\n").skip(1).step_by(2).collect(),
+/// Makes any request, also of a peer port. `line` has the method and the path.
+pub fn http(port: u16, line: &str, fields: &str, body: &[u8]) -> Result<Value, String> {
+    receive(send(port, line, fields, body)?)
+}
+
+/// HTTP/1.0 keeps the response free of chunks.
+fn send(port: u16, line: &str, fields: &str, body: &[u8]) -> Result<TcpStream, String> {
+    let length = body.len();
+    let head =
+        format!("{line} HTTP/1.0\r\nhost: localhost\r\n{fields}content-length: {length}\r\n\r\n");
+    let sent = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
+        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+        stream.write_all(&[head.as_bytes(), body].concat()).map(|()| stream)
+    });
+    sent.map_err(|error| error.to_string())
+}
+
+/// The JSON of a response. Any other response is returned as a string.
+pub fn receive(stream: TcpStream) -> Result<Value, String> {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).map_err(|error| error.to_string())? > "\r\n".len() {}
+    head.make_ascii_lowercase();
+    // The peer port may close a connection only 5 s after its response.
+    let length = match head.split(' ').nth(1).ok_or("there is no response")? {
+        "204" => Some(0),
+        _ => head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()),
     };
+    let body = std::io::read_to_string(stream.take(length.unwrap_or(u64::MAX)));
+    let body = body.map_err(|error| error.to_string())?;
     let answer = serde_json::Deserializer::from_str(&body).into_iter().next();
-    answer.and_then(Result::ok).ok_or(response)
+    Ok(answer.and_then(Result::ok).unwrap_or_else(|| Value::String(head + &body)))
+}
+
+fn object(answer: Value) -> Result<Value, String> {
+    if answer.is_object() { Ok(answer) } else { Err(answer.to_string()) }
 }
 
 /// Repeats an attempt until it has a result.
@@ -96,7 +113,7 @@ pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
             return result;
         }
         assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20).min(start.elapsed() / 8));
     }
 }
 

@@ -2,27 +2,22 @@
 //!
 //! A recording has only etcd's word: its log, its hashes, its tables, and its last database.
 //!
-//! | variable | meaning |
-//! |---|---|
-//! | `TEST_ETCD_FOLDERS` | folders with an `etcd` for new recordings, separated by `:` |
-//! | `TEST_ETCD_SEEDS` | the seeds for each of them; the default is `0..10` |
-//! | `TEST_ETCD_RECORD` | a folder that gets the recordings, such as `net/takeover/tests/recordings` |
+//! `jepsen/src/harness/etcd/trial.rs` lists the variables that ask for new recordings.
 
 mod calls;
-mod cluster;
 mod history;
+mod recorder;
 
-use std::io::{Read, Write};
+use std::fs;
 use std::path::Path;
-use std::{env, fs};
 
-use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use holdfast_border::{entry, raftpb};
 use holdfast_core::api::auth::TokenChange;
 use holdfast_core::id::MemberId;
 use holdfast_core::machine::mixed::{Mixed, Release, is_mislabelled};
 use holdfast_core::machine::{self, Applied};
 use holdfast_etcdfile::{Downgrade, State};
+use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
 use holdfast_member::backup::state;
 use holdfast_storage::disk::skipped;
 use prost::Message;
@@ -66,32 +61,18 @@ fn recorded_logs_give_the_states_of_etcd() {
     let files: Vec<_> = fs::read_dir(folder).expect("it is committed").flatten().collect();
     assert!(files.len() >= 2, "there are recordings of 3.6 and 3.7");
     for file in files {
-        let (packed, mut bytes) = (fs::read(file.path()).expect("it is readable"), Vec::new());
-        GzDecoder::new(&packed[..]).read_to_end(&mut bytes).expect("it is compressed");
-        replay(&Recording::decode(&bytes[..]).expect("it is a recording"));
+        replay(&Recording::decode(&recorded(&file.path())[..]).expect("it is a recording"));
     }
 }
 
 #[test]
 fn new_logs_give_the_states_of_etcd() {
-    let Some(folders) = env::var_os("TEST_ETCD_FOLDERS") else {
-        return skipped("TEST_ETCD_FOLDERS names no folders with etcd");
-    };
-    let seeds = env::var("TEST_ETCD_SEEDS").unwrap_or_else(|_| "0..10".into());
-    let ends = seeds.split_once("..").and_then(|(from, to)| from.parse().ok().zip(to.parse().ok()));
-    let (from, to): (u64, u64) = ends.expect("TEST_ETCD_SEEDS is a range such as 0..10");
-    for program in env::split_paths(&folders).map(|folder| folder.join("etcd")) {
-        let release = cluster::release(&program);
-        for seed in (from..to).filter(|_| release >= Release::OLDEST) {
-            println!("seed {seed}");
-            let recording = history::record(&program, seed);
-            if let Some(folder) = env::var_os("TEST_ETCD_RECORD") {
-                let path = Path::new(&folder).join(format!("{release}-seed-{seed}.gz"));
-                let file = fs::File::create(path).expect("the folder is writable");
-                let mut packer = GzEncoder::new(file, Compression::best());
-                packer.write_all(&recording.encode_to_vec()).expect("the disk works");
-                packer.finish().expect("the disk works");
-            }
+    for trial in Trial::wanted().inspect_err(|reason| skipped(reason)).unwrap_or_default() {
+        let release = Release::parse(&trial.version).expect("etcd names its release");
+        if release >= Release::OLDEST {
+            println!("{}", trial.name());
+            let recording = history::record(recorder::Recorder::start(&trial, release), trial.seed);
+            trial.record("gz", || recording.encode_to_vec());
             replay(&recording);
         }
     }

@@ -17,15 +17,12 @@
 //! 3.7.1-seed-9    the same
 //! ```
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use flate2::Compression;
-use flate2::read::GzDecoder;
-use flate2::write::GzEncoder;
 use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
 use holdfast_jepsen::harness::etcd::gateway::{self, Gateway};
-use holdfast_jepsen::harness::etcd::version;
+use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
 use holdfast_storage::disk::skipped;
 use serde_json::{Value, json};
 
@@ -48,23 +45,11 @@ struct Case {
 
 #[test]
 fn random_histories_of_real_etcds_arrive_whole() {
-    let Some(folders) = std::env::var_os("TEST_ETCD_FOLDERS") else {
-        return skipped("TEST_ETCD_FOLDERS names no folders with etcd");
-    };
-    let seeds = std::env::var("TEST_ETCD_SEEDS").unwrap_or_else(|_| "0..10".into());
-    let ends = seeds.split_once("..").and_then(|(from, to)| from.parse().ok().zip(to.parse().ok()));
-    let ends = ends.filter(|(from, to): &(u64, u64)| from < to);
-    let (from, to) = ends.expect("TEST_ETCD_SEEDS is a range such as 0..10");
-    for seed in from..to {
-        for folder in std::env::split_paths(&folders) {
-            let name = format!("{}-seed-{seed}", version(&folder));
-            println!("{name}");
-            let case = history::run(&folder, seed, &name);
-            if let Some(records) = std::env::var_os("TEST_ETCD_RECORD") {
-                case.save(&Path::new(&records).join(format!("{name}.json.gz")));
-            }
-            case.compare(&name);
-        }
+    for trial in Trial::wanted().inspect_err(|reason| skipped(reason)).unwrap_or_default() {
+        println!("{}", trial.name());
+        let case = history::run(&trial);
+        trial.record("json.gz", || case.json().to_string().into_bytes());
+        case.compare(&trial.name());
     }
 }
 
@@ -160,20 +145,15 @@ impl Case {
         }
     }
 
-    fn save(&self, path: &Path) {
+    fn json(&self) -> Value {
         let Case { files, answers, name, members, v2_keys } = self;
-        let case = json!({
+        json!({
             "files": files.json(), "answers": answers, "name": name, "members": members, "v2_keys": v2_keys,
-        });
-        let mut file = GzEncoder::new(File::create(path).expect("is made"), Compression::best());
-        serde_json::to_writer(&mut file, &case).expect("is written");
-        file.finish().expect("is written");
+        })
     }
 
     fn load(path: &Path) -> Case {
-        let file = GzDecoder::new(File::open(path).expect("is there"));
-        let text = std::io::read_to_string(file).expect("is whole");
-        let case: Value = serde_json::from_str(&text).expect("is JSON");
+        let case: Value = serde_json::from_slice(&recorded(path)).expect("is JSON");
         Case {
             files: Files::of_json(&case["files"]),
             answers: case["answers"].clone(),

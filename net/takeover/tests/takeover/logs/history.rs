@@ -4,7 +4,7 @@
 //! history also shows that etcd applies Holdfast's entries. It predicts no outcome.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::net::TcpListener;
 
 use bytes::Bytes;
 use holdfast_border::{entry, raftpb};
@@ -19,7 +19,7 @@ use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
 use holdfast_core::machine::mixed::{Note, Release};
 use serde_json::json;
 
-use super::cluster::{self, Cluster};
+use super::recorder::Recorder;
 use super::{Recording, calls};
 use crate::draw::{Draw, NAMES, grant, nested, own_entry, put, txn};
 use crate::hex;
@@ -27,7 +27,7 @@ use crate::hex;
 const RANDOM_OPS: usize = 1200;
 
 struct History {
-    etcd: Cluster,
+    etcd: Recorder,
     draw: Draw,
     tokens: BTreeMap<&'static str, String>,
     /// The revisions of transactions. One of them may have deleted a key and then put it. A compaction
@@ -35,16 +35,13 @@ struct History {
     fragile: Vec<i64>,
 }
 
-pub fn record(program: &Path, seed: u64) -> Recording {
+pub fn record(etcd: Recorder, seed: u64) -> Recording {
     // Added members have these sockets, and never answer.
-    let sockets = [(); 3].map(|()| cluster::listen());
-    let urls = sockets.each_ref().map(|(_, port)| cluster::url(*port));
-    let mut history = History {
-        etcd: Cluster::start(program),
-        draw: Draw::new(seed),
-        tokens: BTreeMap::new(),
-        fragile: Vec::new(),
-    };
+    let sockets = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
+    let urls =
+        sockets.each_ref().map(|it| format!("http://{}", it.local_addr().expect("it is bound")));
+    let mut history =
+        History { etcd, draw: Draw::new(seed), tokens: BTreeMap::new(), fragile: Vec::new() };
     history.odd_transactions();
     history.versions();
     history.users();
@@ -294,7 +291,7 @@ impl History {
     }
 
     fn ask(&mut self, user: &'static str, op: Op) {
-        // A refused range would leave the asked member of etcd 3.6 with other data than the witness.
+        // A refused range would leave the asked member of etcd 3.6 with other data than the sampled one.
         if let Op::Txn(txn) = &op
             && self.etcd.release < Release(3, 7, 0)
             && txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Range(_)))

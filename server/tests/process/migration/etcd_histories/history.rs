@@ -4,13 +4,13 @@
 //! answer. A seed gives the same choices again, but not the same files, because the processes are
 //! real.
 
-use std::path::Path;
 use std::time::Duration;
 
 use holdfast_jepsen::dice::Dice;
 use holdfast_jepsen::harness::etcd::Etcd;
 use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
 use holdfast_jepsen::harness::etcd::gateway::{Gateway, ROOT_PASSWORD, base64};
+use holdfast_jepsen::harness::etcd::trial::Trial;
 use serde_json::{Value, json};
 
 use super::Case;
@@ -29,16 +29,15 @@ struct History {
     early_database: Vec<u8>,
 }
 
-/// Runs the etcd in `folder`.
-pub fn run(folder: &Path, seed: u64, name: &str) -> Case {
-    let mut dice = Dice::new(seed);
+pub fn run(trial: &Trial) -> Case {
+    let mut dice = Dice::new(trial.seed);
     let flags = [
         format!("--snapshot-count={}", pick(&mut dice, &[10, 40, 100_000])),
         // With a long interval, the last entries are in the log alone.
         format!("--backend-batch-interval={}", pick(&mut dice, &["100ms", "1h", "1h"])),
     ];
     println!("  {}", flags.join(" "));
-    let cluster = Etcd::start(folder, scratch(&format!("{name}-etcd")), &flags);
+    let cluster = Etcd::start(trial, scratch(&format!("{}-etcd", trial.name())), &flags);
     let mut history = History { dice, cluster, early_database: Vec::new() };
     history.keep_database();
     history.add_users();
