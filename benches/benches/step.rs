@@ -15,7 +15,7 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
-use holdfast_core::node::{Node, NodeConfig};
+use holdfast_core::node::{Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Store;
 use holdfast_core::time::Instant;
@@ -53,7 +53,8 @@ impl Rig {
             tells_entries: false,
             advertised: None,
         };
-        let node = Node::new(config, boot, &store, Instant(0)).expect("an empty log starts");
+        let node = Node::start(config, Recovered::intact(boot), &store, Instant(0))
+            .expect("an empty log starts");
         let mut rig = Rig { node, store, out: Output::default(), now: Instant(0), sequence: 0 };
         assert_eq!(rig.turns(), 0, "the election has nobody to answer");
         rig

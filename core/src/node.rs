@@ -1,6 +1,6 @@
 //! The core of one member: takes inputs, runs consensus and the state machine, and returns effects.
 //!
-//! [`Node::step`] takes one [`Input`] at a time. Most inputs are only stored. [`Input::Drained`],
+//! Only [`Node::step`] changes a node. Most [`Input`]s are only stored. [`Input::Drained`],
 //! the last input of each turn, does the work: it proposes the queued commands, handles the
 //! `Ready`s of the crate `raft`, applies committed entries, publishes, answers, and orders
 //! checkpoints. All that arrives in one turn therefore normally becomes one log entry, one flush
@@ -50,7 +50,6 @@ use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
 use crate::api::response::{Body, Response};
 use crate::api::status::{Role, Status};
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history::newcomer::Claim;
 use crate::history::{Introduction, LogFacts};
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
 use crate::limits::Limits;
@@ -99,7 +98,6 @@ use members::fence::Findings;
 #[doc(hidden)]
 pub use members::fence::Found;
 use members::placement::Placement;
-#[doc(hidden)]
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
 pub use members::{is_rebirth, is_removal, reborn, removed};
@@ -127,6 +125,23 @@ pub struct NodeConfig {
     pub tells_entries: bool,
     /// The name and the URLs of this process. Without them, it is never taken for a clone.
     pub advertised: Option<Advertised>,
+}
+
+/// What a starting member has found on its disk.
+pub struct Recovered {
+    pub boot: Boot,
+    pub losses: Losses,
+    /// The log has begun after a checkpoint, as it does after a restore. A restore by a build with a
+    /// peer protocol below 5 leaves no other sign.
+    pub log_began_late: bool,
+    /// The births and the removed ids of a state that cannot be loaded.
+    pub lost_membership: Option<Membership>,
+}
+
+impl Recovered {
+    pub fn intact(boot: Boot) -> Recovered {
+        Recovered { boot, losses: Losses::default(), log_began_late: false, lost_membership: None }
+    }
 }
 
 /// A reader that waits for a read index.
@@ -194,35 +209,20 @@ pub struct Node {
     publication: NextPublication,
     /// The configured limits, while `config` has those of a mixed cluster.
     own_limits: Option<Limits>,
-    /// See [`Node::keep_entries_after`].
-    kept_after: Option<Index>,
 }
 
 impl Node {
-    /// Starts a node from its recovered log. `store` holds the state at `boot.checkpoint`.
+    /// Starts a node. `store` holds the state at the recovered checkpoint.
     ///
     /// # Errors
     /// Consensus cannot start from this log.
-    pub fn new(
+    pub fn start(
         config: NodeConfig,
-        boot: Boot,
+        recovered: Recovered,
         store: &impl Store,
         now: Instant,
     ) -> Result<Node, Fault> {
-        Node::with_losses(config, boot, Losses::default(), store, now)
-    }
-
-    /// Like [`Node::new`], for a member whose disk may have lost something.
-    ///
-    /// # Errors
-    /// Consensus cannot start from this log.
-    pub fn with_losses(
-        config: NodeConfig,
-        boot: Boot,
-        losses: Losses,
-        store: &impl Store,
-        now: Instant,
-    ) -> Result<Node, Fault> {
+        let Recovered { boot, losses, log_began_late, lost_membership } = recovered;
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
@@ -261,12 +261,17 @@ impl Node {
             last_turn: LastTurn::default(),
             publication: NextPublication::default(),
             own_limits: None,
-            kept_after: None,
             raft,
             config,
         };
         node.follow_rules(store);
         node.defer_to_peers(now);
+        if log_began_late {
+            node.note_late_log();
+        }
+        if let Some(lost) = lost_membership {
+            node.disputes.recall(lost);
+        }
         Ok(node)
     }
 
@@ -274,10 +279,15 @@ impl Node {
     pub fn step(&mut self, now: Instant, input: Input, store: &mut impl Store, out: &mut Output) {
         match input {
             Input::Wake => {}
+            Input::WallClock { unix_ms } => self.take_wall_clock(unix_ms),
             Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse_fenced(&request),
             Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
+            Input::Claimed(claim) => {
+                let node = NodeContext::new(now, &self.config, &self.raft);
+                self.replacements.claimed(&node, claim, store);
+            }
             Input::Met(intro) => self.met(now, intro),
             Input::Refused { why: PeerRefusal::Twin, .. } => self.placement.meet_twin(now),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
@@ -299,15 +309,12 @@ impl Node {
                 let released = self.raft.synced(seq);
                 self.send(released, out);
             }
-            Input::Checkpointed { at } => {
-                let state = self.checkpoint_context(now, &self.config.limits, store);
-                self.checkpoints.saved(at, &state, &mut self.raft, out);
-                self.unsaved.saved();
-                self.space.is_checkpoint_stuck = false;
-            }
+            Input::Checkpointed { at } => self.checkpointed(now, at, store, out),
             Input::CheckpointFailed => self.checkpoint_failed(now),
             Input::CheckpointPostponed => self.checkpoints.postponed(),
-            Input::CheckpointUnusable => self.checkpoints.want(),
+            Input::CheckpointUnusable | Input::CheckpointWanted => self.checkpoints.want(),
+            Input::EntriesNeeded { after } => self.checkpoints.kept_after = after,
+            Input::DiskFailed(fault) => self.disk_failed(fault, out),
             Input::Damage { is_unrepaired } => self.damage_changed(now, is_unrepaired),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
             Input::Unreadable { number, upto } => {
@@ -337,26 +344,6 @@ impl Node {
         }
     }
 
-    /// Takes a reading of the wall clock, in milliseconds since 1970, before a turn. A leader puts
-    /// it into the entries that it appends. Without a reading, entries have no time.
-    pub fn set_wall_clock(&mut self, now: u64) {
-        if !self.is_mixed() {
-            self.proposer.dater.set(now);
-        }
-    }
-
-    /// Takes the request of a process without data to replace a member, before a turn.
-    #[doc(hidden)]
-    pub fn claimed(&mut self, now: Instant, claim: Claim, store: &impl Store) {
-        self.replacements.claimed(&NodeContext::new(now, &self.config, &self.raft), claim, store);
-    }
-
-    /// Takes the events of replacements since the last call.
-    #[doc(hidden)]
-    pub fn take_replacements(&mut self) -> Vec<Replacement> {
-        self.replacements.take_reports()
-    }
-
     /// The latest time for the next turn. While the maximum number of log batches is in flight,
     /// queued commands need no turn of their own: the next flush and the next tick start one
     /// anyway.
@@ -372,18 +359,6 @@ impl Node {
     /// What the log shows about this member and its peers, for the handshake with them.
     pub fn log_facts(&self) -> &LogFacts {
         self.disputes.log_facts()
-    }
-
-    /// Tells a new node that its log has begun after a checkpoint, as it does after a restore.
-    /// A restore by a build with a peer protocol below 5 leaves no marker in the state.
-    pub fn log_began_late(&mut self) {
-        self.disputes.log_began_late();
-    }
-
-    /// Tells a new node that lacks its state the births and the removed ids of that state.
-    #[doc(hidden)]
-    pub fn recall_peers(&mut self, lost: Membership) {
-        self.disputes.recall(lost);
     }
 
     /// The member's bounds and periods.
@@ -506,6 +481,23 @@ impl Node {
         self.proposer.state_replaced();
         self.members_changed(now, meta.at, store);
         self.publication.is_due = true;
+    }
+
+    fn checkpointed(&mut self, now: Instant, at: Position, store: &impl Store, out: &mut Output) {
+        let state = self.checkpoint_context(now, &self.config.limits, store);
+        self.checkpoints.saved(at, &state, &mut self.raft, out);
+        self.unsaved.saved();
+        self.space.is_checkpoint_stuck = false;
+    }
+
+    pub(crate) fn take_wall_clock(&mut self, unix_ms: u64) {
+        if !self.is_mixed() {
+            self.proposer.dater.set(unix_ms);
+        }
+    }
+
+    pub(crate) fn note_late_log(&mut self) {
+        self.disputes.log_began_late();
     }
 
     fn set_full(&mut self, is_full: bool) {

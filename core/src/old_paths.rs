@@ -31,3 +31,41 @@ mod raft_methods {
         }
     }
 }
+
+mod node_methods {
+    use crate::node::repair::Losses;
+    use crate::node::{Node, NodeConfig, Recovered};
+    use crate::raft::Boot;
+    use crate::store::{Fault, Store};
+    use crate::time::Instant;
+
+    #[doc(hidden)]
+    impl Node {
+        pub fn new(
+            config: NodeConfig,
+            boot: Boot,
+            store: &impl Store,
+            now: Instant,
+        ) -> Result<Node, Fault> {
+            Node::start(config, Recovered::intact(boot), store, now)
+        }
+
+        pub fn with_losses(
+            config: NodeConfig,
+            boot: Boot,
+            losses: Losses,
+            store: &impl Store,
+            now: Instant,
+        ) -> Result<Node, Fault> {
+            Node::start(config, Recovered { losses, ..Recovered::intact(boot) }, store, now)
+        }
+
+        pub fn set_wall_clock(&mut self, now: u64) {
+            self.take_wall_clock(now);
+        }
+
+        pub fn log_began_late(&mut self) {
+            self.note_late_log();
+        }
+    }
+}

@@ -31,7 +31,7 @@ use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Snapshot
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
-use holdfast_core::node::{Node, NodeConfig};
+use holdfast_core::node::{Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Store;
 use holdfast_core::time::Instant;
@@ -101,7 +101,8 @@ impl Rig {
             last_seq: WalSeq(0),
             force_new: false,
         };
-        let node = Node::new(config, boot, &store, Instant(0)).expect("an empty log starts one");
+        let node = Node::start(config, Recovered::intact(boot), &store, Instant(0))
+            .expect("an empty log starts one");
         Rig {
             node,
             store,

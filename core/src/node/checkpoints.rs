@@ -53,6 +53,8 @@ pub(super) struct Checkpoints {
     recent: RecentEntries,
     /// The last snapshot that this member has sent did not arrive.
     pub has_transfer_failed: bool,
+    /// The log keeps the entries after this one, unless the disk is full.
+    pub kept_after: Option<Index>,
     /// A checkpoint is needed, no matter how much the log has grown: for a member that was added
     /// after the last one, before a shutdown, or on a full disk.
     is_wanted: bool,
@@ -81,8 +83,6 @@ pub(super) struct CheckpointContext<'a> {
     /// A physical compaction has more to remove.
     pub is_compacting: bool,
     pub is_disk_full: bool,
-    /// A member of etcd needs the entries after this one.
-    pub kept_after: Option<Index>,
 }
 
 /// Records that nobody can read any more.
@@ -103,6 +103,7 @@ impl Checkpoints {
             log_bytes: 0,
             recent: RecentEntries::default(),
             has_transfer_failed: false,
+            kept_after: None,
             is_wanted: false,
             garbage: Garbage::default(),
             reclaim: Reclaim::Nothing,
@@ -261,7 +262,7 @@ impl Checkpoints {
             // After a restart the disk still has entries before the first one that Raft knows.
             dropped = Index(0);
         }
-        let upto = state.kept_after.filter(|_| !is_unwanted).map_or(upto, |kept| upto.min(kept));
+        let upto = self.kept_after.filter(|_| !is_unwanted).map_or(upto, |kept| upto.min(kept));
         if upto > dropped {
             raft.log_mut().purge(upto);
             out.effects.push(Effect::Purge { upto });

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Found;
+use super::{Found, Replacement};
 use crate::api::advice::Finding;
 use crate::api::membership::MemberChange;
 use crate::api::response::AlarmKind;
@@ -147,6 +147,8 @@ pub enum Fact {
         /// The reason in numbers, for the operator; clients get etcd's text.
         reason: String,
     },
+    /// This leader replaces a member that has lost its data.
+    Replacement(Replacement),
     /// This member was removed; it stops.
     Removed,
     /// A peer came back without entries that it had acknowledged to this leader.
@@ -248,6 +250,7 @@ impl fmt::Display for Fact {
             }
             Fact::MembersChanged { at, change } => write!(f, "members changed at {at}: {change}"),
             Fact::ChangeRefused { change, reason } => write!(f, "refused to {change}: {reason}"),
+            Fact::Replacement(event) => write!(f, "replacement: {event:?}"),
             Fact::Removed => write!(f, "removed from the cluster"),
             Fact::MatchedLowered { peer, last } => {
                 write!(

@@ -7,14 +7,19 @@ use crate::api::membership::PeerRefusal;
 use crate::api::request::Request;
 use crate::entry::Entry;
 use crate::history::Introduction;
+use crate::history::newcomer::Claim;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::message::{Message, PeerHello, SnapshotMeta};
+use crate::store::Fault;
 
 /// One input.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Changes nothing. Fuzz targets use it to let time pass.
     Wake,
+    /// A reading of the wall clock. A leader puts the last one into the entries that it appends.
+    /// Without a reading, entries have no time.
+    WallClock { unix_ms: u64 },
     /// A request from an edge of this member.
     Request(Request),
     /// A message from a peer. The handshake of its connection was checked.
@@ -43,6 +48,8 @@ pub enum Input {
     },
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
+    /// A process without data has asked to replace a member.
+    Claimed(Claim),
     /// A peer has refused this member. The node weighs that against the other peers.
     Refused {
         /// Which peer.
@@ -69,6 +76,14 @@ pub enum Input {
     /// Another checkpoint is needed: a peer cannot read the formats of the durable one, or files of
     /// it are damaged.
     CheckpointUnusable,
+    /// The durable checkpoint is usable, but the driver needs a newer one.
+    CheckpointWanted,
+    /// Members of etcd need the entries after their snapshots, or would get one snapshot after the
+    /// other. `None` if they need no entries any more.
+    EntriesNeeded { after: Option<Index> },
+    /// The member must stop. A leader begins to hand over if another voter can take over, and the
+    /// driver stops it later. Otherwise `Effect::Halt` follows at once.
+    DiskFailed(Fault),
     /// The storage engine has found damaged values, or can read some again.
     Damage {
         /// Whether any values cannot be read now.

@@ -18,7 +18,7 @@ use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, codec};
 use crate::history::lineage::Lineage;
-use crate::id::{Index, MemberId, Position};
+use crate::id::{MemberId, Position};
 use crate::limits::Limits;
 use crate::machine::mixed::{self, Note};
 use crate::message::repair::Repair;
@@ -37,13 +37,6 @@ impl Node {
     #[doc(hidden)]
     pub fn is_etcd(&self, peer: MemberId) -> bool {
         self.is_mixed() && !self.members.is_of_holdfast(peer)
-    }
-
-    /// Keeps the entries after an index in the log, unless the disk is full. A member of etcd needs
-    /// them after its snapshot, and would otherwise get one whole snapshot after the other.
-    #[doc(hidden)]
-    pub fn keep_entries_after(&mut self, index: Option<Index>) {
-        self.kept_after = index;
     }
 
     /// Takes the rules of the state: at a start, after a snapshot, and after the switch.

@@ -22,11 +22,12 @@ use std::time::Duration;
 
 use super::Node;
 use super::fact::Fact;
-use super::output::Output;
+use super::output::{Effect, Output};
 use crate::api::duties::{Condition, Duty};
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::repair::Repair;
+use crate::store::Fault;
 use crate::time::Instant;
 pub use fragments::Fragments;
 use log::Refill;
@@ -124,15 +125,13 @@ impl Node {
         self.conditions().has(Condition::StandsAside)
     }
 
-    /// Begins to hand over the leadership. Returns false if this member does not lead, or if no other
-    /// voter can take over.
-    #[doc(hidden)]
-    pub fn give_up_leadership(&mut self) -> bool {
-        if self.raft.role() != Role::Leader {
-            return false;
+    pub(super) fn disk_failed(&mut self, fault: Fault, out: &mut Output) {
+        if self.raft.role() == Role::Leader {
+            self.proposer.propose_gathered(&mut self.raft);
         }
-        self.proposer.propose_gathered(&mut self.raft);
-        self.raft.hand_over(Index(0), &[]).is_some()
+        if self.raft.hand_over(Index(0), &[]).is_none() {
+            out.effects.push(Effect::Halt(fault));
+        }
     }
 
     /// The storage engine has found damage, or has repaired some.

@@ -297,6 +297,7 @@ impl Node {
             out.facts.push(Fact::Removed);
             out.effects.push(Effect::Halt(removed(self.config.member)));
         }
+        self.replacements.report(out);
         out.status = self.status();
     }
 
@@ -350,7 +351,6 @@ impl Node {
             compacted: store.mark().compacted,
             is_compacting: self.machine.compaction_pending(),
             is_disk_full: self.space.is_disk_full(),
-            kept_after: self.kept_after,
         }
     }
 }

@@ -39,6 +39,7 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::Applied { .. }
         | Fact::LeaseRenewed { .. }
         | Fact::Removed
+        | Fact::Replacement(_)
         | Fact::HashAsked { .. }
         | Fact::HashTold { .. }
         | Fact::Compacted { .. }

@@ -19,7 +19,7 @@ use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::repair::Losses;
-use holdfast_core::node::{Node, NodeConfig};
+use holdfast_core::node::{Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
 use holdfast_core::time::Instant;
@@ -193,7 +193,8 @@ impl World {
         let boot = Boot { force_new, ..slot.disk.boot() };
         let lacks_state = self.stateless.take_if(|damaged| *damaged == id).is_some();
         let losses = Losses { lacks_state, ..Losses::default() };
-        let node = Node::with_losses(config, boot, losses, &slot.store, slot.now);
+        let recovered = Recovered { losses, ..Recovered::intact(boot) };
+        let node = Node::start(config, recovered, &slot.store, slot.now);
         slot.node = Some(node.expect("a log that was written by a node starts one"));
         for peer in self.slots.keys().copied().collect::<Vec<_>>() {
             self.greet(id, peer);

@@ -352,6 +352,7 @@ impl Metrics {
                 Fact::ProposalsFailed { commands } => self.failed.add(*commands as u64),
                 Fact::LeaseExpired { .. } => self.lease_expired.add(1),
                 Fact::LeaseRenewed { .. } => self.lease_renewed.add(1),
+                Fact::Replacement(event) => self.replacements.learn(event),
                 Fact::BecameRole { .. }
                 | Fact::Committed { .. }
                 | Fact::Applied { .. }

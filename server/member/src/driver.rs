@@ -26,14 +26,13 @@ use std::time::Duration;
 
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::status::Role;
-use holdfast_core::history::newcomer::Claim;
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::machine;
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
-use holdfast_core::node::{self, Node, Replacement};
+use holdfast_core::node::{self, Node};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
@@ -203,29 +202,11 @@ impl Driver {
     /// acknowledges nothing meanwhile if the failure is the log's.
     fn fail(&mut self, now: Instant, fault: Fault) -> Result<(), Fault> {
         if self.failure.is_none() {
-            if !self.node.give_up_leadership() {
-                return Err(fault);
-            }
+            self.step(now, Input::DiskFailed(fault.clone()));
+            self.take_halt()?;
             self.failure = Some((fault, now + self.node.limits().election_timeout));
         }
         Ok(())
-    }
-
-    /// Passes a reading of the wall clock to the core ([`Node::set_wall_clock`]).
-    pub fn set_wall_clock(&mut self, now: holdfast_archive::time::Time) {
-        self.node.set_wall_clock(now.0);
-    }
-
-    /// Passes a claim to the core ([`Node::claimed`]).
-    #[doc(hidden)]
-    pub fn claimed(&mut self, now: Instant, claim: Claim) {
-        self.node.claimed(now, claim, &self.engine);
-    }
-
-    /// See [`Node::take_replacements`].
-    #[doc(hidden)]
-    pub fn take_replacements(&mut self) -> Vec<Replacement> {
-        self.node.take_replacements()
     }
 
     /// Notes the end of the log in the next turn, without waiting for its period. Returns the batch
@@ -248,6 +229,11 @@ impl Driver {
     pub fn idle(&mut self, now: Instant) -> Result<(), Fault> {
         self.step(now, Input::Idle);
         self.ops.extend(self.engine.take_load().map(|load| (LOAD, load)));
+        self.take_halt()
+    }
+
+    /// Fails if the core has answered the last input with the order to halt.
+    fn take_halt(&mut self) -> Result<(), Fault> {
         match self.core_output.effects.pop_if(|effect| matches!(effect, Effect::Halt(_))) {
             Some(Effect::Halt(fault)) => Err(fault),
             _ => Ok(()),
@@ -288,7 +274,9 @@ impl Driver {
         &self.engine
     }
 
-    fn step(&mut self, now: Instant, input: Input) {
+    /// Passes an input to the core at once. Its effects wait for the end of a turn. Callers use this
+    /// for inputs that need no turn of their own: [`Input::WallClock`] and [`Input::Claimed`].
+    pub fn step(&mut self, now: Instant, input: Input) {
         self.node.step(now, input, &mut self.engine, &mut self.core_output);
     }
 
@@ -587,7 +575,7 @@ impl Driver {
                 let (saved, _) = self.engine.checkpoint();
                 let was_alone = saved.voters == [self.member] && saved.learners.is_empty();
                 if was_alone != membership.members.keys().eq([&self.member]) {
-                    self.known.push_back(Input::CheckpointUnusable);
+                    self.known.push_back(Input::CheckpointWanted);
                 }
                 let own = (self.member, self.engine.birth());
                 self.log_care.set_peers(KnownPeers::of(&membership, own), now);

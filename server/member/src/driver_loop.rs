@@ -16,7 +16,7 @@ use std::sync::Arc;
 use holdfast_core::api::duties::Duty;
 use holdfast_core::api::request::{Ask, Request};
 use holdfast_core::message::Message;
-
+use holdfast_core::node::input::Input;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
 use holdfast_net::grpc::LoopTimer;
@@ -166,8 +166,10 @@ impl<R: Runtime> Worker<R> {
             self.peers.collect(&mut inbox);
             let asked = inbox.iter().any(is_command);
             let began = self.runtime.now();
-            driver.set_wall_clock(crate::archive::wall_clock());
-            self.peers.take_claims().into_iter().for_each(|claim| driver.claimed(began, claim));
+            driver.step(began, Input::WallClock { unix_ms: crate::archive::wall_clock().0 });
+            for claim in self.peers.take_claims() {
+                driver.step(began, Input::Claimed(claim));
+            }
             self.observer.before_turn(&driver);
             let turned = driver.turn(began, &mut inbox);
             if let Err(fault) = turned {
@@ -180,7 +182,6 @@ impl<R: Runtime> Worker<R> {
             let times = TurnTimes { began, ended: began, asked, durable, published };
             let mut around = WorkerTurn { worker: self, writes: &mut writes, times };
             end_turn(&mut driver, &mut router, &mut around);
-            driver.take_replacements().iter().for_each(|event| self.observer.replacing(event));
             log_end.set(log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;

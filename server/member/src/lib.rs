@@ -24,3 +24,5 @@ pub mod restore;
 pub mod router;
 pub mod services;
 pub mod telemetry;
+
+mod old_paths;

@@ -26,6 +26,7 @@ use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
 use holdfast_core::history::newcomer::{Claim, Newcomer, Next, Survey};
 use holdfast_core::id::MemberId;
+use holdfast_core::node::input::Input;
 use holdfast_core::support::rng::Rng;
 
 use super::RunOptions;
@@ -329,7 +330,7 @@ impl Run {
         let slot = &mut self.scenario.world.cluster[to];
         let now = slot.clock.read(now);
         if let Some(process) = &mut slot.process {
-            process.driver.claimed(now, Claim { member, has_certificate: false });
+            process.driver.step(now, Input::Claimed(Claim { member, has_certificate: false }));
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_member::archive::Archive;
@@ -69,7 +70,7 @@ impl World {
         let slot = &mut self.cluster[member];
         let (now, idle_slices) = (slot.clock.read(self.cx.now()), slot.rng.below(4));
         if let Some(time) = self.archive.wall_clock(member, &self.cx) {
-            driver.set_wall_clock(time);
+            driver.step(now, Input::WallClock { unix_ms: time.0 });
         }
         edges.first.collect(now, inbox, self.cx.verifier.requests_mut());
         edges.collect_offered(inbox);

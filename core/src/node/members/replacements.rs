@@ -42,6 +42,8 @@ use crate::id::{Index, MemberId};
 use crate::limits::Limits;
 use crate::machine;
 use crate::node::NodeContext;
+use crate::node::fact::Fact;
+use crate::node::output::Output;
 use crate::node::proposer::Proposer;
 use crate::raft::Raft;
 use crate::store::View;
@@ -62,12 +64,8 @@ const CLAIM_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause between two reports that a replacement is postponed.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// Most claims, and most reports that nobody has taken.
-const KEPT_MAX: usize = 64;
-
 /// An event of a replacement, for the log and the metrics of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Replacement {
     /// A member is claimed, but cannot be replaced now.
     Postponed { old: MemberId, reason: &'static str },
@@ -149,12 +147,13 @@ impl Replacements {
     /// A membership change was applied.
     pub fn applied(&mut self, change: &MemberChange) {
         if let Some(((_, Some(event)), _)) = self.proposed.take_if(|((own, _), _)| own == change) {
-            self.report(event);
+            self.reports.push(event);
         }
     }
 
-    pub fn take_reports(&mut self) -> Vec<Replacement> {
-        std::mem::take(&mut self.reports)
+    /// Reports the events of this turn.
+    pub fn report(&mut self, out: &mut Output) {
+        out.facts.extend(self.reports.drain(..).map(Fact::Replacement));
     }
 
     /// Once per heartbeat: proposes the next change, if one is due.
@@ -280,13 +279,7 @@ impl Replacements {
     fn postpone(&mut self, now: Instant, old: MemberId, reason: &'static str) {
         if now >= self.next_report {
             self.next_report = now + REPORT_EVERY;
-            self.report(Replacement::Postponed { old, reason });
-        }
-    }
-
-    fn report(&mut self, event: Replacement) {
-        if self.reports.len() < KEPT_MAX {
-            self.reports.push(event);
+            self.reports.push(Replacement::Postponed { old, reason });
         }
     }
 }

@@ -21,7 +21,7 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::repair::Losses;
-use holdfast_core::node::{Node, NodeConfig};
+use holdfast_core::node::{Node, NodeConfig, Recovered};
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 
@@ -174,7 +174,8 @@ impl Member {
         };
         let (store, now) = (disk.checkpoint.store.clone(), Instant(0));
         let losses = Losses { tail: disk.tail, ..Losses::default() };
-        let node = Node::with_losses(config, disk.boot(), losses, &store, now).expect("a start");
+        let recovered = Recovered { losses, ..Recovered::intact(disk.boot()) };
+        let node = Node::start(config, recovered, &store, now).expect("a start");
         let mut admission = Admission::new(disk.id, disk.birth);
         admission.set_membership(machine::membership(&store));
         let introduction = Introduction { peer: disk.id, birth: disk.birth, standing: None };
@@ -228,11 +229,8 @@ impl Member {
                 Input::Request(request)
             }
             Event::Change(change) => Input::Request(self.request(Op::Member(change))),
-            Event::Claim(member) => {
-                self.node.claimed(self.now, Claim { member, has_certificate: false }, &self.store);
-                Input::Wake
-            }
-            Event::Checkpoint => Input::CheckpointUnusable,
+            Event::Claim(member) => Input::Claimed(Claim { member, has_certificate: false }),
+            Event::Checkpoint => Input::CheckpointWanted,
             Event::Meet(introduction) => {
                 reaction.objection = self.admission.objection(&introduction);
                 Input::Met(introduction)

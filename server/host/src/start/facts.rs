@@ -81,6 +81,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
             "applied snapshot"
         ),
         Fact::MembersChanged { change, .. } => log_change(own, change),
+        Fact::Replacement(event) => log_replacement(event),
     }
 }
 
@@ -201,7 +202,7 @@ pub(super) fn log_start(cluster: ClusterId, member: MemberId, is_new: bool) {
 }
 
 /// Logs an event of a replacement that this member carries out as the leader.
-pub(super) fn log_replacement(event: &Replacement) {
+fn log_replacement(event: &Replacement) {
     match *event {
         Replacement::Postponed { old, reason } => {
             warn!(old_member_id = %Hex(old.0), reason, "cannot replace a member yet");

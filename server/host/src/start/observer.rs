@@ -7,7 +7,6 @@ use std::time::Duration;
 use holdfast_core::api::response::Event;
 use holdfast_core::api::status::Status;
 use holdfast_core::id::Revision;
-use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::config::MemberConfig;
@@ -82,11 +81,6 @@ impl Observer for Log {
     fn synced(&self, bytes: u64, took: Duration) {
         self.metrics.wal_synced(bytes, took);
         self.slow.synced(self.metrics.now(), took);
-    }
-
-    fn replacing(&self, event: &Replacement) {
-        self.metrics.replacements.learn(event);
-        facts::log_replacement(event);
     }
 
     fn warn(&self, message: &str) {

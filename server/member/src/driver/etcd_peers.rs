@@ -66,6 +66,7 @@ impl Driver {
     pub(super) fn keep_log_for_etcd(&mut self, now: Instant) {
         let kept = &mut self.etcd_shipments.kept;
         kept.retain(|_, (_, until)| *until > now);
-        self.node.keep_entries_after(kept.values().map(|(index, _)| *index).min());
+        let after = kept.values().map(|(index, _)| *index).min();
+        self.step(now, Input::EntriesNeeded { after });
     }
 }

@@ -11,7 +11,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::Losses;
-use holdfast_core::node::{self, Node, NodeConfig};
+use holdfast_core::node::{self, Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
@@ -121,13 +121,10 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         advertised: config.advertised.clone(),
     };
     engine.publish();
-    let mut node = Node::with_losses(node, boot, losses, &engine, now)?;
-    if engine.log_restart() != Position::default() {
-        node.log_began_late();
-    }
-    if engine.lacks_state() {
-        node.recall_peers(KnownPeers::recall(&*disk, engine.birth()));
-    }
+    let log_began_late = engine.log_restart() != Position::default();
+    let lost_membership = engine.lacks_state().then(|| KnownPeers::recall(&*disk, engine.birth()));
+    let found = Recovered { boot, losses, log_began_late, lost_membership };
+    let node = Node::start(node, found, &engine, now)?;
     let (incarnation, notes) = (config.incarnation, recovered.notes);
     let member = config.member;
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })

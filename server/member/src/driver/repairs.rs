@@ -151,7 +151,7 @@ impl Driver {
             && self.engine.takes_checkpoint()
             && self.engine.mark().applied.index >= *upto
         {
-            self.step(now, Input::CheckpointUnusable);
+            self.step(now, Input::CheckpointWanted);
         }
         self.scrub(now);
     }

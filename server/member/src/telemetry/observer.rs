@@ -6,7 +6,6 @@ use std::time::Duration;
 use holdfast_core::api::response::Event;
 use holdfast_core::api::status::Status;
 use holdfast_core::id::{Index, Revision};
-use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
@@ -48,10 +47,6 @@ pub trait Observer {
 
     /// Called when a log write has become durable, with its size and duration.
     fn synced(&self, bytes: u64, took: Duration);
-
-    /// Called on the leader with each event of the replacement of a member.
-    #[doc(hidden)]
-    fn replacing(&self, _event: &Replacement) {}
 
     /// Called with a warning for the operator.
     fn warn(&self, message: &str);

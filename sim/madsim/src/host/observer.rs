@@ -131,7 +131,7 @@ impl SimObserver {
             Fact::CheckpointSaved { .. } => world.count(|counts| counts.checkpoints += 1),
             _ => {}
         }
-        if !matches!(fact, Fact::Applied { .. } | Fact::Committed { .. }) {
+        if !matches!(fact, Fact::Applied { .. } | Fact::Committed { .. } | Fact::Replacement(_)) {
             world.note(format_args!("m{member}: {fact}"));
         }
         world.see(&Seen::Fact { member, fact });

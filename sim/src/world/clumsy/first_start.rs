@@ -6,6 +6,7 @@
 use holdfast_core::api::response::Member;
 use holdfast_core::history::newcomer::{Claim, Listing, Newcomer, Next, Survey};
 use holdfast_core::node;
+use holdfast_core::node::input::Input;
 
 use super::site::{Site, peer_url};
 use crate::config::{CLUSTER, member_id};
@@ -36,7 +37,9 @@ impl Site {
                 let now = self.instant();
                 for other in self.answering(at) {
                     let process = self.machines[other].process.as_mut().expect("it runs");
-                    process.driver.claimed(now, Claim { member, has_certificate: false });
+                    process
+                        .driver
+                        .step(now, Input::Claimed(Claim { member, has_certificate: false }));
                 }
             }
             Next::Wait(_) => {}

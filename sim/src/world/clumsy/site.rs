@@ -15,6 +15,7 @@ use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::machine;
 use holdfast_core::message::Message;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
@@ -236,7 +237,7 @@ impl Site {
             return;
         };
         process.turn_at = Moment::NEVER;
-        process.driver.set_wall_clock(holdfast_archive::time::Time(1 + now.0 / 1_000_000));
+        process.driver.step(instant, Input::WallClock { unix_ms: 1 + now.0 / 1_000_000 });
         if let Err(fault) = process.driver.turn(instant, &mut process.inbox) {
             return self.exit(at, &fault);
         }
