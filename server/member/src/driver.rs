@@ -54,7 +54,7 @@ mod senders;
 mod shipments;
 
 use archiving::Archiving;
-use fetches::Fetches;
+use fetches::{Asker, Fetches};
 use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use log_care::LogCare;
@@ -456,31 +456,6 @@ impl Driver {
         }
     }
 
-    /// Passes the result of a read of the log to the core.
-    fn fetched(&mut self, now: Instant, token: Token) {
-        let Some((input, fault)) = self.fetches.completed(token, &self.wal) else { return };
-        if let (Input::Unreadable { upto, .. }, Some(fault)) = (&input, &fault) {
-            self.log_damaged(*upto, fault.clone());
-        }
-        let input = match input {
-            Input::Fetched { number: repairs::SCRUB, entries } => {
-                return self.log_scrubbed(&entries);
-            }
-            Input::Unreadable { number: repairs::SCRUB, .. } => return self.log_scrubbed(&[]),
-            Input::Fetched { number: archiving::READ, entries } => {
-                return self.archiving.read = Some(Ok(entries));
-            }
-            Input::Unreadable { number: archiving::READ, .. } => {
-                return self.archiving.read = fault.map(Err);
-            }
-            input => input,
-        };
-        // The state includes these entries, so a snapshot can replace them.
-        let warning = |fault| format!("a follower gets a snapshot instead of entries: {fault}");
-        self.output.warnings.extend(fault.map(warning));
-        self.step(now, input);
-    }
-
     /// Lets the engine write only formats that all members can read.
     fn choose_formats(&mut self) {
         if let Some(formats) = self.formats.common() {
@@ -554,7 +529,7 @@ impl Driver {
             Effect::Purge { upto } => self.purge(upto),
             Effect::Fetch { number, from, below, bytes_max } => {
                 let read = self.wal.locate(from, below, bytes_max);
-                self.ops.push(self.fetches.begin(number, from..below, read, self.disk.clone()));
+                self.fetch(Asker::Core { number }, from..below, read);
             }
             Effect::Ship { to, meta, term } => self.ship(now, to, &meta, term),
             Effect::Install { meta, hard_state } => {

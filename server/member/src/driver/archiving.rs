@@ -23,12 +23,10 @@ use holdfast_core::store::Fault;
 use holdfast_storage::disk::DiskSpace;
 
 use super::Driver;
+use super::fetches::Asker;
 
 /// On a small file system the archive may still keep this much of the log (law 2).
 const SHARE_BYTES_MIN: u64 = 256 << 20;
-
-/// The number of the archive's read among the reads of the log. The core counts up from 0.
-pub(super) const READ: u64 = u64::MAX;
 
 /// What the driver does for the archive.
 #[derive(Default)]
@@ -61,7 +59,7 @@ impl Driver {
     /// Begins to read durable entries. [`Driver::take_read`] returns them after a later turn.
     pub(crate) fn read_log(&mut self, indexes: Range<Index>, bytes_max: u64) {
         let read = self.wal.locate(indexes.start, indexes.end, bytes_max);
-        self.ops.push(self.fetches.begin(READ, indexes, read, self.disk.clone()));
+        self.fetch(Asker::Archive, indexes, read);
     }
 
     /// The entries for [`Driver::read_log`], or their damage. There are none if the log has dropped

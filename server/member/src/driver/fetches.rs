@@ -1,4 +1,4 @@
-//! Reads old log entries for slow followers on a thread of the disk, so that the driver never waits.
+//! Reads old log entries on a thread of the disk, so that the driver never waits.
 //!
 //! Law: a read whose entries the log has given up meanwhile is no damage. It returns no entries,
 //! and Raft then sends a snapshot.
@@ -8,15 +8,17 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::Index;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::Fault;
-use holdfast_storage::disk::{Disk, DiskOp, Job, Owner, Token};
-use holdfast_storage::wal::{LogRead, Wal};
+use holdfast_core::time::Instant;
+use holdfast_storage::disk::{DiskOp, Job, Owner, Token};
+use holdfast_storage::wal::LogRead;
+
+use super::Driver;
 
 /// The reads under way. The core has at most one for each position of a follower.
 #[derive(Default)]
@@ -25,43 +27,61 @@ pub(super) struct Fetches {
     under_way: BTreeMap<Token, Fetch>,
 }
 
+/// Who waits for the entries.
+pub(super) enum Asker {
+    /// The core, with the number of its `Effect::Fetch`.
+    Core {
+        number: u64,
+    },
+    Scrubber,
+    Archive,
+}
+
 struct Fetch {
-    /// The number of the core's effect.
-    number: u64,
+    asker: Asker,
     indexes: Range<Index>,
     result: Receiver<Result<Vec<Entry>, Fault>>,
 }
 
-impl Fetches {
-    /// The disk operation that does a read.
-    pub(super) fn begin(
-        &mut self,
-        number: u64,
-        indexes: Range<Index>,
-        read: LogRead,
-        disk: Arc<dyn Disk>,
-    ) -> (Token, DiskOp) {
-        self.tokens += 1;
-        let token = Token { owner: Owner::Fetch, number: self.tokens };
+impl Driver {
+    pub(super) fn fetch(&mut self, asker: Asker, indexes: Range<Index>, read: LogRead) {
+        self.fetches.tokens += 1;
+        let token = Token { owner: Owner::Fetch, number: self.fetches.tokens };
         let (sender, result) = sync_channel(1);
-        self.under_way.insert(token, Fetch { number, indexes, result });
+        self.fetches.under_way.insert(token, Fetch { asker, indexes, result });
+        let disk = self.disk.clone();
         let job = Job::new(move || {
             // Nobody takes the result if the driver has stopped.
             drop(sender.send(read.entries(&*disk)));
             DiskOp::Finished(Ok(()))
         });
-        (token, DiskOp::Compute(job))
+        self.ops.push((token, DiskOp::Compute(job)));
     }
 
-    /// The core's input for a completed operation, and the damage that the read has found.
-    pub(super) fn completed(&mut self, token: Token, wal: &Wal) -> Option<(Input, Option<Fault>)> {
-        let Fetch { number, indexes, result } = self.under_way.remove(&token)?;
-        Some(match result.try_recv() {
-            Ok(Ok(entries)) => (Input::Fetched { number, entries }, None),
-            Ok(Err(fault)) if wal.has(indexes.start) => {
-                (Input::Unreadable { number, upto: Index(indexes.end.0 - 1) }, Some(fault))
+    /// Passes the result of a read to its asker, and reports the damage that it has found.
+    pub(super) fn fetched(&mut self, now: Instant, token: Token) {
+        let Some(fetch) = self.fetches.under_way.remove(&token) else { return };
+        let upto = Index(fetch.indexes.end.0.saturating_sub(1));
+        let read = match fetch.result.try_recv() {
+            Ok(Ok(entries)) => Ok(entries),
+            Ok(Err(fault)) if self.wal.has(fetch.indexes.start) => {
+                self.log_damaged(upto, fault.clone());
+                Err(fault)
             }
-            Ok(Err(_)) | Err(_) => (Input::Fetched { number, entries: Vec::new() }, None),
-        })
+            Ok(Err(_)) | Err(_) => Ok(Vec::new()),
+        };
+        match (fetch.asker, read) {
+            (Asker::Scrubber, read) => self.log_scrubbed(&read.unwrap_or_default()),
+            (Asker::Archive, read) => self.archiving.read = Some(read),
+            (Asker::Core { number }, Ok(entries)) => {
+                self.step(now, Input::Fetched { number, entries });
+            }
+            (Asker::Core { number }, Err(fault)) => {
+                // The state includes these entries, so a snapshot can replace them.
+                let warning = format!("a follower gets a snapshot instead of entries: {fault}");
+                self.output.warnings.push(warning);
+                self.step(now, Input::Unreadable { number, upto });
+            }
+        }
     }
 }

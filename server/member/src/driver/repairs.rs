@@ -22,10 +22,8 @@ use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
 use holdfast_storage::wal::RecoveryNote;
 
+use super::fetches::Asker;
 use super::{Driver, DriverOrder, RETRY};
-
-/// The number of the scrubber's read among the reads of the log.
-pub(super) const SCRUB: u64 = u64::MAX - 1;
 
 /// The longest time from a start to the first pass.
 const FIRST_PASS: Duration = Duration::from_secs(600);
@@ -185,7 +183,7 @@ impl Driver {
                 };
                 let read = self.wal.locate(next, last.next(), budget).checking(budget);
                 let bytes = bytes + read.disk_bytes();
-                self.ops.push(self.fetches.begin(SCRUB, next..read.end(), read, self.disk.clone()));
+                self.fetch(Asker::Scrubber, next..read.end(), read);
                 self.repairs.pass = Pass::Log { next, last, bytes, is_reading: true };
             }
             Pass::Idle | Pass::Log { .. } => {}
