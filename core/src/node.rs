@@ -57,7 +57,7 @@ use crate::machine::{self, Machine};
 use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
 use crate::raft::reads::Reads;
 use crate::raft::{Boot, Raft};
-use crate::store::{Fault, Store};
+use crate::store::{Fault, Mark, Store};
 use crate::support::rng::Rng;
 use crate::time::Instant;
 use fact::Fact;
@@ -467,27 +467,42 @@ impl Node {
         self.follow_rules(store);
         released.retain_mut(|message| self.raft.prove(message));
         self.send(released, out);
-        self.applier.restart(store.mark());
-        self.leases.lessor.demote();
-        self.checkpoints.restart(meta.at);
-        self.unsaved.state_replaced();
-        self.space.is_checkpoint_stuck = false;
+        self.state_replaced(meta.at, store.mark());
         out.facts.push(Fact::SnapshotInstalled { at: meta.at });
         if !self.machine.compaction_pending() {
             let revision = store.mark().compacted;
             out.facts.push(Fact::CompactionFinished { revision });
         }
-        self.members.state_replaced();
-        self.proposer.state_replaced();
         self.members_changed(now, meta.at, store);
-        self.publication.is_due = true;
+    }
+
+    /// Lets each part forget what it knew of the state that a snapshot has replaced. The pattern has
+    /// no `..`, so a new part does not compile until it is put into one of these groups.
+    fn state_replaced(&mut self, at: Position, mark: Mark) {
+        #[rustfmt::skip]
+        let Node {
+            applier, leases, checkpoints, unsaved, space, members, proposer, publication,
+            // `installed` updates these in a fixed order, because they depend on each other.
+            raft: _, appends: _, repairs: _, machine: _, config: _, own_limits: _, disputes: _,
+            // What these know of clients, peers, the log and the time stays true.
+            requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
+            leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
+        } = self;
+        applier.state_replaced(mark);
+        leases.state_replaced();
+        checkpoints.restart(at);
+        unsaved.state_replaced();
+        space.state_is_durable();
+        members.state_replaced();
+        proposer.state_replaced();
+        publication.is_due = true;
     }
 
     fn checkpointed(&mut self, now: Instant, at: Position, store: &impl Store, out: &mut Output) {
         let state = self.checkpoint_context(now, &self.config.limits, store);
         self.checkpoints.saved(at, &state, &mut self.raft, out);
         self.unsaved.saved();
-        self.space.is_checkpoint_stuck = false;
+        self.space.state_is_durable();
     }
 
     pub(crate) fn take_wall_clock(&mut self, unix_ms: u64) {

@@ -243,7 +243,7 @@ impl Applier {
 
     /// A snapshot has replaced the state. The entries that it includes are not applied any more, and
     /// an entry that was applied in part is lost with the old state.
-    pub fn restart(&mut self, published: Mark) {
+    pub fn state_replaced(&mut self, published: Mark) {
         let is_included = |entry: &mut Entry| entry.at.index <= published.applied.index;
         while let Some(entry) = self.committed.pop_front_if(is_included) {
             self.bytes -= entry.data.len() as u64;

@@ -363,6 +363,11 @@ impl Leases {
         }
     }
 
+    /// A snapshot has replaced the state, which may have other leases.
+    pub fn state_replaced(&mut self) {
+        self.lessor.demote();
+    }
+
     /// The answers of this turn. They still need a header.
     pub fn take_replies(&mut self) -> Vec<LeaseReply> {
         std::mem::take(&mut self.replies)

@@ -112,6 +112,11 @@ impl Space {
         }
     }
 
+    /// A checkpoint is durable, or a snapshot has replaced the state.
+    pub fn state_is_durable(&mut self) {
+        self.is_checkpoint_stuck = false;
+    }
+
     /// Whether a failed checkpoint is to be tried again now. A disk with room needs no attempt.
     /// If another checkpoint is under way, a further pause begins, so that slow checkpoints do not
     /// follow each other at once.
