@@ -22,7 +22,9 @@ use holdfast_core::watch::{HubOptions, WatchResponse, WatchStreamId};
 use holdfast_member::auth::{AuthOptions, Credential};
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
-use holdfast_member::edge::{CallQuery, Edge, EdgeConfig, HashChecks, Helpers, WriteMemory};
+use holdfast_member::edge::{
+    Arrival, CallQuery, Edge, EdgeConfig, HashChecks, Helpers, WriteMemory,
+};
 use holdfast_net::call::StreamId;
 use holdfast_storage::disk::{Completion, Disk, FileDisk};
 use holdfast_storage::engine::EngineOptions;
@@ -180,7 +182,12 @@ impl Rig {
         self.calls += 1;
         let call = StreamId(self.calls);
         let (now, by) = (self.now(), Credential::default());
-        self.edge.ask(now, CallQuery { call, query, by }, &mut self.inbox);
+        self.edge.take_query(
+            now,
+            CallQuery { call, query, by },
+            Arrival::default(),
+            &mut self.inbox,
+        );
         call
     }
 
@@ -234,7 +241,9 @@ impl Rig {
         self.pieces.answer.push(cpu() - begun);
         let begun = cpu();
         while let Some(stream) = self.edge.next_watch() {
-            self.edge.poll_watch(stream, &mut self.told).expect("the disk works");
+            self.edge
+                .poll_watch_within(stream, usize::MAX, &mut self.told)
+                .expect("the disk works");
         }
         self.pieces.watch.push(cpu() - begun);
         self.told.clear();

@@ -237,7 +237,7 @@ async fn obey(
                 let Ok(io) = io.attach() else { continue };
                 let worker = worker.clone();
                 runtime.spawn(async move {
-                    worker.serve(Accepted { io, tls, first, place }).await;
+                    worker.serve_through(Accepted { io, tls, first, place }, |own| own).await;
                     drop(counted);
                 });
             }

@@ -89,15 +89,11 @@ struct Shared {
 impl Backup {
     /// A snapshot of this state, which is held until it is sent. With `wake`, a thread makes it and
     /// wakes the edge for each piece.
+    /// It waits for `patience` for the repair of each damaged place.
     ///
     /// # Errors
     /// The state does not fit into the format.
-    pub fn new(snapshot: Snapshot, wake: Option<ThreadWake>) -> Result<Backup, Rejection> {
-        Backup::with_patience(snapshot, wake, Duration::ZERO)
-    }
-
-    /// Like [`Backup::new`], but waits this long for the repair of each damaged place.
-    pub(crate) fn with_patience(
+    pub fn begin(
         snapshot: Snapshot,
         wake: Option<ThreadWake>,
         patience: Duration,

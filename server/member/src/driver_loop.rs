@@ -45,7 +45,6 @@ fn is_command(input: &DriverInput) -> bool {
 /// The last step of an orderly stop: the log's end is noted, so that the next start notices damage
 /// to the very last writes, too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum LogEnd {
     #[default]
     Open,
@@ -138,16 +137,13 @@ pub struct Worker<R: Runtime> {
     pub archive: Option<Rc<RefCell<Archive>>>,
     /// The clock and the scheduler of tasks.
     pub runtime: R,
+    /// A stopping member sets this, and the loop advances it after each turn.
+    pub log_end: Rc<Cell<LogEnd>>,
 }
 
 impl<R: Runtime> Worker<R> {
     /// Runs `driver` until a fault stops it.
-    pub async fn run(&self, driver: Driver) -> Fault {
-        self.run_noting(driver, &Cell::default()).await
-    }
-
-    /// As [`Worker::run`]. Also notes the end of the log when `log_end` asks for that.
-    pub(crate) async fn run_noting(&self, mut driver: Driver, log_end: &Cell<LogEnd>) -> Fault {
+    pub async fn run(&self, mut driver: Driver) -> Fault {
         let (mut inbox, mut completions) = (Vec::new(), Vec::new());
         let mut writes = LogWrites::new();
         let access = |edge: &Arc<EdgeMailboxes>| -> Rc<dyn MailboxAccess> { Rc::new(edge.clone()) };
@@ -182,7 +178,7 @@ impl<R: Runtime> Worker<R> {
             let times = TurnTimes { began, ended: began, asked, durable, published };
             let mut around = WorkerTurn { worker: self, writes: &mut writes, times };
             end_turn(&mut driver, &mut router, &mut around);
-            log_end.set(log_end.get().advanced(&mut driver));
+            self.log_end.set(self.log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;
             }

@@ -106,9 +106,8 @@ pub struct CallQuery {
     pub by: Credential,
 }
 
-/// How a query has reached the edge.
+/// How a query has reached the edge. The default is for a query from inside the process.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct Arrival {
     /// Connections share the capacity for writes equally.
     pub connection: ConnectionId,
@@ -144,26 +143,20 @@ impl Edge {
         }
     }
 
-    /// Takes a query. Requests for the driver are added to `inbox`. Linearizable reads are gathered
-    /// until [`Edge::flush`].
-    pub fn ask(&mut self, now: Instant, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
-        self.ask_over(Arrival::default(), now, asked, inbox);
-    }
-
-    /// As [`Edge::ask`], for a query that came over a connection.
-    #[doc(hidden)]
-    pub fn ask_over(
+    /// Requests for the driver are added to `inbox`. Linearizable reads are gathered until
+    /// [`Edge::flush`].
+    pub fn take_query(
         &mut self,
-        arrival: Arrival,
         now: Instant,
         asked: CallQuery,
+        arrival: Arrival,
         inbox: &mut Vec<DriverInput>,
     ) {
         self.tick(now);
         Intake { arrival, ..self.intake() }.ask(asked, inbox);
     }
 
-    /// As [`Edge::ask`], for the write that cleans up after a Lock or Campaign. This write does not wait
+    /// Takes the write that cleans up after a Lock or Campaign. This write does not wait
     /// for its turn. A cancelled Lock call deletes its key, and its client may call again at another
     /// edge. If the deletion came after that call, two clients could hold the lock. Not waiting makes
     /// this race short, but does not rule it out.
@@ -323,19 +316,11 @@ impl Edge {
     }
 
     /// Appends the next responses of a watch stream to `out`, within this turn's budget.
+    /// They have about `bytes` at most, or one revision.
     ///
     /// # Errors
     /// This member cannot read its own state, and no repair can help.
-    pub fn poll_watch(
-        &mut self,
-        stream: WatchStreamId,
-        out: &mut Vec<WatchResponse>,
-    ) -> Result<(), Fault> {
-        self.poll_watch_within(stream, usize::MAX, out)
-    }
-
-    /// As [`Edge::poll_watch`], with responses of about `bytes` at most, or of one revision.
-    pub(crate) fn poll_watch_within(
+    pub fn poll_watch_within(
         &mut self,
         stream: WatchStreamId,
         bytes: usize,

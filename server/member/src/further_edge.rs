@@ -239,13 +239,7 @@ impl<R: Runtime> EdgeWorker<R> {
         })
     }
 
-    /// Serves a connection until it ends.
-    pub async fn serve(self: Rc<EdgeWorker<R>>, accepted: Accepted<R::Stream>) {
-        self.serve_through(accepted, |services| services).await;
-    }
-
-    /// As [`EdgeWorker::serve`]. The connection calls the services that `wrap` returns.
-    #[doc(hidden)]
+    /// Serves a connection until it ends. The connection calls the services that `wrap` returns.
     pub async fn serve_through(
         self: Rc<EdgeWorker<R>>,
         accepted: Accepted<R::Stream>,

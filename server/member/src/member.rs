@@ -208,14 +208,14 @@ impl<R: Runtime> Member<R> {
             wake: disks.wake.clone(),
             observer: self.observer.clone(),
             archive: self.archive.clone(),
+            log_end: self.log_end.clone(),
             runtime: self.runtime.clone(),
         };
         let end = DriverEnd { fault: self.fault.clone(), stopped: self.stopped.clone() };
-        let log_end = self.log_end.clone();
         self.runtime.spawn(async move {
             // A local variable is dropped while a panic unwinds.
             let end = end;
-            end.report(worker.run_noting(driver, &log_end).await);
+            end.report(worker.run(driver).await);
         });
     }
 

@@ -160,13 +160,7 @@ impl Sessions {
         self.context.collect(inbox);
     }
 
-    /// Asks a query from inside the process (health checks).
-    pub fn query(&mut self, query: Query) -> oneshot::Receiver<Answered> {
-        self.query_as(Credential::System, query)
-    }
-
-    /// Like [`Sessions::query`], with the permissions of a user.
-    #[doc(hidden)]
+    /// Asks a query from inside the process, with the permissions of `by`.
     pub fn query_as(&mut self, by: Credential, query: Query) -> oneshot::Receiver<Answered> {
         self.own.expect_answer(self.context.ask_internal(by, query))
     }

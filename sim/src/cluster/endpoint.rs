@@ -9,7 +9,7 @@ use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
 use holdfast_member::auth::Credential;
 use holdfast_member::driver::DriverInput;
-use holdfast_member::edge::{CallQuery, Edge};
+use holdfast_member::edge::{Arrival, CallQuery, Edge};
 use holdfast_net::call::StreamId;
 
 use super::grpc_server::GrpcServer;
@@ -55,7 +55,7 @@ impl Direct {
         let before = inbox.len();
         for (op, query, by) in std::mem::take(&mut self.asks) {
             let call = StreamId(op.0 as u64);
-            self.edge.ask(now, CallQuery { call, query, by }, inbox);
+            self.edge.take_query(now, CallQuery { call, query, by }, Arrival::default(), inbox);
         }
         self.edge.flush(now, inbox);
         for event in &inbox[before..] {

@@ -226,7 +226,7 @@ impl Traffic {
                 continue;
             }
             let mut responses = Vec::new();
-            if let Err(fault) = direct.edge.poll_watch(id, &mut responses) {
+            if let Err(fault) = direct.edge.poll_watch_within(id, usize::MAX, &mut responses) {
                 let violation = format!("member {member} cannot read for a watcher: {fault}");
                 return cx.broke("P1", violation);
             }

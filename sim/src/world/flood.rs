@@ -118,7 +118,7 @@ impl Scenario {
         let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
         let connection = ConnectionId { number: connection, client: None };
         let arrival = Arrival { connection, ..Arrival::default() };
-        self.ask(Some(member), |edge, now, inbox| edge.ask_over(arrival, now, asked, inbox));
+        self.ask(Some(member), |edge, now, inbox| edge.take_query(now, asked, arrival, inbox));
     }
 
     fn revision_of(&self, member: usize, key: &str) -> Result<i64, String> {

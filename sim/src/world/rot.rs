@@ -25,7 +25,7 @@ use holdfast_core::id::{LeaseId, MemberId, RevSub};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
 use holdfast_member::auth::Credential;
-use holdfast_member::edge::{CallQuery, HashChecks};
+use holdfast_member::edge::{Arrival, CallQuery, HashChecks};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
@@ -140,7 +140,9 @@ impl Scenario {
     fn let_lead(&mut self, member: usize) {
         let query = Query::MoveLeader { to: member_id(member) };
         let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
-        self.ask(self.leader(), |edge, now, inbox| edge.ask(now, asked, inbox));
+        self.ask(self.leader(), |edge, now, inbox| {
+            edge.take_query(now, asked, Arrival::default(), inbox)
+        });
     }
 
     /// Writes new keys for some time. It also compacts if the members compare hashes of

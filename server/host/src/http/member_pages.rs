@@ -14,6 +14,7 @@ use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
+use holdfast_member::auth::Credential;
 use holdfast_member::reception::{ConnectionLimit, Gate, Readiness, serve_only_pages};
 use holdfast_member::services::Sessions;
 use holdfast_net::grpc::Sleep;
@@ -126,7 +127,7 @@ impl Probe for MemberProbe {
         // A count needs no value. So a liveness probe does not end a member that repairs this key.
         let keys = KeyRange::single(Bytes::from_static(b"a"));
         let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
-        let answer = self.sessions.borrow_mut().query(query);
+        let answer = self.sessions.borrow_mut().query_as(Credential::System, query);
         let answered: Answered = answer.await.unwrap_or(Err(Rejection::Stopped));
         answered.map(drop).map_err(|rejection| rejection.to_string())
     }

@@ -57,14 +57,6 @@ pub(crate) struct PeerPort {
 }
 
 impl PeerPages for PeerPort {
-    fn answer<'a>(
-        &'a self,
-        io: &'a mut dyn Duplex,
-        first: &'a [u8],
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>> {
-        self.serve(io, first, &|| ())
-    }
-
     fn serve<'a>(
         &'a self,
         io: &'a mut dyn Duplex,

@@ -60,13 +60,13 @@ fn all(mut backup: Backup) -> Vec<Bytes> {
 #[test]
 fn a_thread_sends_what_the_edge_sends() {
     let snapshot = snapshot(300);
-    let here = all(Backup::new(snapshot.clone(), None).expect("it begins"));
+    let here = all(Backup::begin(snapshot.clone(), None, Duration::ZERO).expect("it begins"));
     let woken = Arc::new(AtomicUsize::new(0));
     let count = woken.clone();
     let wake: ThreadWake = Arc::new(move || {
         count.fetch_add(1, Ordering::Relaxed);
     });
-    let beside = Backup::new(snapshot, Some(wake)).expect("it begins");
+    let beside = Backup::begin(snapshot, Some(wake), Duration::ZERO).expect("it begins");
     assert!(matches!(beside, Backup::OnThread(_)));
     let beside = all(beside);
     assert!(beside == here && here.len() > 90, "{} messages, {}", beside.len(), here.len());
@@ -91,7 +91,7 @@ fn a_thread_ends_with_its_client() {
     // The thread wakes its edge once for each piece, and owns the only sender.
     let (woken, wakes) = channel();
     let wake: ThreadWake = Arc::new(move || woken.send(()).unwrap_or_default());
-    let backup = Backup::new(snapshot(500), Some(wake)).expect("it begins");
+    let backup = Backup::begin(snapshot(500), Some(wake), Duration::ZERO).expect("it begins");
     assert!(matches!(backup, Backup::OnThread(_)), "there are threads left");
     let next_wake = || wakes.recv_timeout(Duration::from_secs(120));
     (0..PIECES_MAX).for_each(|_| next_wake().expect("the thread fills its queue"));

@@ -139,7 +139,7 @@ impl Rig {
 
     fn ask(&mut self, call: u64, query: Query) {
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
-        self.edge.ask(self.now, asked, &mut self.inbox);
+        self.edge.take_query(self.now, asked, Arrival::default(), &mut self.inbox);
         self.edge.flush(self.now, &mut self.inbox);
     }
 
@@ -208,7 +208,7 @@ impl Rig {
         self.answers();
         while let Some(stream) = self.edge.next_watch() {
             let mut out = Vec::new();
-            self.edge.poll_watch(stream, &mut out).expect("memory works");
+            self.edge.poll_watch_within(stream, usize::MAX, &mut out).expect("memory works");
             *told.entry(stream.0).or_default() +=
                 out.iter().map(|response| response.events.len()).sum::<usize>();
         }
@@ -594,7 +594,7 @@ fn a_cancelled_call_is_not_answered_and_leaves_nothing() {
     rig.ask(2, put_query(0));
     let write = rig.asked();
     let call = CallQuery { call: StreamId(3), query: linearizable_get(0), by: Credential::None };
-    rig.edge.ask(rig.now, call, &mut rig.inbox);
+    rig.edge.take_query(rig.now, call, Arrival::default(), &mut rig.inbox);
     rig.edge.cancel(StreamId(3));
     rig.edge.flush(rig.now, &mut rig.inbox);
     assert!(rig.inbox.is_empty(), "nobody is left to ask a read index for");

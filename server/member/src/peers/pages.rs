@@ -26,22 +26,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 pub trait PeerPages {
     /// Answers one request. `first` has the bytes that were already read. The result is a warning
     /// for the log, if the request does not belong here.
-    fn answer<'a>(
-        &'a self,
-        io: &'a mut dyn Duplex,
-        first: &'a [u8],
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>>;
-
-    /// Like [`PeerPages::answer`], but calls `identified` if the other end is an etcd of this cluster. The
-    /// limits of law 2 end then.
+    /// Calls `identified` if the other end is an etcd of this cluster. The limits of law 2 end then.
     fn serve<'a>(
         &'a self,
         io: &'a mut dyn Duplex,
         first: &'a [u8],
-        _identified: &'a dyn Fn(),
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>> {
-        self.answer(io, first)
-    }
+        identified: &'a dyn Fn(),
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + 'a>>;
 }
 
 impl Peers {

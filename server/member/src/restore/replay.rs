@@ -42,24 +42,8 @@ pub struct Logs<'a> {
 
 impl Logs<'_> {
     /// Applies the log to the state restored from the snapshot. Returns the last entry that was
-    /// applied.
-    ///
-    /// # Errors
-    /// A piece is damaged, there is a gap, or the disk fails.
-    pub fn apply(
-        &self,
-        (limits, at): (&Limits, Position),
-        state: &State,
-        store: &mut impl Store,
-        progress: &mut Progress<'_>,
-    ) -> Result<Position, String> {
-        let replayed = self.replay((limits, at, true), state, store, progress);
-        replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
-    }
-
-    /// Like [`Logs::apply`], and also returns the time of the last entry. Unless `is_strict`,
-    /// entries of another history are applied, and the revision before the first one is returned.
-    #[doc(hidden)]
+    /// applied, and its time. Unless `is_strict`, entries of another history are applied, and the
+    /// revision before the first one is returned.
     pub fn replay(
         &self,
         (limits, at, is_strict): (&Limits, Position, bool),
@@ -99,7 +83,6 @@ impl Logs<'_> {
 }
 
 /// Why a replay has failed.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum ReplayError {
     /// The log ends before the wanted revision. The names of the pieces do not always show that.

@@ -31,7 +31,7 @@ use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 use super::*;
 use crate::auth::{AuthOptions, Credential};
 use crate::driver::DriverInput;
-use crate::edge::{CallQuery, HashChecks, Helpers, WriteMemory};
+use crate::edge::{Arrival, CallQuery, HashChecks, Helpers, WriteMemory};
 
 const MEMBER: MemberId = MemberId(1);
 const NOW: Instant = Instant(1_000_000_000);
@@ -143,7 +143,7 @@ impl Rig {
     /// Asks a query at an edge. Returns the operations that the edge proposes.
     fn ask(&mut self, edge: usize, call: u64, query: Query) -> Vec<(RequestId, Op)> {
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
-        self.edges[edge].ask(NOW, asked, &mut self.inbox);
+        self.edges[edge].take_query(NOW, asked, Arrival::default(), &mut self.inbox);
         let requests = self.inbox.drain(..).map(|event| match event {
             DriverInput::Request(request) => request,
             other => panic!("an edge only asks, not {other:?}"),
@@ -178,7 +178,9 @@ impl Rig {
         for _ in 0..1000 {
             self.edges[edge].take_answers(NOW, &mut Vec::new());
             while let Some(stream) = self.edges[edge].next_watch() {
-                self.edges[edge].poll_watch(stream, &mut responses).expect("memory is readable");
+                self.edges[edge]
+                    .poll_watch_within(stream, usize::MAX, &mut responses)
+                    .expect("memory is readable");
             }
         }
         let events = responses.into_iter().flat_map(|response| response.events);

@@ -60,8 +60,7 @@ impl Backups {
         self.checks.remove(&stream);
         let edge = &context.edge;
         let (wake, patience) = (edge.thread_wake(), edge.repair_patience());
-        match answered.and_then(|_| Backup::with_patience(edge.snapshot().clone(), wake, patience))
-        {
+        match answered.and_then(|_| Backup::begin(edge.snapshot().clone(), wake, patience)) {
             Ok(backup) => {
                 self.sending.insert(stream, backup);
                 context.wake();

@@ -101,13 +101,15 @@ impl CallContext {
     pub fn ask(&mut self, asked: CallQuery, message_bytes: usize) {
         let now = self.arrival_time();
         let connection = self.calls.streams().connection(asked.call);
-        self.edge.ask_over(Arrival { connection, message_bytes }, now, asked, &mut self.inbox);
+        self.edge.take_query(now, asked, Arrival { connection, message_bytes }, &mut self.inbox);
     }
 
     /// Passes a query to the edge as a new internal call, and returns that call.
     pub fn ask_internal(&mut self, by: Credential, query: Query) -> StreamId {
         let call = self.new_internal_id();
-        self.submit(|edge, now, inbox| edge.ask(now, CallQuery { call, query, by }, inbox));
+        self.submit(|edge, now, inbox| {
+            edge.take_query(now, CallQuery { call, query, by }, Arrival::default(), inbox)
+        });
         call
     }
 

@@ -94,7 +94,11 @@ impl MultiStepCalls {
             return;
         }
         let mut responses = std::mem::take(&mut self.responses);
-        if context.edge.poll_watch(WatchStreamId(watch.0), &mut responses).is_err() {
+        if context
+            .edge
+            .poll_watch_within(WatchStreamId(watch.0), usize::MAX, &mut responses)
+            .is_err()
+        {
             self.abandon(stream, context);
             context.end(stream, wire::status_of(Rejection::Corrupt));
         }

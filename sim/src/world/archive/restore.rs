@@ -121,7 +121,8 @@ impl SimArchive {
         let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
         let piece = |log: &Object| piece(objects, log);
         let logs = Logs { segment: &piece, plan: &plan, until };
-        logs.apply((&cx.config.limits, at), &state, &mut store, &mut |_, _| ())?;
+        logs.replay((&cx.config.limits, at, true), &state, &mut store, &mut |_, _| ())
+            .map_err(|error| error.to_string())?;
         Ok((plan, store))
     }
 

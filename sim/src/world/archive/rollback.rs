@@ -211,7 +211,8 @@ impl Operator {
         let (_, state) = take_base(&base, &new_state, &mut store, &mut |_, _| ())?;
         let logs = Logs { segment: &|log| piece(objects, log), plan, until };
         let limits = &self.scenario.world.cx.config.limits;
-        logs.apply((limits, at), &state, &mut store, &mut |_, _| ())?;
+        logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ())
+            .map_err(|error| error.to_string())?;
         Ok((1..=self.written)
             .filter(|key| store.row(key.to_string().as_bytes()).is_some())
             .collect())

@@ -18,7 +18,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::auth::Credential;
-use holdfast_member::edge::CallQuery;
+use holdfast_member::edge::{Arrival, CallQuery};
 
 use super::clients::urls;
 use super::{ADVANCES, FOUNDERS, PLACES, Planned, RELEASE, TakeOver, Verdict, World};
@@ -298,7 +298,10 @@ impl TakeOver {
             return self.ask_etcd(member, query);
         };
         let asked = CallQuery { call: OWN_CALL, query, by: Credential::System };
-        process.edges.first.with_edge(|edge| edge.ask(now, asked, &mut process.inbox));
+        process
+            .edges
+            .first
+            .with_edge(|edge| edge.take_query(now, asked, Arrival::default(), &mut process.inbox));
         self.world.cluster.wake_soon(member, &mut self.world.cx);
         Ok(())
     }

@@ -21,7 +21,12 @@ impl Rig {
         let query = Query::Write(write);
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         let connection = ConnectionId { number, client: Some([10, 0, 0, number as u8].into()) };
-        self.edge.ask_over(Arrival { connection, message_bytes }, self.now, asked, &mut self.inbox);
+        self.edge.take_query(
+            self.now,
+            asked,
+            Arrival { connection, message_bytes },
+            &mut self.inbox,
+        );
     }
 
     /// Connection 1 sends the large puts 1 to 10. Returns the requests of the two that fill the window.
@@ -229,7 +234,7 @@ fn the_members_own_writes_keep_their_order() {
     let own = |rig: &mut Rig, call, write| {
         let query = Query::Write(write);
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
-        rig.edge.ask(rig.now, asked, &mut rig.inbox);
+        rig.edge.take_query(rig.now, asked, Arrival::default(), &mut rig.inbox);
     };
     // The key is too long for the reserve, so its deletion waits.
     let keys = KeyRange::from_wire(vec![b'k'; 100_000].into(), Bytes::new());

@@ -146,7 +146,7 @@ impl Rig {
         self.calls += 1;
         let call = StreamId(self.calls);
         let asked = CallQuery { call, query, by: by.clone() };
-        self.edge.ask(self.now, asked, &mut self.inbox);
+        self.edge.take_query(self.now, asked, Arrival::default(), &mut self.inbox);
         call
     }
 
@@ -462,7 +462,7 @@ fn a_token_of_a_later_entry_waits_for_it() {
     assert_eq!(rig.edge.calls.len(), 0);
     let mut out = Vec::new();
     assert_eq!(rig.edge.next_watch(), Some(WatchStreamId(7)));
-    rig.edge.poll_watch(WatchStreamId(7), &mut out).expect("memory works");
+    rig.edge.poll_watch_within(WatchStreamId(7), usize::MAX, &mut out).expect("memory works");
     assert!(out[0].created && !out[0].canceled, "{out:?}");
 }
 
@@ -568,7 +568,7 @@ fn a_watcher_needs_the_right_when_it_is_created() {
         rig.edge.watch(rig.now, WatchStreamId(1), create, by).expect("nobody waits");
     }
     let mut out = Vec::new();
-    rig.edge.poll_watch(WatchStreamId(1), &mut out).expect("memory works");
+    rig.edge.poll_watch_within(WatchStreamId(1), usize::MAX, &mut out).expect("memory works");
     let told: Vec<(i64, bool, &str)> =
         out.iter().map(|said| (said.id, said.canceled, &said.cancel_reason[..])).collect();
     assert_eq!(

@@ -60,7 +60,7 @@ impl Rig {
             self.edge.watches().0.resume(WatchStreamId(stream));
             while let Some(ready) = self.edge.next_watch() {
                 if ready.0 == stream {
-                    self.edge.poll_watch(ready, &mut out).expect("memory works");
+                    self.edge.poll_watch_within(ready, usize::MAX, &mut out).expect("memory works");
                 }
             }
         }

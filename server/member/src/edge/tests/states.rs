@@ -95,7 +95,12 @@ fn waits_for_its_token() -> Scene {
     }
     rig.publish();
     let by = Credential::token(format!("abc.{}", rig.index + 1));
-    rig.edge.ask(rig.now, CallQuery { call: CALL, query: get(0), by }, &mut rig.inbox);
+    rig.edge.take_query(
+        rig.now,
+        CallQuery { call: CALL, query: get(0), by },
+        Arrival::default(),
+        &mut rig.inbox,
+    );
     rig.into()
 }
 
@@ -128,7 +133,7 @@ fn waits_for_its_login() -> Scene {
 fn waits_for_the_next_read_index() -> Scene {
     let mut rig = Rig::new(1, 64);
     let asked = CallQuery { call: CALL, query: linearizable_get(0), by: Credential::None };
-    rig.edge.ask(rig.now, asked, &mut rig.inbox);
+    rig.edge.take_query(rig.now, asked, Arrival::default(), &mut rig.inbox);
     rig.into()
 }
 
