@@ -61,7 +61,7 @@ impl Monitor {
     }
 
     fn publish(&self, reporter: &Reporter) {
-        let mut sessions = self.sessions.borrow_mut();
+        let sessions = self.sessions.borrow();
         let json = reporter.report(sessions.view().snapshot()).to_string();
         *sessions.load_report().lock().expect("nothing panics with the lock") = json.into();
     }

@@ -19,7 +19,7 @@ use crate::auth::AuthOptions;
 use crate::driver::recovery::BootConfig;
 use crate::edge::{EdgeConfig, HashChecks, WriteMemory};
 use crate::identity;
-use crate::services::SessionsConfig;
+use crate::services::{Reports, SessionsConfig};
 use crate::telemetry::slow_log::SlowOptions;
 use crate::telemetry::spans::Sink;
 
@@ -141,6 +141,7 @@ pub(crate) fn sessions_config<R: Runtime>(
     runtime: &R,
     streams: Rc<Streams>,
     wake: Rc<dyn Fn()>,
+    reports: Reports,
 ) -> SessionsConfig {
     let clock = runtime.clone();
     SessionsConfig {
@@ -154,5 +155,6 @@ pub(crate) fn sessions_config<R: Runtime>(
         clock: Rc::new(move || clock.now()),
         wake,
         slow: config.slow,
+        reports,
     }
 }

@@ -36,15 +36,13 @@ use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::border::Comparisons;
 use crate::config::{MemberConfig, edge_config, sessions_config, streams};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, Helpers, WriteMemory};
 use crate::reception;
 use crate::reception::{Accepted, PageRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
-use crate::services::{SessionCounts, Sessions};
-use crate::telemetry::load::SharedReport;
+use crate::services::{Reports, SessionCounts, Sessions};
 use crate::telemetry::spans::{Spans, Traced};
 
 /// The pause before requests that did not fit into the mailbox are offered again.
@@ -166,15 +164,14 @@ pub struct EdgeSeed {
     edge: EdgeConfig,
     snapshot: Snapshot,
     pages: UnboundedSender<PageRequest>,
-    pub(crate) comparisons: Comparisons,
-    pub(crate) load_report: SharedReport,
+    reports: Reports,
 }
 
 impl EdgeSeed {
     /// The parts of all further edges. `snapshot` is the member's state before its first turn.
     pub(crate) fn all(
         config: &MemberConfig,
-        writes: &WriteMemory,
+        (writes, reports): (&WriteMemory, &Reports),
         snapshot: &Snapshot,
         driver: &Arc<Notify>,
         pages: &PageRelay,
@@ -186,8 +183,7 @@ impl EdgeSeed {
             edge,
             snapshot: snapshot.clone(),
             pages: pages.sender.clone(),
-            comparisons: Comparisons::default(),
-            load_report: SharedReport::default(),
+            reports: reports.clone(),
         };
         (1..=config.further_edges).map(|it| seed(it, edge_config(config, it, writes))).collect()
     }
@@ -210,17 +206,14 @@ pub struct EdgeWorker<R: Runtime> {
 impl<R: Runtime> EdgeWorker<R> {
     /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
-        let EdgeSeed { number, mailboxes, config, edge, snapshot, pages, comparisons, load_report } =
-            seed;
+        let EdgeSeed { number, mailboxes, config, edge, snapshot, pages, reports } = seed;
         let worker = u8::try_from(number).expect("the configuration bounds the edges");
         let streams = Rc::new(streams(&config, worker).counting(mailboxes.tallies.clone()));
         let edge = Edge::new(edge, snapshot, helpers);
         let bell = mailboxes.clone();
         let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());
-        let mut sessions =
-            Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake));
-        *sessions.comparisons() = comparisons;
-        *sessions.load_report() = load_report;
+        let sessions =
+            Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake, reports));
         let spans = config.spans.clone();
         let seed = config.boot.seed ^ number as u64;
         let spans = spans.map(|sink| Spans::new(sink, seed, &streams));

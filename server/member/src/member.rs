@@ -33,7 +33,7 @@ use crate::peers::Peers;
 use crate::reception::{
     ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, PageRelay, Readiness, Spread,
 };
-use crate::services::Sessions;
+use crate::services::{Reports, Sessions};
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
 
@@ -126,17 +126,14 @@ impl<R: Runtime> Member<R> {
         let ring: Rc<dyn Fn()> = Rc::new(move || wake.notify_one());
         let hello = PeerHello { incarnation: booted.incarnation, birth, ..PeerHello::default() };
         let cluster = config.boot.cluster;
-        let peers = Peers::new(
-            LocalPeer {
-                cluster,
-                member: config.boot.member,
-                hello,
-                urls: config.peer_urls.clone(),
-            },
-            machine::initial_members(&state).unwrap_or_default(),
-            ring.clone(),
-            observer.clone(),
-        );
+        let local = LocalPeer {
+            cluster,
+            member: config.boot.member,
+            hello,
+            urls: config.peer_urls.clone(),
+        };
+        let founders = machine::initial_members(&state).unwrap_or_default();
+        let peers = Peers::new(local, founders, ring.clone(), observer.clone());
         // A peer may connect as soon as the first listener is open.
         peers.set_log_facts(booted.node.log_facts());
         peers.set_membership(machine::membership(&state));
@@ -144,14 +141,14 @@ impl<R: Runtime> Member<R> {
             peers.secure(credentials.clone());
         }
         let streams = Rc::new(streams(&config, 0));
-        let writes = write_memory(&config);
+        let (writes, reports) = (write_memory(&config), Reports::default());
         let edge = Edge::new(edge_config(&config, 0, &writes), booted.engine.snapshot(), helpers);
         let pages = PageRelay::default();
-        let seeds = EdgeSeed::all(&config, &writes, &state, &disks.wake, &pages);
+        let seeds = EdgeSeed::all(&config, (&writes, &reports), &state, &disks.wake, &pages);
         let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
         let sessions = Rc::new(RefCell::new(Sessions::new(
             edge,
-            sessions_config(&config, &runtime, streams.clone(), ring),
+            sessions_config(&config, &runtime, streams.clone(), ring, reports),
         )));
         let archive = disks.archive.take().map(|it| Archive::new(it, cluster, &state.mark()));
         let spans = config.spans.clone().map(|sink| Spans::new(sink, config.boot.seed, &streams));
@@ -185,12 +182,7 @@ impl<R: Runtime> Member<R> {
 
     /// Takes the parts of the further edges. The caller runs these edges.
     pub fn take_further(&self) -> Vec<EdgeSeed> {
-        let mut seeds = self.seeds.take();
-        for seed in &mut seeds {
-            seed.comparisons = self.sessions.borrow_mut().comparisons().clone();
-            seed.load_report = self.sessions.borrow_mut().load_report().clone();
-        }
-        seeds
+        self.seeds.take()
     }
 
     /// The limit for a listener of this member. Each connection takes one of `places`.

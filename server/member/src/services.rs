@@ -50,6 +50,7 @@ use holdfast_net::wire::{self, Origin, WireLimits};
 use tokio::sync::oneshot;
 
 use crate::auth::{Caller, Credential};
+use crate::border::Comparisons;
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeCounts};
 use crate::telemetry::delays::Delays;
@@ -100,6 +101,14 @@ pub struct SessionsConfig {
     pub wake: Rc<dyn Fn()>,
     /// Which calls to log because they have taken long.
     pub slow: SlowOptions,
+    pub reports: Reports,
+}
+
+/// The reports that all edges of a member give to `ctl`. Clones share their content.
+#[derive(Clone, Default)]
+pub struct Reports {
+    comparisons: Comparisons,
+    load: SharedReport,
 }
 
 impl Sessions {
@@ -146,8 +155,8 @@ impl Sessions {
 
     /// The report of the load that these services give to `ctl top`.
     #[doc(hidden)]
-    pub fn load_report(&mut self) -> &mut SharedReport {
-        &mut self.context.load.report
+    pub fn load_report(&self) -> &SharedReport {
+        &self.context.reports.load
     }
 
     /// The client's call that an internal call belongs to.
@@ -167,8 +176,8 @@ impl Sessions {
 
     /// The comparisons with etcd that these services report.
     #[doc(hidden)]
-    pub fn comparisons(&mut self) -> &mut crate::border::Comparisons {
-        &mut self.context.comparisons
+    pub fn comparisons(&self) -> &Comparisons {
+        &self.context.reports.comparisons
     }
 
     /// Proposes an operation on behalf of the member itself.

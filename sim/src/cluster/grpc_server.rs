@@ -110,6 +110,7 @@ impl GrpcServer {
             clock: Rc::new(move || clock.now.get()),
             wake: Rc::new(move || waking.set(true)),
             slow: SlowOptions::default(),
+            reports: Default::default(),
         };
         let asked = Asked::new(edge.last_request());
         let mut options = GrpcOptions::new(Rc::new(MemberTimer(timers.clone())));

@@ -14,12 +14,11 @@ use holdfast_net::call::{GrpcStatus, Method, StreamId};
 use holdfast_net::grpc::Taken;
 use holdfast_net::payload::Payload;
 
-use super::SessionsConfig;
 use super::calls::{CallState, OpenCall, OpenCalls, counted_bytes};
 use super::codec::Codec;
 use super::load::LoadRecorder;
+use super::{Reports, SessionsConfig};
 use crate::auth::Credential;
-use crate::border::Comparisons;
 use crate::driver::DriverInput;
 use crate::edge::{Arrival, CallQuery, Edge};
 
@@ -36,7 +35,7 @@ pub(super) struct CallContext {
     pub edge: Edge,
     pub calls: OpenCalls,
     pub codec: Codec,
-    pub comparisons: Comparisons,
+    pub reports: Reports,
     pub load: LoadRecorder,
     /// The edge's requests for the next turn of the driver.
     inbox: Vec<DriverInput>,
@@ -53,7 +52,7 @@ impl CallContext {
             edge,
             calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),
             codec: Codec::new(config.origin, config.limits),
-            comparisons: Comparisons::default(),
+            reports: config.reports,
             load: LoadRecorder::new(config.origin.member.0, config.slow),
             inbox: Vec::new(),
             wake: config.wake,

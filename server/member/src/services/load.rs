@@ -23,7 +23,7 @@ use super::calls::{CallState, OpenCall};
 use super::context::CallContext;
 use crate::auth::Credential;
 use crate::telemetry::load::{
-    Client, EdgeLoad, Sampler, SharedReport, SlowCall, Subject, Traffic, WatchPosition,
+    Client, EdgeLoad, Sampler, SlowCall, Subject, Traffic, WatchPosition,
 };
 use crate::telemetry::prefix_usage::{prefix_of, touched};
 use crate::telemetry::slow_log::SlowOptions;
@@ -40,7 +40,6 @@ const QUIET: Duration = Duration::from_secs(1);
 pub(super) struct LoadRecorder {
     requests: Sampler,
     answers: Sampler,
-    pub report: SharedReport,
     period: EdgeLoad,
     slow_from_ns: u64,
 }
@@ -50,7 +49,6 @@ impl LoadRecorder {
         LoadRecorder {
             requests: Sampler::new(seed),
             answers: Sampler::new(!seed),
-            report: SharedReport::default(),
             period: EdgeLoad::default(),
             slow_from_ns: slow.call.min(slow.apply).as_nanos().try_into().unwrap_or(u64::MAX),
         }

@@ -119,7 +119,7 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
                     return context.end(stream, wire::status_of(rejection));
                 }
                 let json =
-                    context.load.report.lock().expect("nothing panics with the lock").clone();
+                    context.reports.load.lock().expect("nothing panics with the lock").clone();
                 message = extended(&message, &LoadAnswer { json });
             } else {
                 context.record_end(stream, &call, Some(Ok(message.len())));
@@ -141,7 +141,7 @@ fn with_report(status: &Payload, context: &CallContext) -> Payload {
     let report = Report {
         is_mixed: mixed.is_some(),
         is_downgrading: mixed.is_some_and(|mixed| mixed.downgrade.is_some()),
-        ..context.comparisons.lock().expect("nothing panics with the lock").clone()
+        ..context.reports.comparisons.lock().expect("nothing panics with the lock").clone()
     };
     extended(status, &Addition { report: Some(report) })
 }

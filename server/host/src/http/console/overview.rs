@@ -84,7 +84,7 @@ impl Overview {
     /// The summary of this member. `docs/HTTP.md` describes it.
     pub async fn summary(&self) -> Value {
         let disk = self.disk.get().await;
-        let mut sessions = self.sessions.borrow_mut();
+        let sessions = self.sessions.borrow();
         let report = sessions.comparisons().lock().expect("nothing panics with the lock").clone();
         let (edge, damage) = (sessions.view(), &self.metrics.damage);
         let budget = self.metrics.memory.as_ref().map_or(0, |memory| memory.budget_bytes);
@@ -110,7 +110,7 @@ impl Overview {
             }
             last.as_ref().map(|(_, members)| members.clone())
         };
-        let mut sessions = self.sessions.borrow_mut();
+        let sessions = self.sessions.borrow();
         let report = sessions.comparisons().lock().expect("nothing panics with the lock").clone();
         let (state, status) = (sessions.view().snapshot(), sessions.view().status());
         let alarms = machine::alarms(state).into_iter();

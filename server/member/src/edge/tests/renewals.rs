@@ -21,6 +21,7 @@ fn awaits_second_renewal(rejection: Rejection) -> bool {
         clock: Rc::new(move || now),
         wake: Rc::new(|| ()),
         slow: SlowOptions::default(),
+        reports: Default::default(),
     };
     let mut sessions = Sessions::new(edge, config);
     let (stream, method, metadata) = (StreamId(1), Method::LeaseKeepAlive, Metadata::default());
