@@ -70,8 +70,8 @@ mod checkpoints;
 pub mod fact;
 pub mod input;
 mod leadership;
-pub mod lease_expiry;
 mod leases;
+pub mod lessor;
 mod members;
 mod mixed;
 pub mod output;
@@ -90,13 +90,15 @@ use checkpoints::Checkpoints;
 use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
+#[doc(hidden)]
+pub use lessor as lease_expiry;
 use members::Members;
 use members::comparisons::Comparisons;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
-use members::fence::Findings;
+use members::findings::Findings;
 #[doc(hidden)]
-pub use members::fence::Found;
+pub use members::findings::Found;
 use members::placement::Placement;
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;

@@ -6,8 +6,7 @@ pub use crate::api::{
 };
 pub use crate::entry::{codec, command};
 pub use crate::mvcc::{compactor, state_hash};
-pub use crate::node::lease_expiry as lessor;
-pub use crate::node::{fact, input, output};
+pub use crate::node::{fact, input, lessor, output};
 #[cfg(feature = "mutants")]
 pub use crate::support::mutant;
 pub use crate::support::{arena, ascending, rng};

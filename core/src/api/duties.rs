@@ -55,7 +55,7 @@ pub enum Condition {
     Forces,
     /// Its cluster may have members of etcd (`node/mixed.rs`).
     Mixed,
-    /// An assumption is broken (`node/members/fence.rs`).
+    /// An assumption is broken (`node/members/findings.rs`).
     Fenced,
 }
 

@@ -20,7 +20,7 @@ use crate::limits::Limits;
 use crate::machine::LeaseChange;
 use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
 use crate::node::fact::Fact;
-use crate::node::lease_expiry::{ExpiredLease, Lessor, Renewal, TimeLeft};
+use crate::node::lessor::{ExpiredLease, Lessor, Renewal, TimeLeft};
 use crate::node::output::{Effect, Output};
 use crate::raft::reads::Reads;
 use crate::support::rng::Rng;

@@ -68,7 +68,7 @@ use crate::time::Instant;
 mod checks;
 pub(super) mod comparisons;
 pub(super) mod disputes;
-pub(super) mod fence;
+pub(super) mod findings;
 pub(super) mod placement;
 pub(super) mod replacements;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_core::id::{Index, LeaseId};
 use holdfast_core::machine::LeaseRow;
-use holdfast_core::node::lease_expiry::{Lessor, Renewal, TimeLeft};
+use holdfast_core::node::lessor::{Lessor, Renewal, TimeLeft};
 use holdfast_core::time::Instant;
 use proptest::prelude::*;
 

@@ -51,7 +51,7 @@ pub mod recovery;
 mod repairs;
 mod room;
 mod senders;
-mod shipments;
+mod shipment_pauses;
 
 use archiving::Archiving;
 use fetches::{Asker, Fetches};
@@ -60,7 +60,7 @@ pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use log_care::LogCare;
 use repairs::Repairs;
 use senders::Senders;
-use shipments::Shipments;
+use shipment_pauses::Shipments;
 
 /// The token of the operation that loads values for a command. Reads of the log count up from 1.
 const LOAD: Token = Token { owner: Owner::Fetch, number: u64::MAX };

@@ -4,7 +4,7 @@
 //! them, and followers do not talk to each other. So a member sends its summary when it connects. It repeats
 //! the summary while it has no leader, and to a peer that contradicts it.
 //!
-//! Leaves out when these findings fence a member (`fence.rs`).
+//! Leaves out when these findings fence a member (`findings.rs`).
 //!
 //! Laws:
 //!  1. A member acts on no message of a peer that contradicts it. That ends with a summary that agrees.
