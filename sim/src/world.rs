@@ -1,7 +1,7 @@
 //! Runs a seed: a whole cluster of simulated members, with clients, faults and checkers.
 //!
 //! The members run the shipped driver and edge. In a quarter of the seeds they also run the shipped
-//! sessions and HTTP/2 transport. Disks, clocks, links and connections are simulated. All events
+//! services and HTTP/2 transport. Disks, clocks, links and connections are simulated. All events
 //! are in one queue, in order of time. This file passes each event to the part that it concerns.
 //!
 //! A run has these phases:

@@ -30,8 +30,8 @@ use crate::message::repair::Repair;
 use crate::store::Fault;
 use crate::time::Instant;
 pub use fragments::Fragments;
-use log::Refill;
-use state::Health;
+use log::LogRefill;
+use state::StateHealth;
 
 /// The index of a virtual tail whose end is unknown. The member may have acknowledged any entry up
 /// to the tail's term.
@@ -58,8 +58,8 @@ pub struct Losses {
 /// The repairs of a node.
 #[derive(Debug)]
 pub(super) struct Repairs {
-    refill: Refill,
-    health: Health,
+    refill: LogRefill,
+    health: StateHealth,
     /// The peers to which a snapshot is on its way.
     shipping: BTreeSet<MemberId>,
     /// When peers are asked next, and how often that has happened.
@@ -77,8 +77,8 @@ impl Repairs {
     /// For a start from the checkpoint at `checkpoint`.
     pub fn new(losses: Losses, checkpoint: Index) -> Repairs {
         Repairs {
-            refill: Refill::new(losses.fragments, losses.tail.is_some()),
-            health: Health::at_start(losses.lacks_state, checkpoint),
+            refill: LogRefill::new(losses.fragments, losses.tail.is_some()),
+            health: StateHealth::at_start(losses.lacks_state, checkpoint),
             shipping: BTreeSet::new(),
             next_round: Instant(0),
             rounds: 0,

@@ -243,8 +243,8 @@ async fn obey(
             }
             // Sending fails if the scraper has gone.
             Order::Count(asker) => drop(asker.send(worker.counts())),
-            Order::Delays(asker) => drop(asker.send(worker.sessions().borrow().delays())),
-            Order::Load(asker) => drop(asker.send(worker.sessions().borrow_mut().take_load())),
+            Order::Delays(asker) => drop(asker.send(worker.services().borrow().delays())),
+            Order::Load(asker) => drop(asker.send(worker.services().borrow_mut().take_load())),
         }
     }
 }

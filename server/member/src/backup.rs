@@ -89,7 +89,7 @@ struct Shared {
 impl Backup {
     /// A snapshot of this state, which is held until it is sent. With `wake`, a thread makes it and
     /// wakes the edge for each piece.
-    /// It waits for `patience` for the repair of each damaged place.
+    /// It waits at most `patience` for the repair of each damaged place.
     ///
     /// # Errors
     /// The state does not fit into the format.
@@ -99,8 +99,8 @@ impl Backup {
         patience: Duration,
     ) -> Result<Backup, Rejection> {
         let making = move || Ok(Making::new(snapshot.clone())?.with_patience(patience));
-        match wake.zip(Place::take()) {
-            Some((wake, place)) => Beside::start(making, wake, place),
+        match wake.zip(Permit::take()) {
+            Some((wake, permit)) => Beside::start(making, wake, permit),
             None => Ok(Backup::OnEdge(Box::new(making()?))),
         }
     }
@@ -161,13 +161,13 @@ impl Beside {
     fn start(
         making: impl Fn() -> Result<Making, Rejection> + Clone + Send + 'static,
         wake: ThreadWake,
-        place: Place,
+        permit: Permit,
     ) -> Result<Backup, Rejection> {
         let (give, pieces) = sync_channel(PIECES_MAX);
         let shared = Arc::new(Shared::default());
         let (told, begin) = (shared.clone(), making.clone());
         let started = OwnedThread::spawn("snapshot", move || {
-            let _place = place;
+            let _permit = permit;
             holdfast_storage::seccomp::lower_priority(PRIORITY);
             make(begin(), &give, &told, &wake);
         });
@@ -226,18 +226,18 @@ fn make(
 }
 
 /// A permit for one of these threads.
-struct Place;
+struct Permit;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);
 
-impl Place {
-    fn take() -> Option<Place> {
+impl Permit {
+    fn take() -> Option<Permit> {
         let more = |taken| (taken < THREADS_MAX).then_some(taken + 1);
-        TAKEN.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(|_| Place)
+        TAKEN.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(|_| Permit)
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         TAKEN.fetch_sub(1, Ordering::AcqRel);
     }

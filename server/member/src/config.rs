@@ -19,7 +19,7 @@ use crate::auth::AuthOptions;
 use crate::driver::recovery::BootConfig;
 use crate::edge::{EdgeConfig, HashChecks, WriteMemory};
 use crate::identity;
-use crate::services::{Reports, SessionsConfig};
+use crate::services::{Reports, ServicesConfig};
 use crate::telemetry::slow_log::SlowOptions;
 use crate::telemetry::spans::Sink;
 
@@ -136,15 +136,15 @@ fn pool_bytes(config: &MemberConfig) -> usize {
     (all / (1 + config.further_edges)).max(POOL_BYTES_MIN)
 }
 
-pub(crate) fn sessions_config<R: Runtime>(
+pub(crate) fn services_config<R: Runtime>(
     config: &MemberConfig,
     runtime: &R,
     streams: Rc<Streams>,
     wake: Rc<dyn Fn()>,
     reports: Reports,
-) -> SessionsConfig {
+) -> ServicesConfig {
     let clock = runtime.clone();
-    SessionsConfig {
+    ServicesConfig {
         origin: Origin { cluster: config.boot.cluster, member: config.boot.member },
         limits: WireLimits {
             txn_ops_max: config.boot.limits.txn_ops_max,

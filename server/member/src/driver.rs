@@ -60,7 +60,7 @@ pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use log_care::LogCare;
 use repairs::Repairs;
 use senders::Senders;
-use shipment_pauses::Shipments;
+use shipment_pauses::ShipmentPauses;
 
 /// The token of the operation that loads values for a command. Reads of the log count up from 1.
 const LOAD: Token = Token { owner: Owner::Fetch, number: u64::MAX };
@@ -93,7 +93,7 @@ pub struct Driver {
     repairs: Repairs,
     senders: Senders,
     log_care: LogCare,
-    shipments: Shipments,
+    shipment_pauses: ShipmentPauses,
     etcd_shipments: etcd_peers::EtcdShipments,
     /// The error of the disk, and the time until which this leader tries to hand over before it stops.
     failure: Option<(Fault, Instant)>,
@@ -140,7 +140,7 @@ impl Driver {
             repairs,
             senders,
             log_care: LogCare::new(saved_tail, peers, now),
-            shipments: Shipments::default(),
+            shipment_pauses: ShipmentPauses::default(),
             etcd_shipments: Default::default(),
             failure: None,
             installing: None,
@@ -182,7 +182,7 @@ impl Driver {
             self.keep_log_for_etcd(now);
         }
         self.mend(now);
-        while let Some(to) = self.shipments.take_due(now) {
+        while let Some(to) = self.shipment_pauses.take_due(now) {
             self.step(now, Input::Shipped { to, complete: false });
         }
         self.observe_space(now);
@@ -290,7 +290,7 @@ impl Driver {
             DriverInput::Connected { peer, hello } => {
                 self.formats.greeted(peer, &hello);
                 self.choose_formats();
-                self.shipments.hurry_for(peer);
+                self.shipment_pauses.hurry_for(peer);
                 self.set_connected(peer, true);
                 self.step(now, Input::Connected { peer, hello })
             }
@@ -395,7 +395,7 @@ impl Driver {
                     self.step(now, Input::Installed { meta });
                 }
                 EngineEvent::Shipped { to, complete } => {
-                    if self.shipments.ended(now, to, complete) {
+                    if self.shipment_pauses.ended(now, to, complete) {
                         self.step(now, Input::Shipped { to, complete });
                     }
                 }
@@ -465,7 +465,7 @@ impl Driver {
 
     /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
     fn ship(&mut self, now: Instant, to: MemberId, meta: &SnapshotMeta, term: Term) {
-        self.shipments.begun(to);
+        self.shipment_pauses.begun(to);
         if self.node.is_etcd(to) {
             return self.ship_to_etcd(now, to, term);
         }
@@ -477,7 +477,7 @@ impl Driver {
             self.engine.set_formats(Formats::First);
             self.known.push_back(Input::CheckpointUnusable);
         } else if self.engine.ship(to, meta, term, &mut self.transfers)
-            || self.engine.damage().places > 0 && !self.shipments.ended(now, to, false)
+            || self.engine.damage().places > 0 && !self.shipment_pauses.ended(now, to, false)
         {
             return;
         }

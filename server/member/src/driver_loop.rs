@@ -31,7 +31,7 @@ use crate::edge::Edge;
 use crate::further_edge::EdgeMailboxes;
 use crate::peers::Peers;
 use crate::router::{MailboxAccess, Router};
-use crate::services::Sessions;
+use crate::services::EdgeServices;
 use crate::telemetry::observer::{Observer, TurnTimes};
 
 /// The start time and the size in bytes of each log write in flight.
@@ -120,9 +120,9 @@ pub fn may_archive(driver: &Driver) -> bool {
 }
 
 /// The parts of a member around its driver.
-pub struct Worker<R: Runtime> {
-    /// The client sessions of this thread.
-    pub sessions: Rc<RefCell<Sessions>>,
+pub struct DriverLoop<R: Runtime> {
+    /// The gRPC services of this thread.
+    pub sessions: Rc<RefCell<EdgeServices>>,
     /// The mailboxes of the edges on other threads.
     pub further: Vec<Arc<EdgeMailboxes>>,
     /// The connections to peers.
@@ -141,7 +141,10 @@ pub struct Worker<R: Runtime> {
     pub log_end: Rc<Cell<LogEnd>>,
 }
 
-impl<R: Runtime> Worker<R> {
+#[doc(hidden)]
+pub use DriverLoop as Worker;
+
+impl<R: Runtime> DriverLoop<R> {
     /// Runs `driver` until a fault stops it.
     pub async fn run(&self, mut driver: Driver) -> Fault {
         let (mut inbox, mut completions) = (Vec::new(), Vec::new());
@@ -176,7 +179,7 @@ impl<R: Runtime> Worker<R> {
             let durable = driver.node().durable_last().index;
             let published = !driver.output.publications.is_empty();
             let times = TurnTimes { began, ended: began, asked, durable, published };
-            let mut around = WorkerTurn { worker: self, writes: &mut writes, times };
+            let mut around = LoopTurn { parts: self, writes: &mut writes, times };
             end_turn(&mut driver, &mut router, &mut around);
             self.log_end.set(self.log_end.get().advanced(&mut driver));
             if let Err(fault) = self.look_ahead(&mut driver).await {
@@ -251,22 +254,22 @@ impl<R: Runtime> Worker<R> {
     }
 }
 
-/// A worker at the end of one turn.
-struct WorkerTurn<'a, R: Runtime> {
-    worker: &'a Worker<R>,
+/// The loop at the end of one turn.
+struct LoopTurn<'a, R: Runtime> {
+    parts: &'a DriverLoop<R>,
     writes: &'a mut LogWrites,
     /// `ended` is set when the orders have been carried out.
     times: TurnTimes,
 }
 
-impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
+impl<R: Runtime> Surroundings for LoopTurn<'_, R> {
     fn carry_out(&mut self, driver: &mut Driver) -> Instant {
-        let Worker { peers, runtime, .. } = self.worker;
+        let DriverLoop { peers, runtime, .. } = self.parts;
         if driver.output.orders.iter().any(|order| matches!(order, DriverOrder::Membership(_))) {
             peers.learn_genesis(&driver.engine().snapshot());
         }
         peers.etcd().inspect(|links| links.after_turn(driver));
-        self.worker.carry_out(&mut driver.output.orders, self.writes);
+        self.parts.carry_out(&mut driver.output.orders, self.writes);
         self.times.ended = runtime.now();
         peers.set_hello(driver.hello());
         peers.set_log_facts(driver.node().log_facts());
@@ -275,16 +278,16 @@ impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
 
     fn publish(&mut self, state: Publication, route: impl FnOnce(Publication, &mut Edge)) {
         let revision = state.snapshot.mark().revision;
-        self.worker.observer.published(self.times.ended, revision, &state.events);
+        self.parts.observer.published(self.times.ended, revision, &state.events);
         self.with_first_edge(|edge| route(state, edge));
     }
 
     fn with_first_edge<T>(&mut self, route: impl FnOnce(&mut Edge) -> T) -> T {
-        route(self.worker.sessions.borrow_mut().edge())
+        route(self.parts.sessions.borrow_mut().edge())
     }
 
     fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]) {
-        let observer = &self.worker.observer;
+        let observer = &self.parts.observer;
         output.warnings.iter().for_each(|warning| observer.warn(warning));
         edge_warnings.iter().for_each(|warning| observer.warn_of_edge(warning));
         observer.turned(&output.status, &output.facts);
@@ -292,11 +295,11 @@ impl<R: Runtime> Surroundings for WorkerTurn<'_, R> {
     }
 
     fn send_answers(&mut self) {
-        self.worker.sessions.borrow_mut().deliver();
+        self.parts.sessions.borrow_mut().deliver();
     }
 
     fn with_archive(&mut self, tend: impl FnOnce(&mut Archive)) {
-        if let Some(archive) = &self.worker.archive {
+        if let Some(archive) = &self.parts.archive {
             tend(&mut archive.borrow_mut());
         }
     }

@@ -1,6 +1,6 @@
-//! The edge: it takes typed queries from the sessions, passes writes to the driver, reads from
+//! The edge: it takes typed queries from the services, passes writes to the driver, reads from
 //! published snapshots, and returns complete answers. It is synchronous and does no I/O. In most
-//! seeds the simulator's clients call it directly, in the others through sessions and connections.
+//! seeds the simulator's clients call it directly, in the others through services and connections.
 //!
 //! The driver answers a write with the positions of values, and the edge reads the values from the
 //! published snapshot. Linearizable reads that arrive together share one read index. Serializable

@@ -1,4 +1,4 @@
-//! Runs a further edge: its sessions and streams, and the two mailboxes between its thread and the
+//! Runs a further edge: its services and streams, and the two mailboxes between its thread and the
 //! driver's.
 //!
 //! All requests that arrive in one turn of the connections go to the driver as one batch. The
@@ -6,7 +6,7 @@
 //! the threads alone.
 //!
 //! Leaves out threads, sockets and how a connection arrives here (`holdfast-host`). In a
-//! simulated network the same worker is a task beside the driver's.
+//! simulated network the same edge is a task beside the driver's.
 //!
 //! Laws:
 //!  1. A mailbox is only locked to add something or to swap its content out, and never during other
@@ -16,7 +16,7 @@
 //!  3. The mailbox to the driver holds at most as many requests as may be pending, and one batch.
 //!     Further requests wait in the edge, and then new ones are refused.
 //!
-//! Worked example: 16 puts arrive on two connections. The worker's task runs once, adds 16 requests
+//! Worked example: 16 puts arrive on two connections. The edge's task runs once, adds 16 requests
 //! to the mailbox and wakes the driver. One turn of the driver takes all of them. The answers come
 //! back together, with one wake-up.
 
@@ -36,13 +36,13 @@ use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::config::{MemberConfig, edge_config, sessions_config, streams};
+use crate::config::{MemberConfig, edge_config, services_config, streams};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, Helpers, WriteMemory};
 use crate::reception;
 use crate::reception::{Accepted, PageRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
-use crate::services::{Reports, SessionCounts, Sessions};
+use crate::services::{EdgeServices, Reports, ServiceCounts};
 use crate::telemetry::spans::{Spans, Traced};
 
 /// The pause before requests that did not fit into the mailbox are offered again.
@@ -56,7 +56,7 @@ pub struct EdgeMailboxes {
     /// The edge's requests to the driver.
     requests: Mutex<Vec<DriverInput>>,
     requests_max: usize,
-    /// `bell` wakes the edge's worker, and `driver` the driver's.
+    /// `bell` wakes the edge's task, and `driver` the driver's.
     bell: Notify,
     driver: Arc<Notify>,
     connections: AtomicUsize,
@@ -84,12 +84,12 @@ impl EdgeMailboxes {
         inbox.append(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Wakes the worker.
+    /// Wakes the edge.
     pub fn ring(&self) {
         self.bell.notify_one();
     }
 
-    /// Tells the worker to stop: it refuses new streams, ends the open ones, and closes its
+    /// Tells the edge to stop: it refuses new streams, ends the open ones, and closes its
     /// connections when their calls are done.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
@@ -189,9 +189,9 @@ impl EdgeSeed {
     }
 }
 
-/// A further edge with its sessions and streams.
-pub struct EdgeWorker<R: Runtime> {
-    sessions: Rc<RefCell<Sessions>>,
+/// A further edge with its services and streams.
+pub struct FurtherEdge<R: Runtime> {
+    services: Rc<RefCell<EdgeServices>>,
     streams: Rc<Streams>,
     mailboxes: Arc<EdgeMailboxes>,
     results: RefCell<MailboxContent>,
@@ -203,24 +203,29 @@ pub struct EdgeWorker<R: Runtime> {
     stopped: Cell<bool>,
 }
 
-impl<R: Runtime> EdgeWorker<R> {
-    /// The worker of `seed`. `runtime` belongs to the worker's thread, and has the member's clock.
-    pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<EdgeWorker<R>> {
+#[doc(hidden)]
+pub use FurtherEdge as EdgeWorker;
+
+impl<R: Runtime> FurtherEdge<R> {
+    /// The edge of `seed`. `runtime` belongs to the edge's thread, and has the member's clock.
+    pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<FurtherEdge<R>> {
         let EdgeSeed { number, mailboxes, config, edge, snapshot, pages, reports } = seed;
-        let worker = u8::try_from(number).expect("the configuration bounds the edges");
-        let streams = Rc::new(streams(&config, worker).counting(mailboxes.tallies.clone()));
+        let thread = u8::try_from(number).expect("the configuration bounds the edges");
+        let streams = Rc::new(streams(&config, thread).counting(mailboxes.tallies.clone()));
         let edge = Edge::new(edge, snapshot, helpers);
         let bell = mailboxes.clone();
         let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());
-        let sessions =
-            Sessions::new(edge, sessions_config(&config, &runtime, streams.clone(), wake, reports));
+        let services = EdgeServices::new(
+            edge,
+            services_config(&config, &runtime, streams.clone(), wake, reports),
+        );
         let spans = config.spans.clone();
         let seed = config.boot.seed ^ number as u64;
         let spans = spans.map(|sink| Spans::new(sink, seed, &streams));
         let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));
         *options = config.connections;
-        Rc::new(EdgeWorker {
-            sessions: Rc::new(RefCell::new(sessions)),
+        Rc::new(FurtherEdge {
+            services: Rc::new(RefCell::new(services)),
             streams,
             mailboxes,
             results: RefCell::default(),
@@ -234,7 +239,7 @@ impl<R: Runtime> EdgeWorker<R> {
 
     /// Serves a connection until it ends. The connection calls the services that `wrap` returns.
     pub async fn serve_through(
-        self: Rc<EdgeWorker<R>>,
+        self: Rc<FurtherEdge<R>>,
         accepted: Accepted<R::Stream>,
         wrap: impl FnOnce(Rc<RefCell<dyn Services>>) -> Rc<RefCell<dyn Services>>,
     ) {
@@ -248,13 +253,12 @@ impl<R: Runtime> EdgeWorker<R> {
         reception::serve(accepted, (wrap(services), pages), streams, options).await;
     }
 
-    /// The sessions of this edge.
     #[doc(hidden)]
-    pub fn sessions(&self) -> &Rc<RefCell<Sessions>> {
-        &self.sessions
+    pub fn services(&self) -> &Rc<RefCell<EdgeServices>> {
+        &self.services
     }
 
-    /// Runs the worker. It never returns.
+    /// Runs the edge. It never returns.
     pub async fn run(&self) {
         let mut batch = Vec::new();
         let mut timer = LoopTimer::default();
@@ -262,7 +266,7 @@ impl<R: Runtime> EdgeWorker<R> {
             self.look_for_stop();
             self.take_up();
             if batch.is_empty() {
-                self.sessions.borrow_mut().collect(&mut batch);
+                self.services.borrow_mut().collect(&mut batch);
             }
             self.mailboxes.offer(&mut batch);
             let (mut deadline, attentive) = self.deliver();
@@ -274,21 +278,21 @@ impl<R: Runtime> EdgeWorker<R> {
     }
 
     /// The counters of this edge, for metrics.
-    pub fn counts(&self) -> SessionCounts {
-        self.sessions.borrow().counts()
+    pub fn counts(&self) -> ServiceCounts {
+        self.services.borrow().counts()
     }
 
     /// Hands out the results that are ready. Returns when there is work without an event, and
     /// whether a new state may give the edge work.
     fn deliver(&self) -> (Instant, bool) {
-        let mut sessions = self.sessions.borrow_mut();
-        sessions.deliver();
-        (sessions.deadline(), sessions.view().is_attentive())
+        let mut services = self.services.borrow_mut();
+        services.deliver();
+        (services.deadline(), services.view().is_attentive())
     }
 
     fn look_for_stop(&self) {
         if self.mailboxes.stopping.load(Ordering::Acquire) && !self.stopped.replace(true) {
-            self.sessions.borrow_mut().stop();
+            self.services.borrow_mut().stop();
             self.streams.drain();
         }
     }
@@ -297,14 +301,14 @@ impl<R: Runtime> EdgeWorker<R> {
     fn take_up(&self) {
         let mut content = self.results.borrow_mut();
         if self.mailboxes.results.take(&mut content) {
-            content.deliver(self.runtime.now(), self.sessions.borrow_mut().edge());
+            content.deliver(self.runtime.now(), self.services.borrow_mut().edge());
         }
     }
 
     async fn wait(&self, timer: &mut LoopTimer, deadline: Instant, attentive: bool) {
         let now = self.runtime.now();
         if !self.mailboxes.rest(attentive) || deadline <= now {
-            // Connections run between two turns of the worker.
+            // Connections run between two turns of the edge.
             return tokio::task::yield_now().await;
         }
         tokio::select! {
@@ -315,16 +319,16 @@ impl<R: Runtime> EdgeWorker<R> {
     }
 }
 
-/// The sessions of a worker as its connections call them (law 2).
-struct Listening<R: Runtime>(Rc<EdgeWorker<R>>);
+/// The services of an edge as its connections call them (law 2).
+struct Listening<R: Runtime>(Rc<FurtherEdge<R>>);
 
 impl<R: Runtime> Services for Listening<R> {
     fn handle(&mut self, event: FromClient) {
         self.0.take_up();
-        self.0.sessions.borrow_mut().handle(event);
+        self.0.services.borrow_mut().handle(event);
     }
 
     fn batch_end(&mut self) {
-        self.0.sessions.borrow_mut().batch_end();
+        self.0.services.borrow_mut().batch_end();
     }
 }

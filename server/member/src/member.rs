@@ -1,4 +1,4 @@
-//! Runs a member: its driver, client sessions, peer connections and listeners. The same code serves
+//! Runs a member: its driver, gRPC services, peer connections and listeners. The same code serves
 //! a real process and a simulated network. They differ in the [`Runtime`], the disk and the
 //! [`Gate`].
 
@@ -23,17 +23,17 @@ use holdfast_storage::wal::RecoveryNote;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::archive::{Archive, ArchiveConfig};
-use crate::config::{MemberConfig, edge_config, sessions_config, streams, write_memory};
+use crate::config::{MemberConfig, edge_config, services_config, streams, write_memory};
 use crate::driver::Driver;
 use crate::driver::recovery::boot;
-use crate::driver_loop::{DiskQueue, LogEnd, Worker};
+use crate::driver_loop::{DiskQueue, DriverLoop, LogEnd};
 use crate::edge::{Edge, Helpers};
 use crate::further_edge::{EdgeMailboxes, EdgeSeed};
 use crate::peers::Peers;
 use crate::reception::{
     ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, PageRelay, Readiness, Spread,
 };
-use crate::services::{Reports, Sessions};
+use crate::services::{EdgeServices, Reports};
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
 
@@ -54,7 +54,7 @@ const CROWDED_PAUSE: Duration = Duration::from_millis(1);
 /// A running member.
 pub struct Member<R: Runtime> {
     /// The services of the first edge.
-    pub sessions: Rc<RefCell<Sessions>>,
+    pub sessions: Rc<RefCell<EdgeServices>>,
     /// The same services with tracing, if that is on. Client connections call these.
     #[doc(hidden)]
     pub services: Rc<RefCell<dyn Services>>,
@@ -146,9 +146,9 @@ impl<R: Runtime> Member<R> {
         let pages = PageRelay::default();
         let seeds = EdgeSeed::all(&config, (&writes, &reports), &state, &disks.wake, &pages);
         let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
-        let sessions = Rc::new(RefCell::new(Sessions::new(
+        let sessions = Rc::new(RefCell::new(EdgeServices::new(
             edge,
-            sessions_config(&config, &runtime, streams.clone(), ring, reports),
+            services_config(&config, &runtime, streams.clone(), ring, reports),
         )));
         let archive = disks.archive.take().map(|it| Archive::new(it, cluster, &state.mark()));
         let spans = config.spans.clone().map(|sink| Spans::new(sink, config.boot.seed, &streams));
@@ -192,7 +192,7 @@ impl<R: Runtime> Member<R> {
     }
 
     fn run(&self, driver: Driver, disks: &Disks, further: Vec<Arc<EdgeMailboxes>>) {
-        let worker = Worker {
+        let driver_loop = DriverLoop {
             sessions: self.sessions.clone(),
             further,
             peers: self.peers.clone(),
@@ -207,7 +207,7 @@ impl<R: Runtime> Member<R> {
         self.runtime.spawn(async move {
             // A local variable is dropped while a panic unwinds.
             let end = end;
-            end.report(worker.run(driver).await);
+            end.report(driver_loop.run(driver).await);
         });
     }
 

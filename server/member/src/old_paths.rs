@@ -21,11 +21,11 @@ use crate::auth::Credential;
 use crate::backup::Backup;
 use crate::driver::{Driver, DriverInput};
 use crate::edge::{Arrival, CallQuery, Edge, ThreadWake};
-use crate::further_edge::EdgeWorker;
+use crate::further_edge::FurtherEdge;
 use crate::reception::Accepted;
 use crate::restore::Progress;
 use crate::restore::replay::Logs;
-use crate::services::Sessions;
+use crate::services::EdgeServices;
 
 #[doc(hidden)]
 impl Driver {
@@ -51,14 +51,14 @@ impl Edge {
 }
 
 #[doc(hidden)]
-impl<R: Runtime> EdgeWorker<R> {
+impl<R: Runtime> FurtherEdge<R> {
     pub async fn serve(self: Rc<Self>, accepted: Accepted<R::Stream>) {
         self.serve_through(accepted, |own| own).await;
     }
 }
 
 #[doc(hidden)]
-impl Sessions {
+impl EdgeServices {
     pub fn query(&mut self, query: Query) -> oneshot::Receiver<Answered> {
         self.query_as(Credential::System, query)
     }

@@ -369,7 +369,7 @@ impl Peers {
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         has_certificate: bool,
     ) {
-        let (stranger, mut _place) = (self.strangers.enter(), None);
+        let (stranger, mut _permit) = (self.strangers.enter(), None);
         // The peer, once the other end has identified itself.
         let mut known: Option<Heard> = None;
         let mut link = self.link(Role::Acceptor, None);
@@ -407,8 +407,8 @@ impl Peers {
                 let queue = self.queues.borrow().get(&peer).cloned().unwrap_or_default();
                 known = Some(Heard::new(queue.clone()));
                 stranger.leave();
-                match Place::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
-                    Some(of_member) => _place = Some(of_member),
+                match Permit::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
+                    Some(of_member) => _permit = Some(of_member),
                     None => {
                         self.complain_limited(runtime, link.met(), ONE_TOO_MANY);
                         closed = true;
@@ -655,18 +655,18 @@ impl Peers {
 }
 
 /// A permit for an accepted connection, returned when it is dropped.
-struct Place<'a>(&'a Cell<usize>);
+struct Permit<'a>(&'a Cell<usize>);
 
-impl Place<'_> {
-    fn take(taken: &Cell<usize>, max: usize) -> Option<Place<'_>> {
+impl Permit<'_> {
+    fn take(taken: &Cell<usize>, max: usize) -> Option<Permit<'_>> {
         (taken.get() < max).then(|| {
             taken.set(taken.get() + 1);
-            Place(taken)
+            Permit(taken)
         })
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }

@@ -1,9 +1,9 @@
 //! The gRPC services: they decode messages into queries, encode answers, and keep the open streams.
 //!
-//! One [`Sessions`] serves all connections of a thread. It never waits: requests for the driver go
-//! into the inbox, and [`Sessions::deliver`] hands out all results that are ready after a turn.
+//! One [`EdgeServices`] serves all connections of a thread. It never waits: requests for the driver go
+//! into the inbox, and [`EdgeServices::deliver`] hands out all results that are ready after a turn.
 //!
-//! [`Sessions`] only routes each event to a service. A service owns its state, and borrows the
+//! [`EdgeServices`] only routes each event to a service. A service owns its state, and borrows the
 //! [`CallContext`] to ask the edge and to reply:
 //!
 //! | service | serves |
@@ -65,7 +65,7 @@ use unary::UnaryCalls;
 use watches::WatchStreams;
 
 /// The gRPC services for all client connections of one thread, over that thread's edge.
-pub struct Sessions {
+pub struct EdgeServices {
     context: CallContext,
     unary: UnaryCalls,
     watches: WatchStreams,
@@ -77,16 +77,16 @@ pub struct Sessions {
     is_stopping: bool,
 }
 
-/// Counters of sessions for metrics, beside those of their streams.
-pub struct SessionCounts {
+/// Counters of services for metrics, beside those of their streams.
+pub struct ServiceCounts {
     /// The counters of their edges.
     pub edge: EdgeCounts,
     /// Samples of the requests by prefix and user, one table for each thread.
     pub heat: Vec<PrefixUsage>,
 }
 
-/// The parts and settings of a [`Sessions`].
-pub struct SessionsConfig {
+/// The parts and settings of [`EdgeServices`].
+pub struct ServicesConfig {
     /// The ids for response headers.
     pub origin: Origin,
     /// Bounds of requests.
@@ -111,10 +111,15 @@ pub struct Reports {
     load: SharedReport,
 }
 
-impl Sessions {
+#[doc(hidden)]
+pub use {
+    EdgeServices as Sessions, ServiceCounts as SessionCounts, ServicesConfig as SessionsConfig,
+};
+
+impl EdgeServices {
     /// Services over `edge`.
-    pub fn new(edge: Edge, config: SessionsConfig) -> Sessions {
-        Sessions {
+    pub fn new(edge: Edge, config: ServicesConfig) -> EdgeServices {
+        EdgeServices {
             unary: UnaryCalls::new(config.origin),
             context: CallContext::new(edge, config),
             watches: WatchStreams::default(),
@@ -137,8 +142,8 @@ impl Sessions {
     }
 
     /// The counters, for metrics.
-    pub fn counts(&self) -> SessionCounts {
-        SessionCounts { edge: self.view().counts(), heat: vec![self.unary.usage().clone()] }
+    pub fn counts(&self) -> ServiceCounts {
+        ServiceCounts { edge: self.view().counts(), heat: vec![self.unary.usage().clone()] }
     }
 
     /// Who is being delayed and why, for metrics.
@@ -213,7 +218,7 @@ impl Sessions {
     }
 
     /// Starts the hand-over of the leadership. Call it once for a member, whatever the number of
-    /// its sessions.
+    /// its services.
     pub fn hand_over(&mut self) {
         self.context.submit(Edge::transfer_leadership);
     }
@@ -232,7 +237,7 @@ impl Sessions {
         self.end_leaderless(now);
     }
 
-    /// When [`Sessions::deliver`] has work without a turn of the driver.
+    /// When [`EdgeServices::deliver`] has work without a turn of the driver.
     pub fn deadline(&self) -> Instant {
         let calls = &self.context.calls;
         self.view()
@@ -367,7 +372,7 @@ impl Sessions {
     }
 }
 
-impl holdfast_net::grpc::Services for Sessions {
+impl holdfast_net::grpc::Services for EdgeServices {
     fn handle(&mut self, event: FromClient) {
         match event {
             FromClient::Call(call) => self.begin(call),

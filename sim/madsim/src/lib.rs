@@ -1,7 +1,7 @@
 //! The madsim world: whole members, from their command lines on, with faults and checkers.
 //!
 //! Each member runs the shipped start, which finds its identity in its data directory or asks its
-//! peers. Then it runs the shipped driver loop, peer connections, TLS, sessions and orderly stop, as
+//! peers. Then it runs the shipped driver loop, peer connections, TLS, services and orderly stop, as
 //! tasks of madsim. The disks, the clients' requests and the checkers are those of `holdfast-sim`.
 //! `run.rs` runs a seed, and `faults/schedule.rs` lists the faults.
 //!

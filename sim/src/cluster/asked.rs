@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_core::id::RequestId;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::call::{FromClient, StreamId};
 
 use crate::clients::history::OpId;
@@ -43,27 +43,27 @@ impl Asked {
     }
 
     /// Examines the edge's new requests, and passes all found pairs to the checkers.
-    pub fn report(&mut self, sessions: &Sessions, requests: &mut Requests) {
-        self.note(sessions, None);
+    pub fn report(&mut self, services: &EdgeServices, requests: &mut Requests) {
+        self.note(services, None);
         requests.ops.extend(self.made.drain(..));
     }
 
     /// Examines the edge's new requests. They belong to `op`, if it is given. This must happen
-    /// before the sessions learn that a call was cancelled, because they then forget the call.
-    pub fn note(&mut self, sessions: &Sessions, op: Option<OpId>) {
-        let last = sessions.view().last_request();
+    /// before the services learn that a call was cancelled, because they then forget the call.
+    pub fn note(&mut self, services: &EdgeServices, op: Option<OpId>) {
+        let last = services.view().last_request();
         for sequence in self.last.sequence + 1..=last.sequence {
             let id = RequestId { sequence, ..last };
-            let op = op.or_else(|| self.op_of(sessions, id));
+            let op = op.or_else(|| self.op_of(services, id));
             self.made.extend(op.map(|op| (id, op)));
         }
         self.last = last;
     }
 
     /// The client request behind a request of the edge. The call may consist of several requests.
-    fn op_of(&self, sessions: &Sessions, id: RequestId) -> Option<OpId> {
-        let call = sessions.view().asker(id)?;
-        let call = sessions.multi_step_call_of(call).unwrap_or(call);
+    fn op_of(&self, services: &EdgeServices, id: RequestId) -> Option<OpId> {
+        let call = services.view().asker(id)?;
+        let call = services.multi_step_call_of(call).unwrap_or(call);
         self.calls.get(&call).copied()
     }
 }

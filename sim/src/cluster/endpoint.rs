@@ -1,6 +1,6 @@
 //! The part of a member between its driver and its clients.
 //!
-//! This is an edge alone, or an edge with the shipped sessions and HTTP/2 transport.
+//! This is an edge alone, or an edge with the shipped services and HTTP/2 transport.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Runs the shipped server code for client connections.
 //!
-//! Each connection has its own `grpc::serve`, and each edge has one `Sessions`.
+//! Each connection has its own `grpc::serve`, and each edge has one `EdgeServices`.
 //!
 //! A task is polled only after its waker was called. A timer calls the waker only when its time has
 //! come on the member's clock. So a missing wake-up has the same effect as in production.
@@ -26,7 +26,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::edge::Edge;
-use holdfast_member::services::{Sessions, SessionsConfig};
+use holdfast_member::services::{EdgeServices, ServicesConfig};
 use holdfast_member::telemetry::slow_log::SlowOptions;
 use holdfast_net::call::FromClient;
 use holdfast_net::grpc::{GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve};
@@ -49,9 +49,9 @@ pub(super) const REQUEST_POOL_BYTES: usize = 128 << 10;
 /// The numbers of calls without an answer, of watch streams, and of connections.
 pub(crate) type Held = (usize, usize, usize);
 
-/// An edge with its sessions and connections.
+/// An edge with its services and connections.
 pub(crate) struct GrpcServer {
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     streams: Rc<Streams>,
     timers: Rc<Timers>,
     /// The mailbox of an edge that is not on the driver's thread.
@@ -59,7 +59,7 @@ pub(crate) struct GrpcServer {
     asked: Rc<RefCell<Asked>>,
     options: GrpcOptions,
     tasks: BTreeMap<u64, Task>,
-    /// Whether the sessions have requests for the driver that no task has made. Calls that consist
+    /// Whether the services have requests for the driver that no task has made. Calls that consist
     /// of several requests make their next request after an answer.
     woken: Rc<Cell<bool>>,
     /// Whether it was told to stop.
@@ -99,7 +99,7 @@ impl GrpcServer {
         let woken = Rc::new(Cell::new(false));
         let waking = woken.clone();
         let limits = config.limits;
-        let sessions = SessionsConfig {
+        let settings = ServicesConfig {
             origin: config.origin,
             limits: WireLimits {
                 txn_ops_max: limits.txn_ops_max,
@@ -116,7 +116,7 @@ impl GrpcServer {
         let mut options = GrpcOptions::new(Rc::new(MemberTimer(timers.clone())));
         *options = config.mix.options.clone();
         GrpcServer {
-            sessions: Rc::new(RefCell::new(Sessions::new(edge, sessions))),
+            services: Rc::new(RefCell::new(EdgeServices::new(edge, settings))),
             streams,
             timers,
             mailbox: config.mailbox.clone(),
@@ -149,7 +149,7 @@ impl GrpcServer {
 
     fn services(&self) -> (Rc<RefCell<dyn Services>>, Rc<Streams>, GrpcOptions) {
         let services = RecordingServices {
-            sessions: self.sessions.clone(),
+            services: self.services.clone(),
             mailbox: self.mailbox.clone(),
             timers: self.timers.clone(),
             asked: self.asked.clone(),
@@ -201,18 +201,18 @@ impl GrpcServer {
     /// Moves requests to the driver's inbox, and notes the client requests behind them.
     pub(crate) fn collect(&mut self, inbox: &mut Vec<DriverInput>, requests: &mut Requests) {
         self.woken.set(false);
-        self.sessions.borrow_mut().collect(inbox);
-        self.asked.borrow_mut().report(&self.sessions.borrow(), requests);
+        self.services.borrow_mut().collect(inbox);
+        self.asked.borrow_mut().report(&self.services.borrow(), requests);
     }
 
     /// Passes the results of a turn to the connections, which then send them.
     pub(crate) fn deliver(&mut self, now: Instant) {
-        self.sessions.borrow_mut().deliver();
+        self.services.borrow_mut().deliver();
         self.run(now);
     }
 
     pub(crate) fn with_edge<T>(&mut self, look: impl FnOnce(&mut Edge) -> T) -> T {
-        look(self.sessions.borrow_mut().edge())
+        look(self.services.borrow_mut().edge())
     }
 
     /// Stops in the same way as the server's process.
@@ -220,26 +220,26 @@ impl GrpcServer {
         self.timers.now.set(now);
         self.stopping = true;
         if self.mailbox.is_none() {
-            self.sessions.borrow_mut().hand_over();
+            self.services.borrow_mut().hand_over();
         }
-        self.sessions.borrow_mut().stop();
+        self.services.borrow_mut().stop();
         self.streams.drain();
     }
 
     /// The resources that it holds.
     pub(crate) fn held(&self) -> Held {
-        let watches = self.sessions.borrow_mut().edge().watches().0.counts().streams;
+        let watches = self.services.borrow_mut().edge().watches().0.counts().streams;
         (self.streams.open(), watches, self.streams.connections())
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        self.sessions.borrow().deadline().min(self.timers.deadline())
+        self.services.borrow().deadline().min(self.timers.deadline())
     }
 }
 
 /// Passes messages to the services, and notes which request each message causes.
 struct RecordingServices {
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     mailbox: Option<Rc<SimMailbox>>,
     timers: Rc<Timers>,
     asked: Rc<RefCell<Asked>>,
@@ -248,19 +248,19 @@ struct RecordingServices {
 impl Services for RecordingServices {
     fn handle(&mut self, event: FromClient) {
         let op = self.asked.borrow_mut().hear(&event);
-        let mut sessions = self.sessions.borrow_mut();
+        let mut services = self.services.borrow_mut();
         if let Some(mailbox) = &self.mailbox {
-            // The server's `EdgeWorker` also does this before it handles a message.
-            mailbox.take_up(self.timers.now.get(), sessions.edge());
+            // The server's `FurtherEdge` also does this before it handles a message.
+            mailbox.take_up(self.timers.now.get(), services.edge());
         }
         let mut asked = self.asked.borrow_mut();
-        asked.note(&sessions, None);
-        sessions.handle(event);
-        asked.note(&sessions, op);
+        asked.note(&services, None);
+        services.handle(event);
+        asked.note(&services, op);
     }
 
     fn batch_end(&mut self) {
-        self.sessions.borrow_mut().batch_end();
+        self.services.borrow_mut().batch_end();
     }
 }
 

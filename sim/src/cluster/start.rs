@@ -15,7 +15,7 @@ use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::HubOptions;
-use holdfast_member::auth::vault::InlineCrypto;
+use holdfast_member::auth::vault::InlineVault;
 use holdfast_member::auth::{AuthOptions, TokenOptions};
 use holdfast_member::driver::DriverInput;
 use holdfast_member::driver::recovery::BootConfig;
@@ -141,7 +141,7 @@ pub(crate) fn new_edges(
         let ReadersMix { piece_keys, piece_us_max } = cx.config.readers;
         let piece = Budget::new(piece_keys, cx.config.limits.edge_slice_bytes);
         let helpers = Helpers {
-            vault: Box::new(InlineCrypto::new(seed ^ 3)),
+            vault: Box::new(InlineVault::new(seed ^ 3)),
             readers: Box::new(InlineReaders::new(seed ^ 5, piece, piece_us_max)),
             wake: None,
         };

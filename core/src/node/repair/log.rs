@@ -43,7 +43,7 @@ const CONTINUED_BYTES: usize = 16 << 20;
 
 /// The entries and the answers that a member has gathered for its log.
 #[derive(Debug)]
-pub(super) struct Refill {
+pub(super) struct LogRefill {
     fragments: Fragments,
     /// The last answer of each peer, without its entries.
     answers: BTreeMap<MemberId, LogAnswer>,
@@ -54,9 +54,9 @@ pub(super) struct Refill {
     tried_from: Option<Position>,
 }
 
-impl Refill {
-    pub fn new(fragments: Fragments, is_short: bool) -> Refill {
-        Refill { fragments, answers: BTreeMap::new(), is_short, tried_from: None }
+impl LogRefill {
+    pub fn new(fragments: Fragments, is_short: bool) -> LogRefill {
+        LogRefill { fragments, answers: BTreeMap::new(), is_short, tried_from: None }
     }
 }
 
@@ -183,7 +183,7 @@ impl Node {
             self.continue_log(tail);
         }
         if self.repairs.refill.is_short && self.raft.virtual_tail().is_none() {
-            self.repairs.refill = Refill::new(Fragments::default(), false);
+            self.repairs.refill = LogRefill::new(Fragments::default(), false);
             let how = format!("the log reaches {} again", self.raft.last());
             out.facts.push(Fact::Repaired { place: "wal".into(), how });
         }
@@ -191,7 +191,7 @@ impl Node {
 
     /// Laws 1 and 3.
     fn continue_log(&mut self, tail: Position) {
-        let Refill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
+        let LogRefill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
         let last = self.raft.last();
         let voters = self.raft.voters();
         let others = voters.iter().filter(|voter| **voter != self.config.member);

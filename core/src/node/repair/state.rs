@@ -28,7 +28,7 @@ const PATIENCE_TIMEOUTS: u32 = 2;
 
 /// Whether the state can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
+pub(super) enum StateHealth {
     Usable,
     /// The entry `at` needs a damaged value. `is_due` says that it is to be tried again.
     Blocked {
@@ -44,14 +44,18 @@ pub(super) enum Health {
     Replacing,
 }
 
-impl Health {
-    pub fn at_start(is_lost: bool, checkpoint: Index) -> Health {
-        if is_lost { Health::Lost { least: checkpoint.max(Index(1)) } } else { Health::Usable }
+impl StateHealth {
+    pub fn at_start(is_lost: bool, checkpoint: Index) -> StateHealth {
+        if is_lost {
+            StateHealth::Lost { least: checkpoint.max(Index(1)) }
+        } else {
+            StateHealth::Usable
+        }
     }
 
     /// Lets the next turn try a blocked entry again.
     pub fn retry(&mut self) {
-        if let Health::Blocked { is_due, .. } = self {
+        if let StateHealth::Blocked { is_due, .. } = self {
             *is_due = true;
         }
     }
@@ -60,18 +64,18 @@ impl Health {
     fn least(self) -> Option<Index> {
         match self {
             // A part of the blocked entry may be applied. The engine takes only later snapshots then.
-            Health::Blocked { at, .. } => Some(at.index.next()),
-            Health::Lost { least } => Some(least),
-            Health::Usable | Health::Replacing => None,
+            StateHealth::Blocked { at, .. } => Some(at.index.next()),
+            StateHealth::Lost { least } => Some(least),
+            StateHealth::Usable | StateHealth::Replacing => None,
         }
     }
 
     /// The report of a member that waits.
     pub fn waits_for(self) -> Option<String> {
         let what = match self {
-            Health::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
-            Health::Lost { .. } => "the state on this disk is damaged".into(),
-            Health::Usable | Health::Replacing => return None,
+            StateHealth::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
+            StateHealth::Lost { .. } => "the state on this disk is damaged".into(),
+            StateHealth::Usable | StateHealth::Replacing => return None,
         };
         Some(format!(
             "{what}, so this member applies no entries until another member has sent its data. \
@@ -85,7 +89,7 @@ impl Node {
     /// Whether the next committed entry must wait, for the disk or for a repair.
     pub(in crate::node) fn must_not_apply(&self) -> bool {
         !self.may(Duty::Apply)
-            || matches!(self.repairs.health, Health::Blocked { is_due: false, .. })
+            || matches!(self.repairs.health, StateHealth::Blocked { is_due: false, .. })
             || self.applier.awaits_value
             || self.waits_for_checkpoint()
             || self.unsaved_removal().is_some()
@@ -99,9 +103,9 @@ impl Node {
     /// Notes whether the entry at `at` has stopped at a damaged value.
     pub(in crate::node) fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
         self.repairs.health = match self.repairs.health {
-            _ if !is_blocked => Health::Usable,
-            Health::Blocked { since, .. } => Health::Blocked { at, since, is_due: false },
-            _ => Health::Blocked { at, since: now, is_due: false },
+            _ if !is_blocked => StateHealth::Usable,
+            StateHealth::Blocked { since, .. } => StateHealth::Blocked { at, since, is_due: false },
+            _ => StateHealth::Blocked { at, since: now, is_due: false },
         };
     }
 
@@ -111,7 +115,7 @@ impl Node {
         let patience = self.config.limits.election_timeout * PATIENCE_TIMEOUTS;
         let health = self.repairs.health;
         let is_early =
-            matches!(health, Health::Blocked { since, .. } if now.since(since) < patience);
+            matches!(health, StateHealth::Blocked { since, .. } if now.since(since) < patience);
         let Some(least) = health.least().filter(|_| !is_early) else {
             return self.peer_ahead().map(|(peer, applied)| (Some(peer), applied));
         };
@@ -156,7 +160,7 @@ impl Node {
 
     /// Whether a snapshot is being put to use for a repair.
     pub(in crate::node) fn is_replacing_state(&self) -> bool {
-        matches!(self.repairs.health, Health::Replacing)
+        matches!(self.repairs.health, StateHealth::Replacing)
     }
 
     /// Begins to put a snapshot to use for which [`Node::is_for_repair`] holds. Returns false if it
@@ -177,14 +181,14 @@ impl Node {
             out.effects.push(Effect::Discard { at: meta.at });
             return true;
         }
-        self.repairs.health = Health::Replacing;
+        self.repairs.health = StateHealth::Replacing;
         self.raft.set(Condition::ReplacesState, true);
         true
     }
 
     /// A snapshot has become the state.
     pub(in crate::node) fn state_is_usable(&mut self) {
-        self.repairs.health = Health::Usable;
+        self.repairs.health = StateHealth::Usable;
         self.raft.set(Condition::LacksState, false);
         self.raft.set(Condition::ReplacesState, false);
     }

@@ -22,7 +22,7 @@ use holdfast_core::api::auth::TokenChange;
 use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 
-use super::vault::CryptoWorker;
+use super::vault::Vault;
 
 /// The tokens that a member knows.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ pub fn assigned_at(token: &str) -> Option<Index> {
 }
 
 /// The part of a new token that cannot be guessed: 16 letters.
-pub fn draw(vault: &mut dyn CryptoWorker) -> String {
+pub fn draw(vault: &mut dyn Vault) -> String {
     let mut token = String::with_capacity(LETTERS);
     while token.len() < LETTERS {
         let mut byte = [0];
@@ -139,7 +139,7 @@ const LETTERS: usize = 16;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::vault::InlineCrypto;
+    use crate::auth::vault::InlineVault;
 
     fn assigned(user: &str, token: &str) -> TokenChange {
         TokenChange::Assigned { user: user.to_owned(), token: token.into() }
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn names_are_letters_and_differ() {
-        let mut vault = InlineCrypto::new(1);
+        let mut vault = InlineVault::new(1);
         let names: Vec<String> = (0..20).map(|_| draw(&mut vault)).collect();
         assert!(names.iter().all(|name| name.len() == 16));
         assert!(names.iter().all(|name| name.bytes().all(|byte| byte.is_ascii_alphabetic())));

@@ -2,7 +2,7 @@
 //! can replace.
 //!
 //! A hash takes tens of milliseconds by design, so a thread with low priority computes it
-//! ([`CryptoThread`]). The simulator uses an [`InlineCrypto`], whose results can be repeated.
+//! ([`ThreadVault`]). The simulator uses an [`InlineVault`], whose results can be repeated.
 //!
 //! Laws:
 //!  1. Each piece of work gets one answer, under its number, in any order, unless it is forgotten
@@ -67,8 +67,11 @@ pub enum Done {
     Signed(Option<Secret>),
 }
 
+#[doc(hidden)]
+pub use {InlineVault as InlineCrypto, ThreadVault as CryptoThread, Vault as CryptoWorker};
+
 /// A source of random bytes and time that also does slow work in the background.
-pub trait CryptoWorker {
+pub trait Vault {
     /// Fills `bytes` with random data that nobody can guess.
     fn draw(&mut self, bytes: &mut [u8]);
 
@@ -116,7 +119,7 @@ pub fn hash(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
 }
 
 /// Does the submitted work in one thread.
-pub struct CryptoThread {
+pub struct ThreadVault {
     random: SystemRandom,
     orders: Sender<(u64, Work)>,
     /// The numbers of work that was forgotten before its result was taken.
@@ -126,13 +129,13 @@ pub struct CryptoThread {
     _thread: OwnedThread,
 }
 
-impl CryptoThread {
+impl ThreadVault {
     /// Starts the thread. It calls `wake` after each piece of work, and ends when the vault is
     /// dropped.
     ///
     /// # Errors
     /// The system cannot start a thread.
-    pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<CryptoThread> {
+    pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<ThreadVault> {
         let (orders, taken) = channel::<(u64, Work)>();
         let (finished, done) = channel();
         let forgotten = Arc::<Mutex<BTreeSet<u64>>>::default();
@@ -149,7 +152,7 @@ impl CryptoThread {
                 wake();
             }
         })?;
-        Ok(CryptoThread { random: SystemRandom::new(), orders, forgotten, done, _thread: thread })
+        Ok(ThreadVault { random: SystemRandom::new(), orders, forgotten, done, _thread: thread })
     }
 }
 
@@ -160,7 +163,7 @@ fn lock(numbers: &Mutex<BTreeSet<u64>>) -> MutexGuard<'_, BTreeSet<u64>> {
 /// The nice value of the thread, which lets all other threads of the process run first.
 const PRIORITY: i32 = 10;
 
-impl CryptoWorker for CryptoThread {
+impl Vault for ThreadVault {
     fn draw(&mut self, bytes: &mut [u8]) {
         // Without random bytes, tokens could be guessed, so a panic is better.
         self.random.fill(bytes).expect("the kernel gives random bytes");
@@ -186,7 +189,7 @@ impl CryptoWorker for CryptoThread {
 
 /// A vault for the simulator, whose results depend only on a seed. Work takes a random time on the
 /// simulated clock, but little real time, because a checksum replaces bcrypt.
-pub struct InlineCrypto {
+pub struct InlineVault {
     rng: Rng,
     /// Seconds since 1970 at the clock's zero.
     epoch: u64,
@@ -194,18 +197,18 @@ pub struct InlineCrypto {
     under_way: Vec<(Instant, u64, Work)>,
 }
 
-impl InlineCrypto {
+impl InlineVault {
     /// A vault with this seed.
-    pub fn new(seed: u64) -> InlineCrypto {
+    pub fn new(seed: u64) -> InlineVault {
         let (now, under_way) = (Instant(0), Vec::new());
-        InlineCrypto { rng: Rng::new(seed), epoch: 1_700_000_000, now, under_way }
+        InlineVault { rng: Rng::new(seed), epoch: 1_700_000_000, now, under_way }
     }
 }
 
 /// The longest time of a simulated hash, in microseconds.
 const INLINE_US_MAX: u64 = 80_000;
 
-impl CryptoWorker for InlineCrypto {
+impl Vault for InlineVault {
     fn draw(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&self.rng.next().to_le_bytes()[..chunk.len()]);
@@ -306,7 +309,7 @@ mod tests {
     fn a_thread_answers_each_piece_of_work_under_its_number() {
         let (rung, bell) = channel();
         let mut vault =
-            CryptoThread::start(move || rung.send(()).expect("the test waits")).expect("a thread");
+            ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
         for number in 0..3u64 {
             let (password, salt) = (Secret::from("x"), [number as u8; 16]);
             vault.submit(Instant(0), number, Work::Hash { password, cost: 4, salt });
@@ -328,7 +331,7 @@ mod tests {
     fn forgotten_work_is_left_out() {
         let (rung, bell) = channel();
         let mut vault =
-            CryptoThread::start(move || rung.send(()).expect("the test waits")).expect("a thread");
+            ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
         let work = |cost| Work::Hash { password: "x".into(), cost, salt: [1; 16] };
         vault.submit(Instant(0), 0, work(9));
         vault.submit(Instant(0), 1, work(31)); // which takes a day
@@ -345,8 +348,8 @@ mod tests {
 
     #[test]
     fn a_replayable_vault_keeps_passwords_apart() {
-        let mut vault = InlineCrypto::new(3);
-        let reap = |vault: &mut InlineCrypto| {
+        let mut vault = InlineVault::new(3);
+        let reap = |vault: &mut InlineVault| {
             let mut done = Vec::new();
             vault.reap(vault.deadline(), &mut done);
             done.pop().expect("its time has come").1

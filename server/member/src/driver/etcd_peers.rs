@@ -48,7 +48,7 @@ impl Driver {
     pub fn shipped_to_etcd(&mut self, now: Instant, to: MemberId, complete: bool) {
         let until = if complete { now + CATCH_UP } else { now };
         self.etcd_shipments.kept.entry(to).and_modify(|kept| kept.1 = until);
-        if self.shipments.ended(now, to, complete) {
+        if self.shipment_pauses.ended(now, to, complete) {
             self.known.push_back(Input::Shipped { to, complete });
         }
     }

@@ -29,7 +29,8 @@ use holdfast_core::node::fact::Fact;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use holdfast_storage::snapshot::Snapshot;
 
-/// Something that has happened since the last turn.
+/// Something that has happened since the last turn, and starts the next one. Other inputs of the
+/// core need no variant here: they go through [`Driver::step`](super::Driver::step).
 #[derive(Debug)]
 pub enum DriverInput {
     /// A request from an edge of this member.

@@ -113,7 +113,7 @@ impl Driver {
         if before != state {
             self.output.facts.push(Fact::DamageLeft { places, lacks_data });
             if places == 0 {
-                self.shipments.hurry();
+                self.shipment_pauses.hurry();
             }
         }
     }

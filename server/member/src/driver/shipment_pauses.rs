@@ -20,9 +20,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// For each peer the failures in a row, and when the last one is to be reported.
 #[derive(Default)]
-pub(super) struct Shipments(BTreeMap<MemberId, (u32, Option<Instant>)>);
+pub(super) struct ShipmentPauses(BTreeMap<MemberId, (u32, Option<Instant>)>);
 
-impl Shipments {
+impl ShipmentPauses {
     /// A transfer begins. The failure of an earlier one does not matter to Raft any more.
     pub(super) fn begun(&mut self, to: MemberId) {
         self.0.entry(to).and_modify(|(_, due)| *due = None);
@@ -66,11 +66,11 @@ mod tests {
 
     #[test]
     fn pauses_double_until_a_transfer_succeeds() {
-        let (mut shipments, peer, now) = (Shipments::default(), MemberId(2), Instant(0));
-        let mut pause_after = |is_complete| match shipments.ended(now, peer, is_complete) {
+        let (mut pauses, peer, now) = (ShipmentPauses::default(), MemberId(2), Instant(0));
+        let mut pause_after = |is_complete| match pauses.ended(now, peer, is_complete) {
             true => 0,
             false => (1..)
-                .find(|ms| shipments.take_due(now + Duration::from_millis(*ms)).is_some())
+                .find(|ms| pauses.take_due(now + Duration::from_millis(*ms)).is_some())
                 .unwrap(),
         };
         let pauses: Vec<u64> = (0..14).map(|_| pause_after(false)).collect();

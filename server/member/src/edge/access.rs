@@ -24,7 +24,7 @@ use holdfast_core::time::Instant;
 
 use crate::auth::jwt::{Claims, Signer};
 use crate::auth::tokens::{self, SimpleTokens};
-use crate::auth::vault::CryptoWorker;
+use crate::auth::vault::Vault;
 use crate::auth::{AuthOptions, Credential, TokenOptions};
 
 /// Number of signed tokens that are remembered as verified.
@@ -39,7 +39,7 @@ pub(super) struct Access {
     /// Whether a simple token names the entry before its own, as in etcd.
     is_mixed: bool,
     /// Random bytes, the wall clock, and slow cryptography.
-    pub vault: Box<dyn CryptoWorker>,
+    pub vault: Box<dyn Vault>,
     now: Instant,
 }
 
@@ -60,11 +60,7 @@ pub(super) enum Issue {
 
 impl Access {
     /// Starts with the tables of `view`.
-    pub(super) fn new(
-        options: &AuthOptions,
-        view: &dyn View,
-        vault: Box<dyn CryptoWorker>,
-    ) -> Access {
+    pub(super) fn new(options: &AuthOptions, view: &dyn View, vault: Box<dyn Vault>) -> Access {
         let tokens = match &options.tokens {
             TokenOptions::Simple { ttl } => {
                 Tokens::Simple(SimpleTokens::new(*ttl, options.tokens_max))

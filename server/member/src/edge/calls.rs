@@ -62,7 +62,7 @@ use super::EdgeConfig;
 use super::login::PasswordJobs;
 use super::readers::Readers;
 use super::reads::{Reads, Source};
-use crate::auth::vault::CryptoWorker;
+use crate::auth::vault::Vault;
 use crate::driver::DriverInput;
 use crate::telemetry::delays::Delays;
 pub use admission::WriteMemory;
@@ -187,7 +187,7 @@ impl Calls {
     }
 
     /// Removes the cancelled calls from all parts, in one pass for all of them (law 2).
-    fn remove_cancelled(&mut self, vault: &mut dyn CryptoWorker) {
+    fn remove_cancelled(&mut self, vault: &mut dyn Vault) {
         if self.cancelled.is_empty() {
             return;
         }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use holdfast_core::mvcc::Budget;
 
 use super::readers::{InlineReaders, Readers, ThreadReaders};
-use crate::auth::vault::{CryptoThread, CryptoWorker, InlineCrypto};
+use crate::auth::vault::{InlineVault, ThreadVault, Vault};
 
 /// Wakes an edge from any thread.
 pub type ThreadWake = Arc<dyn Fn() + Send + Sync>;
 
-/// The workers that an edge gives its slow work to.
+/// An edge gives its slow work to these.
 pub struct Helpers {
     /// Password hashes and random bytes.
-    pub vault: Box<dyn CryptoWorker>,
+    pub vault: Box<dyn Vault>,
     /// Long reads.
     pub readers: Box<dyn Readers>,
-    /// Lets sessions start threads for long work. `None` where runs must be repeatable.
+    /// Lets services start threads for long work. `None` where runs must be repeatable.
     pub wake: Option<ThreadWake>,
 }
 
@@ -29,14 +29,14 @@ impl Helpers {
     /// takes a random time.
     pub fn inline(seed: u64) -> Helpers {
         let readers = InlineReaders::new(seed, Budget::new(256, 1 << 20), 0);
-        let vault = Box::new(InlineCrypto::new(seed));
+        let vault = Box::new(InlineVault::new(seed));
         Helpers { vault, readers: Box::new(readers), wake: None }
     }
 }
 
 /// Helpers with threads of their own.
 pub struct HelperThreads {
-    vault: CryptoThread,
+    vault: ThreadVault,
     readers: ThreadReaders,
     wake: ThreadWake,
 }
@@ -47,7 +47,7 @@ impl HelperThreads {
     /// # Errors
     /// The system gives no thread.
     pub fn start(wake: impl Fn() + Clone + Send + Sync + 'static) -> io::Result<HelperThreads> {
-        let vault = CryptoThread::start(wake.clone())?;
+        let vault = ThreadVault::start(wake.clone())?;
         let readers = ThreadReaders::start(wake.clone())?;
         Ok(HelperThreads { vault, readers, wake: Arc::new(wake) })
     }

@@ -35,7 +35,7 @@ use super::access::{Access, Issue};
 use super::calls::{Answers, RequestPurpose, Requests};
 use super::state::MemberState;
 use crate::auth::jwt::Signer;
-use crate::auth::vault::{CryptoWorker, Done, Work};
+use crate::auth::vault::{Done, Vault, Work};
 use crate::auth::{AuthOptions, Caller, PASSWORD_BYTES_MAX};
 use crate::driver::DriverInput;
 
@@ -104,7 +104,7 @@ impl PasswordJobs {
     }
 
     /// Removes the jobs of cancelled calls, so that others need not wait for them.
-    pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>, vault: &mut dyn CryptoWorker) {
+    pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>, vault: &mut dyn Vault) {
         for (number, _) in self.under_way.extract_if(.., |_, job| cancelled.contains(&job.call())) {
             vault.forget(number);
         }

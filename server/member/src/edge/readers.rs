@@ -41,7 +41,7 @@ use holdfast_net::call::StreamId;
 use super::maintenance::hashes::HashSlice;
 use super::pace::{Pace, Rest};
 use super::reads::Source;
-use super::work::Work;
+use super::work::ReadWork;
 
 /// A read that has begun, or that needs a particular snapshot.
 #[derive(Debug)]
@@ -64,11 +64,11 @@ pub struct Reading {
 /// The state of a read, with the remaining work.
 #[derive(Debug)]
 pub(super) enum State {
-    Going(Work),
+    Going(ReadWork),
     /// The read waits for memory with this ticket.
-    Starved(u64, Work),
+    Starved(u64, ReadWork),
     /// The read waits for the repair of this place on the disk.
-    Damaged(String, Work),
+    Damaged(String, ReadWork),
     Complete(AnswerBody),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
@@ -82,7 +82,7 @@ pub(super) enum State {
 }
 
 impl Reading {
-    pub(super) fn new(call: StreamId, source: Source, work: Work, late: Rejection) -> Reading {
+    pub(super) fn new(call: StreamId, source: Source, work: ReadWork, late: Rejection) -> Reading {
         let (state, is_unwanted) = (State::Going(work), Arc::default());
         Reading {
             call,
@@ -119,9 +119,9 @@ impl Reading {
                 None => State::Going(work),
             },
             Ok(true) => match work {
-                Work::Preload(preload) => State::Preloaded(preload.from()),
-                Work::History(load) => State::HistoryLoaded(load),
-                Work::HashSlice(slice) => State::Hashed(slice),
+                ReadWork::Preload(preload) => State::Preloaded(preload.from()),
+                ReadWork::History(load) => State::HistoryLoaded(load),
+                ReadWork::HashSlice(slice) => State::Hashed(slice),
                 work => State::Complete(work.into_answer()),
             },
             Err(ReadError::Fault(fault)) if fault.is_damage() => State::Damaged(fault.place, work),

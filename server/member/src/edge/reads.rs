@@ -63,7 +63,7 @@ use super::maintenance::downgrade;
 use super::maintenance::hashes::CompactionHasher;
 use super::readers::{Readers, Reading, State};
 use super::slice::Slice;
-use super::work::{Lease, LeasesLeft, Work};
+use super::work::{Lease, LeasesLeft, ReadWork};
 use crate::auth::Credential;
 
 /// A call that reads.
@@ -210,7 +210,7 @@ impl Reads {
         self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
         self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(&load));
         while let Some(load) = hub.next_history_load() {
-            self.submit_unawaited(Work::History(load), source);
+            self.submit_unawaited(ReadWork::History(load), source);
         }
     }
 
@@ -243,7 +243,7 @@ impl Reads {
         resolution: Resolution,
         answers: &mut Answers,
     ) {
-        let work = Work::Resolution(Box::new(resolution.with_memory(self.memory.hold())));
+        let work = ReadWork::Resolution(Box::new(resolution.with_memory(self.memory.hold())));
         let reading = Reading::new(call, source, work, Rejection::Timeout);
         if self.may_begin() {
             self.advance(reading, answers);
@@ -254,10 +254,10 @@ impl Reads {
 
     /// Lets the readers load previous pairs for watchers.
     pub(super) fn preload(&mut self, preload: Preload, source: &Source) {
-        self.submit_unawaited(Work::Preload(preload), source);
+        self.submit_unawaited(ReadWork::Preload(preload), source);
     }
 
-    fn submit_unawaited(&mut self, work: Work, source: &Source) {
+    fn submit_unawaited(&mut self, work: ReadWork, source: &Source) {
         let reading = Reading::new(NO_CALL, source.clone(), work, Rejection::Timeout);
         self.readers.submit(self.now, Box::new(reading));
     }
@@ -298,7 +298,7 @@ impl Reads {
         self.answer_points(source, answers);
         self.slice.end_reads();
         if let Some(slice) = self.hasher.next_slice(self.now, &source.snapshot) {
-            let work = Work::HashSlice(slice);
+            let work = ReadWork::HashSlice(slice);
             let reading = Reading::new(NO_CALL, source.clone(), work, Rejection::Timeout);
             self.readers.submit(self.now, Box::new(Reading { is_bulk: true, ..reading }));
         }
@@ -435,12 +435,12 @@ impl Reads {
             Read::Piece(range) => return self.scan((call, &range), true, source, answers),
             Read::HashKv(revision) => return self.hash_kv(call, revision, source, answers),
             Read::Hash => match HashAll::new(&source.snapshot) {
-                Ok(hash) => Work::Hash(hash),
+                Ok(hash) => ReadWork::Hash(hash),
                 Err(rejection) => return self.refuse(call, rejection, answers),
             },
             Read::Txn(txn) => {
                 let resolution = Resolution::of_reads(txn).with_memory(self.memory.hold());
-                Work::Resolution(Box::new(resolution))
+                ReadWork::Resolution(Box::new(resolution))
             }
             Read::LeaseKeys(lease) => {
                 // The lease may have ended since the leader's answer. Then it has no time left
@@ -448,12 +448,12 @@ impl Reads {
                 let gone = machine::lease_ttl(&source.snapshot, lease.id).is_none();
                 let lease = if gone { Lease { ttl: -1, granted: 0, ..lease } } else { lease };
                 let (from, hold) = (Some(Bytes::new()), self.memory.hold());
-                Work::LeaseKeys { reader, lease, from, found: Pairs::default(), hold }
+                ReadWork::LeaseKeys { reader, lease, from, found: Pairs::default(), hold }
             }
             Read::Leases(order) => {
                 let attached = reader.map(|reader| (reader, LeaseId(i64::MIN), Bytes::new()));
                 let (found, hold) = (Pairs::default(), self.memory.hold());
-                Work::Leases { attached, rest: LeasesLeft::new(order), found, hold }
+                ReadWork::Leases { attached, rest: LeasesLeft::new(order), found, hold }
             }
             Read::Login(_) => unreachable!("the edge has taken it"),
             Read::Downgrade(asked) => {
@@ -514,7 +514,7 @@ impl Reads {
         // A stream would push the pieces of all other lists out of their cache.
         let scan = if is_bulk { scan.without_count() } else { scan.with_lists(&self.lists) };
         let late = Rejection::NoAnswerMemory;
-        let reading = Reading::new(call, source.clone(), Work::Range(scan), late);
+        let reading = Reading::new(call, source.clone(), ReadWork::Range(scan), late);
         self.advance(Reading { is_bulk, ..reading }, answers);
     }
 
@@ -528,8 +528,8 @@ impl Reads {
             return answers.answer(call, source.header, AnswerBody::HashKv(hash));
         }
         let work = match unfinished {
-            Some(hash) => Ok(Work::CompactionHash(hash)),
-            None => HashKv::new(&source.snapshot, revision).map(Work::HashKv),
+            Some(hash) => Ok(ReadWork::CompactionHash(hash)),
+            None => HashKv::new(&source.snapshot, revision).map(ReadWork::HashKv),
         };
         match work {
             Ok(work) => self.start(call, work, source, answers),
@@ -537,8 +537,9 @@ impl Reads {
         }
     }
 
-    fn start(&mut self, call: StreamId, work: Work, source: &Source, answers: &mut Answers) {
-        let is_hash = matches!(work, Work::Hash(_) | Work::HashKv(_) | Work::CompactionHash(_));
+    fn start(&mut self, call: StreamId, work: ReadWork, source: &Source, answers: &mut Answers) {
+        let is_hash =
+            matches!(work, ReadWork::Hash(_) | ReadWork::HashKv(_) | ReadWork::CompactionHash(_));
         let reading = Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory);
         if is_hash {
             self.slice.reads().spend(1, 0);

@@ -32,7 +32,7 @@ use super::maintenance::hashes::HashSlice;
 /// The remaining work for an answer.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost each get an allocation")]
-pub(super) enum Work {
+pub(super) enum ReadWork {
     Range(RangeScan),
     /// The values of a write's answer, or a read-only transaction.
     Resolution(Box<Resolution>),
@@ -133,38 +133,41 @@ pub(super) struct Lease {
     pub granted: i64,
 }
 
-impl Work {
+impl ReadWork {
     /// The read's ticket for memory, if its last step has stopped for lack of memory.
     pub fn starved(&self) -> Option<u64> {
         match self {
-            Work::Range(scan) => scan.starved(),
-            Work::Resolution(resolution) => resolution.starved(),
-            Work::LeaseKeys { hold, .. } | Work::Leases { hold, .. } => hold.starved(),
-            Work::Preload(_) | Work::History(_) | Work::HashKv(_) | Work::Hash(_) => None,
-            Work::CompactionHash(_) | Work::HashSlice(_) => None,
+            ReadWork::Range(scan) => scan.starved(),
+            ReadWork::Resolution(resolution) => resolution.starved(),
+            ReadWork::LeaseKeys { hold, .. } | ReadWork::Leases { hold, .. } => hold.starved(),
+            ReadWork::Preload(_)
+            | ReadWork::History(_)
+            | ReadWork::HashKv(_)
+            | ReadWork::Hash(_) => None,
+            ReadWork::CompactionHash(_) | ReadWork::HashSlice(_) => None,
         }
     }
 
     /// Continues until the budget is spent. Returns true when the answer is complete.
     pub fn step(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Result<bool, ReadError> {
         match self {
-            Work::Range(scan) => scan.step(snapshot, budget),
-            Work::Resolution(resolution) => resolution.step(snapshot, budget),
-            Work::Preload(preload) => Ok(preload.step(snapshot, budget)),
-            Work::History(load) => Ok(load.step(snapshot, budget)),
-            Work::HashKv(hash) => hash.step(snapshot, budget),
-            Work::Hash(hash) => hash.step(snapshot, budget),
-            Work::CompactionHash(hash) => hash.step(budget),
-            Work::HashSlice(slice) => Ok(slice.step(budget)),
-            Work::Leases { attached: Some(at), .. } => {
+            ReadWork::Range(scan) => scan.step(snapshot, budget),
+            ReadWork::Resolution(resolution) => resolution.step(snapshot, budget),
+            ReadWork::Preload(preload) => Ok(preload.step(snapshot, budget)),
+            ReadWork::History(load) => Ok(load.step(snapshot, budget)),
+            ReadWork::HashKv(hash) => hash.step(snapshot, budget),
+            ReadWork::Hash(hash) => hash.step(snapshot, budget),
+            ReadWork::CompactionHash(hash) => hash.step(budget),
+            ReadWork::HashSlice(slice) => Ok(slice.step(budget)),
+            ReadWork::Leases { attached: Some(at), .. } => {
                 if check_attached(snapshot, at, budget)?
-                    && let Work::Leases { attached, .. } = self
+                    && let ReadWork::Leases { attached, .. } = self
                 {
                     *attached = None;
                 }
                 Ok(false)
             }
-            Work::Leases { attached: None, rest, found, hold } => {
+            ReadWork::Leases { attached: None, rest, found, hold } => {
                 if !hold.cover(found.encoded_len()) {
                     return Ok(false);
                 }
@@ -172,7 +175,7 @@ impl Work {
                 rest.list(snapshot, budget, found);
                 Ok(matches!(rest, LeasesLeft::Nothing) && hold.cover(found.encoded_len()))
             }
-            Work::LeaseKeys { reader, lease, from, found, hold } => {
+            ReadWork::LeaseKeys { reader, lease, from, found, hold } => {
                 if !hold.cover(found.encoded_len()) {
                     return Ok(false);
                 }
@@ -201,20 +204,23 @@ impl Work {
     /// The answer. Call it when a step has returned true.
     pub fn into_answer(self) -> AnswerBody {
         match self {
-            Work::Range(scan) => AnswerBody::Range(scan.into_answer()),
-            Work::Resolution(resolution) => resolution.into_answer(),
-            Work::Preload(_) | Work::History(_) => unreachable!("no call waits for it"),
-            Work::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
-            Work::Hash(hash) => AnswerBody::Hash(hash.finish()),
-            Work::CompactionHash(hash) => AnswerBody::HashKv(hash.finish()),
-            Work::HashSlice(_) => unreachable!("no call waits for it"),
-            Work::Leases { mut found, hold, .. } => {
+            ReadWork::Range(scan) => AnswerBody::Range(scan.into_answer()),
+            ReadWork::Resolution(resolution) => resolution.into_answer(),
+            ReadWork::Preload(_) | ReadWork::History(_) => unreachable!("no call waits for it"),
+            ReadWork::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
+            ReadWork::Hash(hash) => AnswerBody::Hash(hash.finish()),
+            ReadWork::CompactionHash(hash) => AnswerBody::HashKv(hash.finish()),
+            ReadWork::HashSlice(_) => unreachable!("no call waits for it"),
+            ReadWork::Leases { mut found, hold, .. } => {
                 found.finish();
                 found.attach(&mut hold.seal());
                 AnswerBody::LeaseLeases(found)
             }
-            Work::LeaseKeys {
-                lease: Lease { id, ttl, granted }, found: mut keys, hold, ..
+            ReadWork::LeaseKeys {
+                lease: Lease { id, ttl, granted },
+                found: mut keys,
+                hold,
+                ..
             } => {
                 keys.finish();
                 keys.attach(&mut hold.seal());

@@ -17,7 +17,7 @@ use holdfast_net::payload::Payload;
 use super::calls::{CallState, OpenCall, OpenCalls, counted_bytes};
 use super::codec::Codec;
 use super::load::LoadRecorder;
-use super::{Reports, SessionsConfig};
+use super::{Reports, ServicesConfig};
 use crate::auth::Credential;
 use crate::driver::DriverInput;
 use crate::edge::{Arrival, CallQuery, Edge};
@@ -47,7 +47,7 @@ pub(super) struct CallContext {
 }
 
 impl CallContext {
-    pub fn new(edge: Edge, config: SessionsConfig) -> CallContext {
+    pub fn new(edge: Edge, config: ServicesConfig) -> CallContext {
         CallContext {
             edge,
             calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),

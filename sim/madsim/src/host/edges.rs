@@ -11,11 +11,11 @@ use bytes::Bytes;
 use holdfast_core::store::Fault;
 use holdfast_host::start::serving::FurtherEdges;
 use holdfast_member::edge::Helpers;
-use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeWorker};
+use holdfast_member::further_edge::{Counted, EdgeMailboxes, FurtherEdge};
 use holdfast_member::member::Member;
 use holdfast_member::reception::{Accepted, Gate, Spread};
 use holdfast_member::router::least_loaded;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::call::FromClient;
 use holdfast_net::grpc::{Services, Sleep};
 use holdfast_net::runtime::Runtime;
@@ -36,13 +36,13 @@ pub(super) struct Edges {
 
 struct Further {
     mailboxes: Arc<EdgeMailboxes>,
-    worker: Rc<EdgeWorker<HostRuntime>>,
+    edge: Rc<FurtherEdge<HostRuntime>>,
     recorder: Rc<Recorder>,
 }
 
 /// Notes the client request behind each request of one edge.
 struct Recorder {
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     asked: RefCell<Asked>,
 }
 
@@ -61,24 +61,24 @@ impl Edges {
         for own in member.take_further() {
             let (mailboxes, helpers) =
                 (own.mailboxes.clone(), Helpers::inline(seed ^ own.number as u64));
-            let worker = EdgeWorker::new(own, self.runtime.clone(), helpers);
-            let (running, recorder) = (worker.clone(), self.record(worker.sessions()));
+            let edge = FurtherEdge::new(own, self.runtime.clone(), helpers);
+            let (running, recorder) = (edge.clone(), self.record(edge.services()));
             self.runtime.spawn(async move { running.run().await });
-            self.further.borrow_mut().push(Further { mailboxes, worker, recorder });
+            self.further.borrow_mut().push(Further { mailboxes, edge, recorder });
         }
     }
 
-    fn record(&self, sessions: &Rc<RefCell<Sessions>>) -> Rc<Recorder> {
-        let asked = RefCell::new(Asked::new(sessions.borrow().view().last_request()));
-        let recorder = Rc::new(Recorder { sessions: sessions.clone(), asked });
+    fn record(&self, services: &Rc<RefCell<EdgeServices>>) -> Rc<Recorder> {
+        let asked = RefCell::new(Asked::new(services.borrow().view().last_request()));
+        let recorder = Rc::new(Recorder { services: services.clone(), asked });
         self.recorders.borrow_mut().push(recorder.clone());
         recorder
     }
 
     /// Tells the checkers the client request behind each new request of the edges.
     pub fn report(&self, requests: &mut Requests) {
-        for Recorder { sessions, asked } in self.recorders.borrow().iter().map(Rc::as_ref) {
-            asked.borrow_mut().report(&sessions.borrow(), requests);
+        for Recorder { services, asked } in self.recorders.borrow().iter().map(Rc::as_ref) {
+            asked.borrow_mut().report(&services.borrow(), requests);
         }
     }
 }
@@ -87,8 +87,8 @@ impl Services for Recorded {
     fn handle(&mut self, event: FromClient) {
         let Recorded(services, recorder) = self;
         recorder.asked.borrow_mut().hear(&event);
-        // The event may cancel a call, and the sessions then forget its requests.
-        recorder.asked.borrow_mut().note(&recorder.sessions.borrow(), None);
+        // The event may cancel a call, and the services then forget its requests.
+        recorder.asked.borrow_mut().note(&recorder.services.borrow(), None);
         services.borrow_mut().handle(event);
     }
 
@@ -102,14 +102,14 @@ impl Spread<Stream> for Edges {
         let further = self.further.borrow();
         let counts = further.iter().map(|edge| edge.mailboxes.connections());
         let place = least_loaded(std::iter::once(own).chain(counts));
-        let Some(edge) = place.checked_sub(1).map(|place| &further[place]) else {
+        let Some(chosen) = place.checked_sub(1).map(|place| &further[place]) else {
             return Some(accepted);
         };
-        let counted = Counted::new(&edge.mailboxes);
-        let (worker, recorder) = (edge.worker.clone(), edge.recorder.clone());
+        let counted = Counted::new(&chosen.mailboxes);
+        let (edge, recorder) = (chosen.edge.clone(), chosen.recorder.clone());
         self.runtime.spawn(async move {
             let wrap = |services| Rc::new(RefCell::new(Recorded(services, recorder))) as _;
-            worker.serve_through(accepted, wrap).await;
+            edge.serve_through(accepted, wrap).await;
             drop(counted);
         });
         None

@@ -7,7 +7,7 @@
 //! The same holds for the refusal of a revision that is already compacted.
 //!
 //! The checker examines the state from which the member's edge reads when it sends the answer. It
-//! ignores seeds over HTTP/2, where the shipped sessions send the answer and hide that moment.
+//! ignores seeds over HTTP/2, where the shipped services send the answer and hide that moment.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

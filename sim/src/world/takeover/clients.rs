@@ -21,7 +21,7 @@ use holdfast_core::message::{LeaseAnswer, LeaseAsk, LeaseOutcome};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::auth::Credential;
-use holdfast_member::auth::vault::{CryptoWorker, Done, InlineCrypto, Work};
+use holdfast_member::auth::vault::{Done, InlineVault, Vault, Work};
 use serde_json::json;
 
 use super::links::Packet;
@@ -296,7 +296,7 @@ fn is_right(password: &Secret, hash: &Secret) -> bool {
 
 /// Both kinds of members use the simulator's stand-in for bcrypt.
 fn compute(work: Work) -> Done {
-    let (mut vault, mut done) = (InlineCrypto::new(0), Vec::new());
+    let (mut vault, mut done) = (InlineVault::new(0), Vec::new());
     vault.submit(Instant(0), 0, work);
     vault.reap(Instant::NEVER, &mut done);
     done.remove(0).1

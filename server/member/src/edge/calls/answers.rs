@@ -1,4 +1,4 @@
-//! The complete answers of an edge, until the sessions take them at the end of a turn.
+//! The complete answers of an edge, until the services take them at the end of a turn.
 
 use std::collections::BTreeSet;
 

@@ -28,7 +28,7 @@ use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 
 use crate::auth::jwt::{JwtOptions, Signer};
-use crate::auth::vault::{CryptoWorker, Done, InlineCrypto, Work};
+use crate::auth::vault::{Done, InlineVault, Vault, Work};
 use crate::auth::{AuthOptions, Token, TokenOptions};
 use crate::edge::*;
 use crate::services::multi_step::{MultiStepCall, Step};
@@ -48,9 +48,9 @@ struct Rig {
 }
 
 /// Counts the password comparisons.
-struct Counting(InlineCrypto, Rc<Cell<usize>>);
+struct Counting(InlineVault, Rc<Cell<usize>>);
 
-impl CryptoWorker for Counting {
+impl Vault for Counting {
     fn draw(&mut self, bytes: &mut [u8]) {
         self.0.draw(bytes);
     }
@@ -104,7 +104,7 @@ impl Rig {
             auth,
         };
         let verified = Rc::new(Cell::new(0));
-        let vault = Box::new(Counting(InlineCrypto::new(1), verified.clone()));
+        let vault = Box::new(Counting(InlineVault::new(1), verified.clone()));
         let helpers = Helpers { vault, ..Helpers::inline(1) };
         Rig {
             machine: Machine::load(&limits, &engine),

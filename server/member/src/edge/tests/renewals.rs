@@ -7,13 +7,13 @@ use holdfast_net::grpc::{Services, Streams};
 use holdfast_net::wire::{Origin, WireLimits};
 
 use super::*;
-use crate::services::{Sessions, SessionsConfig};
+use crate::services::{EdgeServices, ServicesConfig};
 use crate::telemetry::slow_log::SlowOptions;
 
 /// Whether a stream with two renewals stays open when the first fails for this reason.
 fn awaits_second_renewal(rejection: Rejection) -> bool {
     let Rig { edge, now, .. } = Rig::new(0, 100);
-    let config = SessionsConfig {
+    let config = ServicesConfig {
         origin: Origin::default(),
         limits: WireLimits { txn_ops_max: 128, request_bytes_max: 1 << 20 },
         election_timeout: Duration::from_secs(1),
@@ -23,19 +23,19 @@ fn awaits_second_renewal(rejection: Rejection) -> bool {
         slow: SlowOptions::default(),
         reports: Default::default(),
     };
-    let mut sessions = Sessions::new(edge, config);
+    let mut services = EdgeServices::new(edge, config);
     let (stream, method, metadata) = (StreamId(1), Method::LeaseKeepAlive, Metadata::default());
     let call = Call { stream, method, metadata, timeout: None, message: Bytes::new() };
-    sessions.handle(FromClient::Call(call));
+    services.handle(FromClient::Call(call));
     for _ in 0..2 {
-        sessions.handle(FromClient::Message { stream, message: Bytes::from_static(b"\x08\x07") });
+        services.handle(FromClient::Message { stream, message: Bytes::from_static(b"\x08\x07") });
     }
     let mut inbox = Vec::new();
-    sessions.collect(&mut inbox);
+    services.collect(&mut inbox);
     let [DriverInput::Request(first), _] = &inbox[..] else { panic!("two renewals are asked") };
-    sessions.edge().replied(first.id, Err(rejection));
-    sessions.deliver();
-    sessions.method_of(stream).is_some()
+    services.edge().replied(first.id, Err(rejection));
+    services.deliver();
+    services.method_of(stream).is_some()
 }
 
 #[test]
