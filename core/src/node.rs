@@ -113,7 +113,6 @@ use turn::{LastTurn, NextPublication};
 /// Identity and settings of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// This member.
     pub member: MemberId,
     /// This run of the member's process.
     pub incarnation: Incarnation,
@@ -363,7 +362,6 @@ impl Node {
         self.disputes.log_facts()
     }
 
-    /// The member's bounds and periods.
     pub fn limits(&self) -> &Limits {
         &self.config.limits
     }

@@ -70,7 +70,6 @@ pub(super) struct Applier {
 /// A snapshot from a peer that is complete on this member's disk.
 #[derive(Clone, Debug)]
 pub(super) struct StagedSnapshot {
-    /// The sender.
     pub from: MemberId,
     /// The sender's term when it sent the snapshot.
     pub term: Term,
@@ -92,7 +91,6 @@ pub(super) struct DecodedEntry {
     events_max: usize,
     /// Results of the command that was applied last.
     pub applied: Applied,
-    /// Results of the entry.
     pub results: EntryResults,
 }
 
@@ -280,7 +278,6 @@ impl Applier {
 }
 
 impl DecodedEntry {
-    /// The entry's position in the log.
     pub fn at(&self) -> Position {
         self.at
     }

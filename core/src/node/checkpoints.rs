@@ -111,7 +111,6 @@ impl Checkpoints {
         }
     }
 
-    /// Whether a checkpoint is being made.
     pub fn is_under_way(&self) -> bool {
         self.is_under_way
     }

@@ -10,31 +10,23 @@ use crate::api::status::Role;
 use crate::id::{Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::message::{HashAnswer, HashAsk};
 
-/// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// The role changed.
     BecameRole {
-        /// The new role.
         role: Role,
-        /// The term.
         term: Term,
     },
     /// The known leader changed.
     LeaderChanged {
         /// The new leader; `None` if it was lost.
         leader: Option<MemberId>,
-        /// The term.
         term: Term,
     },
     /// Entries up to here are committed.
     Committed {
-        /// The highest committed index.
         index: Index,
     },
-    /// An entry was applied.
     Applied {
-        /// The entry's position.
         at: Position,
         /// CRC-32 of its data, for the checker of committed entries.
         digest: u32,
@@ -43,53 +35,40 @@ pub enum Fact {
     },
     /// The leader found a lease expired and proposes its revocation.
     LeaseExpired {
-        /// The lease.
         id: LeaseId,
     },
     /// The leader renewed a lease.
     LeaseRenewed {
-        /// The lease.
         id: LeaseId,
         /// Seconds.
         ttl: i64,
     },
     /// An alarm was raised, through the log.
     AlarmRaised {
-        /// The member that it concerns.
         member: MemberId,
-        /// Its kind.
         kind: AlarmKind,
-        /// The index of the entry.
         at: Index,
     },
     /// An alarm was cleared, through the log.
     AlarmCleared {
-        /// The member that it concerned.
         member: MemberId,
-        /// Its kind.
         kind: AlarmKind,
-        /// The index of the entry.
         at: Index,
     },
     /// This member's state differs from another's, though both have applied the same entries.
     Parted {
-        /// The other member.
         from: MemberId,
         /// The first entry after which the states differ.
         at: Index,
     },
     /// A peer asks for this member's hash.
     HashAsked {
-        /// The peer.
         by: MemberId,
-        /// Its question.
         ask: HashAsk,
     },
     /// A peer has sent its hash.
     HashTold {
-        /// The peer.
         by: MemberId,
-        /// Its answer.
         answer: HashAnswer,
     },
     /// A compaction was decided, and is published in this turn.
@@ -101,7 +80,6 @@ pub enum Fact {
     },
     /// A compaction has removed everything it could.
     CompactionFinished {
-        /// The compacted revision.
         revision: Revision,
     },
     /// A checkpoint is durable.
@@ -128,21 +106,16 @@ pub enum Fact {
     /// The leader's disk is slow, and a peer's is not. So the leader has offered that peer the
     /// leadership.
     LeadershipOffered {
-        /// The peer.
         to: MemberId,
-        /// The term.
         term: Term,
     },
     /// A change of the set of members was applied.
     MembersChanged {
-        /// The position of the entry.
         at: Position,
-        /// The change.
         change: MemberChange,
     },
     /// A change of the set of members was refused before it was proposed.
     ChangeRefused {
-        /// The change.
         change: MemberChange,
         /// The reason in numbers, for the operator; clients get etcd's text.
         reason: String,
@@ -153,7 +126,6 @@ pub enum Fact {
     Removed,
     /// A peer came back without entries that it had acknowledged to this leader.
     MatchedLowered {
-        /// The peer.
         peer: MemberId,
         /// The end of its log.
         last: Position,
@@ -167,7 +139,6 @@ pub enum Fact {
     Damaged {
         /// The file, and the offset if it is known.
         place: String,
-        /// What is wrong.
         cause: String,
     },
     /// Damage is repaired, or does not matter any more.
@@ -192,18 +163,15 @@ pub enum Fact {
     /// The cluster has begun or ceased to go on without this member, whose disk is full.
     #[doc(hidden)]
     Spared {
-        /// Whether it does so now.
         is_spared: bool,
     },
     /// This leader's disk is full, and a majority has room.
     #[doc(hidden)]
     HandsOverForRoom {
-        /// The member that is to lead.
         to: MemberId,
     },
     /// The scrubber has read all files.
     Scrubbed {
-        /// The bytes that it has read.
         bytes: u64,
     },
     /// The member has found a broken assumption, or cannot serve. Repeated while that lasts.

@@ -12,7 +12,6 @@ use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::message::{Message, PeerHello, SnapshotMeta};
 use crate::store::Fault;
 
-/// One input.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Changes nothing. Fuzz targets use it to let time pass.
@@ -23,40 +22,23 @@ pub enum Input {
     /// A request from an edge of this member.
     Request(Request),
     /// A message from a peer. The handshake of its connection was checked.
-    Message {
-        /// The sender.
-        from: MemberId,
-        /// The message.
-        message: Message,
-    },
+    Message { from: MemberId, message: Message },
     /// A connection to a peer opened.
     Connected {
-        /// Which peer.
         peer: MemberId,
         /// The peer's part of the handshake.
         hello: PeerHello,
     },
     /// The connection to a peer is gone.
-    Disconnected {
-        /// Which peer.
-        peer: MemberId,
-    },
+    Disconnected { peer: MemberId },
     /// A peer's process has ended: its connections are closed, and its address refuses new ones.
-    Ended {
-        /// Which peer.
-        peer: MemberId,
-    },
+    Ended { peer: MemberId },
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
     /// A process without data has asked to replace a member.
     Claimed(Claim),
     /// A peer has refused this member. The node weighs that against the other peers.
-    Refused {
-        /// Which peer.
-        peer: MemberId,
-        /// Its reason.
-        why: PeerRefusal,
-    },
+    Refused { peer: MemberId, why: PeerRefusal },
     /// This member was removed, and the caller is certain of that.
     Removed,
     /// Every [`Append`](crate::entry::Append) up to this one is durable.
@@ -105,31 +87,22 @@ pub enum Input {
     },
     /// A snapshot from a peer is complete on this member's disk, not yet in use.
     Staged {
-        /// The sender.
         from: MemberId,
         /// The sender's term when it sent the snapshot.
         term: Term,
-        /// The snapshot's last entry and members.
         meta: SnapshotMeta,
     },
     /// The snapshot of `Effect::Install` is this member's state now. Store and log continue after
     /// it.
-    Installed {
-        /// The snapshot's last entry and members.
-        meta: SnapshotMeta,
-    },
+    Installed { meta: SnapshotMeta },
     /// The transfer of `Effect::Ship` has ended.
     Shipped {
-        /// The receiver.
         to: MemberId,
         /// Whether the receiver has the whole snapshot.
         complete: bool,
     },
     /// The disk has no more room for the log to grow, or has room again.
-    Space {
-        /// Whether there is no room.
-        full: bool,
-    },
+    Space { full: bool },
     /// The driver has checked whether the path of the data directory still names the opened folder.
     Folder {
         /// What it has seen instead, as a sentence.

@@ -69,7 +69,6 @@ const TURN_LEAST: Duration = Duration::from_millis(30);
 const RETRY_LEAST: Duration = Duration::from_millis(20);
 
 impl Leadership {
-    /// At a start.
     pub fn new(now: Instant) -> Leadership {
         Leadership {
             role: Role::Follower,

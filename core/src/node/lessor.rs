@@ -68,7 +68,6 @@ pub struct TimeLeft {
 /// A lease whose time is over.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiredLease {
-    /// The lease.
     pub id: LeaseId,
     /// The entry that granted it.
     pub granted: Index,

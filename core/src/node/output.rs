@@ -14,18 +14,12 @@ use crate::message::{Message, SnapshotMeta};
 use crate::node::fact::Fact;
 use crate::store::Fault;
 
-/// One effect.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Make a log batch durable. Answered by `Input::Synced`.
     Append(Append),
     /// Send a message to a peer. It may be lost.
-    Send {
-        /// The receiver.
-        to: MemberId,
-        /// The message.
-        message: Message,
-    },
+    Send { to: MemberId, message: Message },
     /// Publish the store's new state: its snapshot to all readers, the events to the watchers, and
     /// the token changes to the edges. Comes before every `Reply` that depends on it.
     Publish {
@@ -36,7 +30,6 @@ pub enum Effect {
     },
     /// Answer a request of this member.
     Reply {
-        /// The request's id.
         id: RequestId,
         /// The answer, or why the request was refused.
         result: Result<Response, Rejection>,
@@ -67,7 +60,6 @@ pub enum Effect {
     },
     /// Send a peer the durable checkpoint that `meta` describes. Answered by `Input::Shipped`.
     Ship {
-        /// The receiver.
         to: MemberId,
         /// The last entry and the members of the checkpoint. The receiver gets them, too.
         meta: SnapshotMeta,
@@ -77,17 +69,13 @@ pub enum Effect {
     /// Make the staged snapshot this member's durable state, and let the log start after it.
     /// Answered by `Input::Installed`.
     Install {
-        /// The snapshot's last entry and members.
         meta: SnapshotMeta,
         /// The hard state for the first batch of the log.
         hard_state: HardState,
     },
     /// Make the staged snapshot this member's durable state, and keep the log, which has the
     /// snapshot's last entry. Answered by `Input::Installed`.
-    Replace {
-        /// The snapshot's last entry and members.
-        meta: SnapshotMeta,
-    },
+    Replace { meta: SnapshotMeta },
     /// Delete the files of a staged snapshot that is not needed.
     Discard {
         /// The snapshot's last entry.

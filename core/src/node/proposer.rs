@@ -219,7 +219,6 @@ impl Proposer {
         self.gathering.bytes()
     }
 
-    /// Whether the queue is empty.
     pub fn is_queue_empty(&self) -> bool {
         self.queue.is_empty()
     }

@@ -33,9 +33,7 @@ pub enum Credential {
 /// A call with its caller.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The call.
     pub call: StreamId,
-    /// The caller.
     pub by: Credential,
 }
 
@@ -50,7 +48,6 @@ impl Credential {
         }
     }
 
-    /// A token.
     pub fn token(token: String) -> Credential {
         Credential::Token(Token(token.into()))
     }

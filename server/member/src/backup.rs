@@ -105,7 +105,6 @@ impl Backup {
         }
     }
 
-    /// Advances the edge's time to `now`.
     pub(crate) fn tick(&mut self, now: Instant) {
         if let Backup::OnEdge(making) = self {
             making.tick(now);

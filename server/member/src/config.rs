@@ -60,7 +60,6 @@ pub struct MemberConfig {
     pub progress_interval: Duration,
     /// The quota that Status reports.
     pub quota: i64,
-    /// When to compact automatically.
     pub auto_compaction: Option<AutoCompaction>,
     /// The hashes to compare with other members.
     pub hash_checks: HashChecks,

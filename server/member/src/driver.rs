@@ -264,7 +264,6 @@ impl Driver {
         &self.node
     }
 
-    /// The member's log, for inspection.
     pub fn wal(&self) -> &Wal {
         &self.wal
     }

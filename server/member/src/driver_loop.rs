@@ -125,9 +125,7 @@ pub struct DriverLoop<R: Runtime> {
     pub sessions: Rc<RefCell<EdgeServices>>,
     /// The mailboxes of the edges on other threads.
     pub further: Vec<Arc<EdgeMailboxes>>,
-    /// The connections to peers.
     pub peers: Rc<Peers>,
-    /// The disk.
     pub disk: Rc<dyn DiskQueue>,
     /// Notified when an event waits in one of the inboxes.
     pub wake: Arc<Notify>,

@@ -100,7 +100,6 @@ use watches::Watches;
 pub struct CallQuery {
     /// The call, named in the answer.
     pub call: StreamId,
-    /// The query.
     pub query: Query,
     /// The caller's credential, not verified yet.
     pub by: Credential,

@@ -157,9 +157,7 @@ impl Drop for Counted {
 pub struct EdgeSeed {
     /// The edge's number, from 1 on.
     pub number: usize,
-    /// Its mailboxes.
     pub mailboxes: Arc<EdgeMailboxes>,
-    /// The settings of its member.
     config: MemberConfig,
     edge: EdgeConfig,
     snapshot: Snapshot,

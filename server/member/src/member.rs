@@ -60,7 +60,6 @@ pub struct Member<R: Runtime> {
     pub services: Rc<RefCell<dyn Services>>,
     /// The open calls of the first edge.
     pub streams: Rc<Streams>,
-    /// The connections to peers.
     pub peers: Rc<Peers>,
     /// The fault that has stopped the member, if there is one.
     pub fault: Rc<Cell<Option<Fault>>>,

@@ -242,7 +242,6 @@ impl Peers {
         self.queues.borrow().keys().filter(|peer| self.is_connected(**peer)).count()
     }
 
-    /// Whether this peer is connected.
     pub fn is_connected(&self, peer: MemberId) -> bool {
         self.queues.borrow().get(&peer).is_some_and(|queue| queue.connected.get())
             || self.etcd().is_some_and(|links| links.is_connected(peer))

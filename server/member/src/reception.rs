@@ -52,7 +52,6 @@ pub use readiness::Readiness;
 
 /// A client connection that uses HTTP/2.
 pub struct Accepted<IO> {
-    /// The connection.
     pub io: IO,
     /// The TLS session, if there is one. The edge that gets the connection continues it.
     pub tls: Option<Session>,

@@ -154,7 +154,6 @@ const CACHE_BYTES: usize = 8 << 20;
 pub struct NewState<'a> {
     /// All restored data counts as this entry. The new log begins after it.
     pub at: Position,
-    /// The members of the cluster.
     pub members: &'a [Member],
     /// Ids of removed members, which no new member may get.
     pub removed: &'a [u64],

@@ -136,7 +136,6 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    /// An empty mailbox.
     pub fn new(bounds: MailboxBounds) -> Mailbox {
         Mailbox {
             bounds,
@@ -162,7 +161,6 @@ impl Mailbox {
         (self.due, self.woken) = (false, false);
     }
 
-    /// Whether the mailbox is empty.
     pub fn is_empty(&self) -> bool {
         self.content.is_empty() && self.staged.is_empty()
     }
@@ -326,7 +324,6 @@ pub struct SharedMailbox {
 }
 
 impl SharedMailbox {
-    /// An empty mailbox.
     pub fn new(bounds: MailboxBounds) -> SharedMailbox {
         SharedMailbox { mailbox: Mutex::new(Mailbox::new(bounds)), is_filled: false.into() }
     }

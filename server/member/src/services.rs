@@ -85,7 +85,6 @@ pub struct ServiceCounts {
     pub heat: Vec<PrefixUsage>,
 }
 
-/// The parts and settings of [`EdgeServices`].
 pub struct ServicesConfig {
     /// The ids for response headers.
     pub origin: Origin,
@@ -117,7 +116,6 @@ pub use {
 };
 
 impl EdgeServices {
-    /// Services over `edge`.
     pub fn new(edge: Edge, config: ServicesConfig) -> EdgeServices {
         EdgeServices {
             unary: UnaryCalls::new(config.origin),

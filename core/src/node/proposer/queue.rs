@@ -63,17 +63,14 @@ pub(in crate::node) struct Next {
 }
 
 impl Queue {
-    /// Whether no command waits.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Number of commands.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Bytes of the commands.
     pub fn bytes(&self) -> usize {
         self.encoded.len().saturating_sub(self.start)
     }

@@ -44,7 +44,6 @@ const TTL: Duration = Duration::from_secs(300);
 /// The content of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// The name of the user.
     pub user: Bytes,
     /// The auth revision at which the token was made.
     pub revision: u64,

@@ -49,7 +49,6 @@ pub enum Work {
     },
     /// Sign a token.
     Sign {
-        /// The content of the token.
         claims: Claims,
         /// The method and the key.
         signer: Signer,
@@ -59,7 +58,6 @@ pub enum Work {
 /// The result of a computation.
 #[derive(Debug)]
 pub enum Done {
-    /// The hash.
     Hashed(Secret),
     /// Whether the password matches the hash.
     Verified(bool),
@@ -198,7 +196,6 @@ pub struct InlineVault {
 }
 
 impl InlineVault {
-    /// A vault with this seed.
     pub fn new(seed: u64) -> InlineVault {
         let (now, under_way) = (Instant(0), Vec::new());
         InlineVault { rng: Rng::new(seed), epoch: 1_700_000_000, now, under_way }

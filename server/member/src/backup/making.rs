@@ -37,7 +37,6 @@ const PIECE_BYTES: usize = 32 << 10;
 
 /// A part of the file.
 pub struct Piece {
-    /// Its bytes.
     pub blob: Bytes,
     /// Bytes of the file that follow, without the checksum.
     pub remaining_bytes: u64,

@@ -36,47 +36,25 @@ pub enum DriverInput {
     /// A request from an edge of this member.
     Request(Request),
     /// A message from a peer.
-    Message {
-        /// The sender.
-        from: MemberId,
-        /// The message.
-        message: Message,
-    },
+    Message { from: MemberId, message: Message },
     /// A connection to a peer has opened, and its handshake was checked.
     Connected {
-        /// The peer.
         peer: MemberId,
         /// The peer's introduction.
         hello: PeerHello,
     },
     /// The connection over which this member sends to a peer is closed.
-    Disconnected {
-        /// The peer.
-        peer: MemberId,
-    },
+    Disconnected { peer: MemberId },
     /// A peer's process has ended: its connections are closed, and its address refuses new ones.
-    Ended {
-        /// The peer.
-        peer: MemberId,
-    },
+    Ended { peer: MemberId },
     /// A message from an edge of this member to a peer. It may be lost.
-    Tell {
-        /// The receiver.
-        to: MemberId,
-        /// The message.
-        message: Message,
-    },
+    Tell { to: MemberId, message: Message },
     /// A disk operation has ended.
     Completed(Completion),
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
     /// A peer has refused this member. The core weighs that against the other peers.
-    Refused {
-        /// The peer.
-        peer: MemberId,
-        /// Its reason.
-        why: PeerRefusal,
-    },
+    Refused { peer: MemberId, why: PeerRefusal },
     /// The cluster refuses this member for good, and the caller is certain of that.
     Expelled(PeerRefusal),
 }
@@ -87,12 +65,7 @@ pub enum DriverOrder {
     /// Perform a disk operation. Its result returns as [`DriverInput::Completed`].
     Disk(Token, DiskOp),
     /// Send a message to a peer. The message may be lost.
-    Send {
-        /// The receiver.
-        to: MemberId,
-        /// The message.
-        message: Message,
-    },
+    Send { to: MemberId, message: Message },
     /// The list of members has changed: connect to these members, and drop removed ones.
     Membership(Membership),
 }
@@ -141,7 +114,6 @@ pub struct TurnOutput {
 }
 
 impl TurnOutput {
-    /// Empties the lists.
     pub(super) fn clear(&mut self) {
         self.orders.clear();
         self.publications.clear();

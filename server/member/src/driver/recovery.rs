@@ -27,24 +27,18 @@ use damaged::Opening;
 /// The settings for opening a member.
 #[derive(Clone, Debug)]
 pub struct BootConfig {
-    /// The member's cluster.
     pub cluster: ClusterId,
-    /// The member's id.
     pub member: MemberId,
-    /// The current run of the member.
     pub incarnation: Incarnation,
     /// The kernel's boot id. It distinguishes a killed process from a power failure.
     pub boot_id: u128,
-    /// Bounds and periods.
     pub limits: Limits,
     /// Seeds the node and the engine.
     pub seed: u64,
     /// The members that a new cluster starts with. Ignored if there is data. A member of a cluster of etcd
     /// starts without any, because etcd's log adds them.
     pub genesis: Vec<Member>,
-    /// Options of the log.
     pub wal: WalOptions,
-    /// Options of the engine.
     pub engine: EngineOptions,
     /// `--force-new-cluster`: this member removes all others.
     pub force_new: bool,
@@ -54,19 +48,12 @@ pub struct BootConfig {
     pub advertised: Option<Advertised>,
 }
 
-/// An opened member.
 pub struct Booted {
-    /// Its consensus and state machine.
     pub node: Node,
-    /// Its log.
     pub wal: Wal,
-    /// Its storage engine.
     pub engine: Engine,
-    /// Its disk.
     pub disk: Arc<dyn Disk>,
-    /// Its id.
     pub member: MemberId,
-    /// Its current run.
     pub incarnation: Incarnation,
     /// Notes about what recovery has cut off the log.
     pub notes: Vec<RecoveryNote>,

@@ -79,7 +79,6 @@ impl Repairs {
 }
 
 impl Driver {
-    /// A peer has connected or disconnected.
     pub(super) fn set_connected(&mut self, peer: MemberId, is_connected: bool) {
         match is_connected {
             true => self.repairs.peers.insert(peer),
@@ -135,7 +134,6 @@ impl Driver {
         self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
     }
 
-    /// The periodic work.
     pub(super) fn tend_repairs(&mut self, now: Instant) {
         let (upto, places) = &mut self.repairs.log;
         // A leader may have replaced the damaged entries by fewer ones.

@@ -79,7 +79,6 @@ impl Access {
         }
     }
 
-    /// Advances the time to `now`.
     pub(super) fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }

@@ -100,7 +100,6 @@ impl Calls {
         }
     }
 
-    /// Advances the time to `now`.
     pub fn tick(&mut self, now: Instant) {
         self.requests.tick(now);
         self.reads.tick(now);

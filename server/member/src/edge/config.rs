@@ -13,13 +13,10 @@ use crate::auth::AuthOptions;
 /// The member of an edge, and the edge's bounds.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
-    /// This member.
     pub member: MemberId,
-    /// The current run of the member.
     pub incarnation: Incarnation,
     /// The first request number minus one. The edges of one run use disjoint ranges of numbers.
     pub sequence_base: u64,
-    /// Bounds and periods.
     pub limits: Limits,
     /// Bounds of the watch hub.
     pub hub: HubOptions,
@@ -27,7 +24,6 @@ pub struct EdgeConfig {
     pub seed: u64,
     /// The quota that Status reports, in bytes.
     pub quota: i64,
-    /// When to compact automatically.
     pub auto_compaction: Option<AutoCompaction>,
     /// The hashes to compare with other members.
     pub hash_checks: HashChecks,

@@ -34,7 +34,6 @@ impl Helpers {
     }
 }
 
-/// Helpers with threads of their own.
 pub struct HelperThreads {
     vault: ThreadVault,
     readers: ThreadReaders,

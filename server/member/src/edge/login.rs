@@ -69,7 +69,6 @@ pub(super) struct Checked {
 }
 
 impl Checked {
-    /// The call of the login.
     pub(super) fn call(&self) -> StreamId {
         self.login.call
     }

@@ -180,7 +180,7 @@ pub struct ThreadReaders {
     back: Receiver<Box<Reading>>,
 }
 
-/// A thread, and the way to it.
+/// A thread that reads, and the channel that gives it work.
 struct Lane(Option<(Sender<Box<Reading>>, JoinHandle<()>)>);
 
 /// Returns a read to the edge. The result is false if the edge is gone.

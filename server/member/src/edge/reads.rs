@@ -115,7 +115,6 @@ impl Queued {
     }
 }
 
-/// The reads of an edge.
 pub(super) struct Reads {
     slice: Slice,
     /// Permitted reads of one key each, for the current state (law 6).
@@ -173,7 +172,6 @@ impl Reads {
         }
     }
 
-    /// Advances the time to `now`.
     pub(super) fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }

@@ -29,12 +29,10 @@ impl Slice {
         Slice { reads: whole.divided(2), watches: whole.divided(4), whole }
     }
 
-    /// The current budget of reads.
     pub(super) fn reads(&mut self) -> &mut Budget {
         &mut self.reads
     }
 
-    /// The current budget of watches.
     pub(super) fn watches(&mut self) -> &mut Budget {
         &mut self.watches
     }

@@ -32,7 +32,6 @@ impl MemberState {
         }
     }
 
-    /// Advances the time to `now`.
     pub fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }

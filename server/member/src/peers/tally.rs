@@ -141,7 +141,6 @@ impl Default for Shipments {
 }
 
 impl Shipments {
-    /// Whether a snapshot is under way.
     pub fn is_open(&self) -> bool {
         self.open.get().is_some()
     }

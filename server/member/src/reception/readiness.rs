@@ -28,7 +28,6 @@ impl Readiness {
         self.changed.notify_waiters();
     }
 
-    /// Whether the member is ready.
     pub fn is_ready(&self) -> bool {
         self.is_ready.get()
     }

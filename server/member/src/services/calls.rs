@@ -53,9 +53,7 @@ const SHORT_BYTES: usize = 2 << 10;
 pub(super) enum CallState {
     /// A call that is one query to the edge.
     Unary(LoggedRequest),
-    /// A watch stream.
     Watch(WatchStream),
-    /// A keepalive stream.
     Renewals(RenewalStream),
     /// A health watch that has reported the server as serving.
     ServingHealth,
@@ -65,7 +63,6 @@ pub(super) enum CallState {
     Other,
 }
 
-/// The calls that have not ended.
 pub(super) struct OpenCalls {
     table: CallTable<OpenCall>,
     request_bytes: u64,

@@ -22,7 +22,6 @@ use super::context::CallContext;
 use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
 
-/// The state of one keepalive stream.
 pub(super) struct RenewalStream {
     /// The credential for all renewals.
     by: Credential,

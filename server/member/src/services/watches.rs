@@ -29,7 +29,6 @@ pub(super) struct WatchStreams {
     last_sent: Option<EncodedResponse>,
 }
 
-/// One watch stream.
 pub(super) struct WatchStream {
     /// The credential for all its requests.
     pub by: Credential,

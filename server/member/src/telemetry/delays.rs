@@ -41,7 +41,6 @@ pub struct WaitingFlow {
     pub client: Option<IpAddr>,
     /// The first two folders of the keys.
     pub prefix: Bytes,
-    /// The number of writes.
     pub writes: usize,
 }
 

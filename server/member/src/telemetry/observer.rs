@@ -14,7 +14,6 @@ use crate::driver::Driver;
 /// The times of a driver's turn and some of its results, for measurements.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnTimes {
-    /// When the turn began.
     pub began: Instant,
     /// When it had done everything except handing out answers.
     pub ended: Instant,

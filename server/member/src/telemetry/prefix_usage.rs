@@ -51,7 +51,6 @@ pub struct PrefixUsage {
 }
 
 impl PrefixUsage {
-    /// An empty table.
     pub fn new(seed: u64) -> PrefixUsage {
         PrefixUsage { left: 1, rng: Rng::new(seed), rows: Vec::new() }
     }

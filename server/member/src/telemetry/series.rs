@@ -11,12 +11,10 @@ use std::fmt::{Display, Write};
 pub struct Counter(Cell<u64>);
 
 impl Counter {
-    /// Adds to the number.
     pub fn add(&self, by: u64) {
         self.0.set(self.0.get().saturating_add(by));
     }
 
-    /// The current number.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
@@ -27,12 +25,10 @@ impl Counter {
 pub struct Gauge(Cell<u64>);
 
 impl Gauge {
-    /// Sets the number.
     pub fn set(&self, value: u64) {
         self.0.set(value);
     }
 
-    /// The current number.
     pub fn get(&self) -> u64 {
         self.0.get()
     }

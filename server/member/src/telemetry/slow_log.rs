@@ -79,7 +79,6 @@ impl RateLimit {
 /// The content of a log line about a call.
 #[derive(Debug)]
 pub struct EndedCall<'a> {
-    /// The call's method.
     pub method: Method,
     /// The client's address.
     pub remote: Option<SocketAddr>,
@@ -223,7 +222,6 @@ pub struct SlowDriver {
 }
 
 impl SlowDriver {
-    /// Begins with nothing logged.
     pub fn new(options: SlowOptions) -> SlowDriver {
         let (applies, syncs, heartbeats, last) = Default::default();
         SlowDriver { limit: options.apply, applies, syncs, heartbeats, last }

@@ -40,11 +40,9 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 pub struct Span {
     /// The id of the trace that the span belongs to.
     pub trace: [u8; 16],
-    /// The span's id.
     pub id: [u8; 8],
     /// The client's span, if it has one.
     pub parent: Option<[u8; 8]>,
-    /// The method of the call.
     pub method: Method,
     /// When the call arrived.
     pub began: SystemTime,

@@ -266,7 +266,6 @@ impl Admission {
         }
     }
 
-    /// Whether writes wait.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }

@@ -137,7 +137,6 @@ impl Requests {
         }
     }
 
-    /// Advances the time to `now`.
     pub(super) fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }
