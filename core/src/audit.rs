@@ -6,7 +6,7 @@
 //! A member that proposes an entry adds the digests of the entries that it has applied since it
 //! last did so. All members compare them with their own digests when they apply that entry. Leaves
 //! out how a digest is made (`machine/ledger.rs`), and what happens when two differ
-//! (`node/audit.rs`).
+//! (`node/auditor.rs`).
 //!
 //! Laws:
 //!  1. A trail remembers digests of consecutive entries, up to a maximum. The oldest are dropped.

@@ -65,7 +65,7 @@ use input::Input;
 use output::{Effect, Output};
 
 mod applier;
-mod audit;
+mod auditor;
 mod checkpoints;
 pub mod fact;
 pub mod input;
@@ -73,7 +73,6 @@ mod leadership;
 mod leases;
 pub mod lessor;
 mod members;
-mod mixed;
 pub mod output;
 mod proposer;
 mod ready;
@@ -82,10 +81,11 @@ mod requests;
 #[cfg(test)]
 mod scripts;
 mod space;
+mod takeover;
 mod turn;
 
 use applier::{Applier, StagedSnapshot};
-use audit::Auditor;
+use auditor::Auditor;
 use checkpoints::Checkpoints;
 use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;

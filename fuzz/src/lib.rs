@@ -14,7 +14,6 @@
 
 mod archive;
 mod bolt;
-mod border;
 mod choices;
 mod disk;
 mod etcd;
@@ -22,6 +21,7 @@ mod kubernetes;
 mod node;
 pub mod patch;
 pub mod seeds;
+mod takeover;
 mod transfers;
 mod txn;
 
@@ -31,12 +31,12 @@ use holdfast_storage::tree::{PageRef, Tree};
 
 pub use archive::archive;
 pub use bolt::bolt;
-pub use border::etcd_peer;
 pub use disk::{checkpoint, wal_replay};
 pub use etcd::etcd_log;
 pub use kubernetes::kubernetes;
 pub use node::node_inputs;
 use patch::patched;
+pub use takeover::etcd_peer;
 pub use transfers::transfer;
 pub use txn::txn_vs_model;
 

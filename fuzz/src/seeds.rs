@@ -105,7 +105,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "txn_vs_model" => programs(),
         "s3" => answers(),
         "etcd_log" => etcd_logs(),
-        "etcd_peer" => crate::border::seeds(&commands()),
+        "etcd_peer" => crate::takeover::seeds(&commands()),
         "certificates" => certificates(),
         "kubernetes" => crate::kubernetes::seeds(),
         _ => Vec::new(),

@@ -53,7 +53,7 @@ pub enum Condition {
     OnlyVotes,
     /// The entries of `--force-new-cluster` are not durable yet.
     Forces,
-    /// Its cluster may have members of etcd (`node/mixed.rs`).
+    /// Its cluster may have members of etcd (`node/takeover.rs`).
     Mixed,
     /// An assumption is broken (`node/members/findings.rs`).
     Fenced,

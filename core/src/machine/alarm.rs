@@ -5,7 +5,7 @@
 //!                → 01 if the member raised it itself, else nothing
 //! ```
 //!
-//! Leaves out when alarms are raised and cleared (`node/space.rs`, `node/audit.rs`), and what they forbid
+//! Leaves out when alarms are raised and cleared (`node/space.rs`, `node/auditor.rs`), and what they forbid
 //! ([`crate::api::alarm`]).
 //!
 //! Worked example: the row `00×7 01 01 → 01` says that member n1 has run out of space, and has

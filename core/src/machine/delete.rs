@@ -30,16 +30,16 @@ fn deletion_keys(row: &Row) -> usize {
 
 /// A DeleteRange in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Removal {
+pub(super) struct Deletion {
     /// The part of the range that was not examined yet.
     rest: KeyRange,
     done: DeleteDone,
 }
 
-impl Removal {
+impl Deletion {
     /// A DeleteRange that has examined nothing yet.
-    pub(super) fn new(request: &DeleteRange) -> Removal {
-        Removal { rest: request.keys.clone(), done: DeleteDone::default() }
+    pub(super) fn new(request: &DeleteRange) -> Deletion {
+        Deletion { rest: request.keys.clone(), done: DeleteDone::default() }
     }
 
     /// Deletes the living keys of the next part of the range, as far as the budget allows. Returns

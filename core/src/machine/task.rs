@@ -18,7 +18,7 @@ use crate::api::key_range::RangeEnd;
 use crate::api::request::{Compare, CompareTarget, DeleteRange, Op, Put, Txn, TxnOp};
 use crate::api::response::Body;
 use crate::id::RevSub;
-use crate::machine::delete::{DELETION_KEYS, Removal};
+use crate::machine::delete::{DELETION_KEYS, Deletion};
 use crate::machine::draft::Draft;
 use crate::machine::lease::Revocation;
 use crate::machine::ledger::Delta;
@@ -39,7 +39,7 @@ pub(super) struct Task {
 /// Most keys that an operation counts as in a slice; `None` if that depends on the state.
 pub(crate) fn keys_max(op: &Op) -> Option<usize> {
     match op {
-        Op::DeleteRange(request) => removal_max(request),
+        Op::DeleteRange(request) => deletion_max(request),
         Op::Txn(request) => txn_max(request),
         Op::LeaseRevoke { .. } | Op::LeaseExpire { .. } | Op::Compact { .. } => None,
         Op::LeaseCheckpoint(notes) => Some(1 + notes.len()),
@@ -53,7 +53,7 @@ fn put_max(request: &Put) -> Option<usize> {
     (!request.ignore_value).then_some(1)
 }
 
-fn removal_max(request: &DeleteRange) -> Option<usize> {
+fn deletion_max(request: &DeleteRange) -> Option<usize> {
     (request.keys.end == RangeEnd::Single).then_some(2 * DELETION_KEYS)
 }
 
@@ -67,7 +67,7 @@ fn txn_max(txn: &Txn) -> Option<usize> {
     let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
         TxnOp::Range(_) => Some(1),
         TxnOp::Put(request) => put_max(request),
-        TxnOp::DeleteRange(request) => removal_max(request),
+        TxnOp::DeleteRange(request) => deletion_max(request),
         TxnOp::Txn(child) => txn_max(child),
     });
     ops.sum::<Option<usize>>().map(|ops| ops + 2 * txn.compares.len())
@@ -76,7 +76,7 @@ fn txn_max(txn: &Txn) -> Option<usize> {
 #[derive(Clone, Debug)]
 enum Work {
     Whole,
-    DeleteRange(Removal),
+    DeleteRange(Deletion),
     LeaseRevoke(Revocation),
     Txn(TxnTask),
 }
@@ -85,7 +85,7 @@ impl Task {
     /// A command that has done nothing yet.
     pub(super) fn new(op: &Op) -> Task {
         let work = match op {
-            Op::DeleteRange(request) => Work::DeleteRange(Removal::new(request)),
+            Op::DeleteRange(request) => Work::DeleteRange(Deletion::new(request)),
             Op::LeaseRevoke { .. } => Work::LeaseRevoke(Revocation::default()),
             Op::LeaseExpire { granted, .. } => Work::LeaseRevoke(Revocation::of(*granted)),
             Op::Txn(_) => Work::Txn(TxnTask::new()),
@@ -105,8 +105,8 @@ impl Task {
         budget: &mut Budget,
     ) -> Result<Option<Body>, ReadError> {
         match (&mut self.work, op) {
-            (Work::DeleteRange(removal), Op::DeleteRange(request)) => {
-                Ok(removal.step(draft, request, budget).map(Body::DeleteRange))
+            (Work::DeleteRange(deletion), Op::DeleteRange(request)) => {
+                Ok(deletion.step(draft, request, budget).map(Body::DeleteRange))
             }
             (
                 Work::LeaseRevoke(revocation),

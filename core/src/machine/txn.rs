@@ -17,7 +17,7 @@
 
 use crate::api::request::{Txn, TxnOp};
 use crate::api::response::{OpDone, TxnDone};
-use crate::machine::delete::Removal;
+use crate::machine::delete::Deletion;
 use crate::machine::draft::Draft;
 use crate::machine::precheck::{self, Compared, Path};
 use crate::machine::put;
@@ -51,7 +51,7 @@ impl TxnTask {
         if let TxnTask::Deciding(compared) = self {
             let Some(path) = compared.path(draft.view(), request, budget)? else { return Ok(None) };
             precheck::check(draft.view(), request, &path)?;
-            *self = TxnTask::Running(Run { path, levels: vec![Level::default()], removal: None });
+            *self = TxnTask::Running(Run { path, levels: vec![Level::default()], deletion: None });
         }
         match self {
             TxnTask::Running(run) => run.step(draft, request, budget),
@@ -67,7 +67,7 @@ pub(super) struct Run {
     /// The position in the transaction, and in each nested one around the present operation.
     levels: Vec<Level>,
     /// The DeleteRange in progress.
-    removal: Option<Removal>,
+    deletion: Option<Deletion>,
 }
 
 /// The progress of one transaction, nested or not.
@@ -116,9 +116,9 @@ impl Run {
                     OpDone::Put(draft.revision(), done)
                 }
                 TxnOp::DeleteRange(request) => {
-                    let removal = self.removal.get_or_insert_with(|| Removal::new(request));
-                    let Some(done) = removal.step(draft, request, budget) else { return Ok(None) };
-                    self.removal = None;
+                    let deletion = self.deletion.get_or_insert_with(|| Deletion::new(request));
+                    let Some(done) = deletion.step(draft, request, budget) else { return Ok(None) };
+                    self.deletion = None;
                     OpDone::DeleteRange(draft.revision(), done)
                 }
                 TxnOp::Txn(_) => {

@@ -72,7 +72,7 @@ pub(super) mod findings;
 pub(super) mod placement;
 pub(super) mod replacements;
 
-use checks::{ChangeError, Reconfiguration};
+use checks::{ChangeError, Checks};
 
 /// Time between two attempts to publish this member's birth and version. A lost proposal of the
 /// cluster's version is also repeated after this time.
@@ -417,7 +417,7 @@ impl Members {
         }
         let known = machine::membership(context.store);
         let (own, connected) = (context.config.member, &self.connected);
-        let check = Reconfiguration { known: &known, own, connected, now: context.now };
+        let check = Checks { known: &known, own, connected, now: context.now };
         match change {
             MemberChange::Add { is_learner: true, .. } => check.add_learner(),
             MemberChange::Add { is_learner: false, .. } => check.add_voter(),

@@ -1,4 +1,4 @@
-//! The border between Holdfast and the members of etcd in a mixed cluster. It does no I/O.
+//! Translates between Holdfast and the members of etcd during a take-over. The crate does no I/O.
 //!
 //! ```text
 //! bytes ── stream ──► raftpb::Message ── message ──► RaftMessage ──► the core
@@ -9,7 +9,7 @@
 //! a take-over from each member's [`report`]. `net/takeover/PEER.md` describes what Holdfast adds to
 //! etcd's messages.
 //!
-//! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/border.rs`), and the
+//! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/takeover.rs`), and the
 //! rules by which etcd applies a command (`core/src/machine/mixed/rules.rs`).
 //!
 //! The crate is internal: any release may change it.

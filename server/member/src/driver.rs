@@ -42,7 +42,6 @@ use holdfast_storage::wal::Wal;
 use recovery::{Booted, old_copy};
 
 mod archiving;
-pub(crate) mod etcd_peers;
 mod fetches;
 mod formats;
 mod interface;
@@ -52,6 +51,7 @@ mod repairs;
 mod room;
 mod senders;
 mod shipment_pauses;
+pub(crate) mod takeover;
 
 use archiving::Archiving;
 use fetches::{Asker, Fetches};
@@ -94,7 +94,7 @@ pub struct Driver {
     senders: Senders,
     log_care: LogCare,
     shipment_pauses: ShipmentPauses,
-    etcd_shipments: etcd_peers::EtcdShipments,
+    etcd_shipments: takeover::EtcdShipments,
     /// The error of the disk, and the time until which this leader tries to hand over before it stops.
     failure: Option<(Fault, Instant)>,
     /// The snapshot that is being installed, and the number of the log batch that must be durable

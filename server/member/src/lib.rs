@@ -9,8 +9,6 @@
 pub mod archive;
 pub mod auth;
 pub mod backup;
-#[doc(hidden)]
-pub mod border;
 pub mod config;
 pub mod driver;
 pub mod driver_loop;
@@ -23,6 +21,8 @@ pub mod reception;
 pub mod restore;
 pub mod router;
 pub mod services;
+#[doc(hidden)]
+pub mod takeover;
 pub mod telemetry;
 
 mod old_paths;

@@ -13,7 +13,6 @@
 //! history is refused, and is told the reason. The core learns of every handshake and every refusal,
 //! and decides whether this member must stop.
 
-mod etcd;
 mod log;
 mod pages;
 mod registry;
@@ -44,10 +43,9 @@ use tracing::info;
 
 use crate::driver::DriverInput;
 use crate::identity::Hex;
+use crate::takeover::EtcdLinks;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
-#[doc(hidden)]
-pub use etcd::EtcdLinks;
 #[doc(hidden)]
 pub use log::log_activity;
 #[doc(hidden)]

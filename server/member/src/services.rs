@@ -50,9 +50,9 @@ use holdfast_net::wire::{self, Origin, WireLimits};
 use tokio::sync::oneshot;
 
 use crate::auth::{Caller, Credential};
-use crate::border::Comparisons;
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeCounts};
+use crate::takeover::EtcdComparisons;
 use crate::telemetry::delays::Delays;
 use crate::telemetry::load::{EdgeLoad, SharedReport};
 use crate::telemetry::prefix_usage::PrefixUsage;
@@ -106,7 +106,7 @@ pub struct ServicesConfig {
 /// The reports that all edges of a member give to `ctl`. Clones share their content.
 #[derive(Clone, Default)]
 pub struct Reports {
-    comparisons: Comparisons,
+    comparisons: EtcdComparisons,
     load: SharedReport,
 }
 
@@ -179,7 +179,7 @@ impl EdgeServices {
 
     /// The comparisons with etcd that these services report.
     #[doc(hidden)]
-    pub fn comparisons(&self) -> &Comparisons {
+    pub fn comparisons(&self) -> &EtcdComparisons {
         &self.context.reports.comparisons
     }
 

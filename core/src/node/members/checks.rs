@@ -34,7 +34,7 @@ pub(super) struct ChangeError {
 }
 
 /// The members before a change, and their connections to this member.
-pub(super) struct Reconfiguration<'a> {
+pub(super) struct Checks<'a> {
     pub known: &'a Membership,
     pub own: MemberId,
     /// The connected members, and since when.
@@ -42,7 +42,7 @@ pub(super) struct Reconfiguration<'a> {
     pub now: Instant,
 }
 
-impl Reconfiguration<'_> {
+impl Checks<'_> {
     /// Checks that enough voters are started and connected to add another one.
     ///
     /// # Errors

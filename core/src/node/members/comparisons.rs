@@ -35,7 +35,7 @@ const PEERS_MAX: usize = 128;
 
 /// What this member knows of one run of a peer.
 #[derive(Debug)]
-pub(super) struct Compared {
+pub(super) struct ComparedPeer {
     run: Option<Incarnation>,
     since: Instant,
     pub relation: Relation,
@@ -49,7 +49,7 @@ pub(super) struct Compared {
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Comparisons {
-    pub(super) peers: BTreeMap<MemberId, Compared>,
+    pub(super) peers: BTreeMap<MemberId, ComparedPeer>,
     next_summaries: Instant,
 }
 
@@ -59,12 +59,12 @@ impl Comparisons {
         self.peers.get(&peer).is_some_and(|it| it.relation.contradicts())
     }
 
-    fn of(&mut self, now: Instant, peer: MemberId) -> &mut Compared {
+    fn of(&mut self, now: Instant, peer: MemberId) -> &mut ComparedPeer {
         if self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&peer) {
             self.peers.clear();
         }
         let (relation, committed) = (Relation::Agrees, Position::default());
-        let new = Compared {
+        let new = ComparedPeer {
             run: None,
             since: now,
             relation,
@@ -154,7 +154,7 @@ impl Node {
     /// Law 2, and law 6 of `disputes.rs`.
     pub(in crate::node) fn defer_to_peers(&mut self, now: Instant) {
         let patience = self.config.limits.election_timeout * PATIENCE_TIMEOUTS;
-        let counts = |(peer, it): &(&MemberId, &Compared)| {
+        let counts = |(peer, it): &(&MemberId, &ComparedPeer)| {
             now.since(it.since) < patience
                 && it.relation == Relation::Agrees
                 && self.raft.voters().contains(peer)

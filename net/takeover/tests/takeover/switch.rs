@@ -19,7 +19,7 @@ use holdfast_core::machine::{self, applied_digest};
 use holdfast_core::message::Transfer;
 use holdfast_core::store::{Table, View};
 use holdfast_etcdfile::Database;
-use holdfast_member::border::Imported;
+use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import};
 

@@ -1,4 +1,4 @@
-//! Sends snapshots to etcds, and receives theirs. `server/member/src/border.rs` converts them.
+//! Sends snapshots to etcds, and receives theirs. `server/member/src/takeover.rs` converts them.
 //!
 //! Laws:
 //!  1. One snapshot arrives at a time, and one leaves for each etcd.
@@ -34,9 +34,9 @@ use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::store::View;
 use holdfast_etcdfile::ReadAt;
-use holdfast_member::border::{Imported, Shipment};
 use holdfast_member::driver::DriverInput;
 use holdfast_member::identity::{self, Hex};
+use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_net::runtime::Runtime;
 use holdfast_storage::disk::{FileDisk, FileOptions};
 use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};

@@ -96,11 +96,11 @@ impl Importer<'_> {
         let mut restored = archived.restore(&plan.base, &folder, progress)?;
         let replayed =
             restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
-        let (_, time, mixed_after) = replayed.map_err(|error| match error {
+        let (_, time, forked_after) = replayed.map_err(|error| match error {
             ReplayError::EndsEarly { .. } => archived.refusal(&error.to_string()),
             ReplayError::Other(why) => why,
         })?;
-        if let Some(revision) = mixed_after.map(|revision| revision.0) {
+        if let Some(revision) = forked_after.map(|revision| revision.0) {
             eprintln!(
                 "Warning: the changes after revision {revision} belong to another history, as after \
                  a rollback of a disk. The result mixes both. To avoid that, restore with \

@@ -27,6 +27,7 @@ use holdfast_net::runtime::address::place_of;
 
 use super::{Peers, Places, Queue};
 use crate::driver::DriverInput;
+use crate::takeover::EtcdLinks;
 
 /// Maximum number of connected peers that the state does not list.
 const REMOTES_MAX: usize = 16;
@@ -85,6 +86,33 @@ impl Peers {
     /// Whether the replicated state says that this peer was removed.
     pub(super) fn is_removed(&self, peer: MemberId) -> bool {
         self.admission.borrow().membership().removed.contains(&peer)
+    }
+
+    /// Sets the links to etcd, before the member's tasks first run.
+    #[doc(hidden)]
+    pub fn set_etcd(&self, links: Rc<dyn EtcdLinks>) {
+        // Called once. A second call would have no effect.
+        let _ = self.etcd.set(links);
+    }
+
+    pub(crate) fn etcd(&self) -> Option<&dyn EtcdLinks> {
+        self.etcd.get().map(|links| &**links)
+    }
+
+    /// Whether any peer may be an etcd.
+    pub(super) fn has_etcd(&self) -> bool {
+        self.queues.borrow().keys().any(|peer| self.etcd_for(*peer).is_some())
+    }
+
+    /// The links that reach a peer, if it may be an etcd.
+    pub(super) fn etcd_for(&self, peer: MemberId) -> Option<&dyn EtcdLinks> {
+        let is_own = || {
+            self.queues
+                .borrow()
+                .get(&peer)
+                .is_some_and(|queue| queue.connected.get() || queue.heard.get() > 0)
+        };
+        self.etcd().filter(|links| links.may_be_etcd(peer) && !is_own())
     }
 
     /// This member's end of a new connection.

@@ -78,7 +78,7 @@ impl Logs<'_> {
         }
         applier.clear_alarms()?;
         applier.end()?;
-        Ok((replay.last, replay.time.unwrap_or(base.time), replay.mixed_after))
+        Ok((replay.last, replay.time.unwrap_or(base.time), replay.forked_after))
     }
 }
 
@@ -135,7 +135,7 @@ pub struct LogReplay {
     /// Whether an entry of another history is an error.
     is_strict: bool,
     /// The revision before the first such entry.
-    mixed_after: Option<Revision>,
+    forked_after: Option<Revision>,
 }
 
 impl LogReplay {
@@ -148,7 +148,7 @@ impl LogReplay {
             granted: BTreeMap::new(),
             chain: None,
             is_strict: true,
-            mixed_after: None,
+            forked_after: None,
         }
     }
 
@@ -198,8 +198,8 @@ impl LogReplay {
     }
 
     fn found_other_history(&mut self, store: &impl Store) -> Result<(), String> {
-        self.mixed_after.get_or_insert(store.mark().revision);
-        if self.is_strict { Err(mixed(store)) } else { Ok(()) }
+        self.forked_after.get_or_insert(store.mark().revision);
+        if self.is_strict { Err(other_history(store)) } else { Ok(()) }
     }
 
     /// Whether the wanted moment is before this entry.
@@ -280,7 +280,7 @@ impl LogReplay {
 }
 
 /// The error for entries that do not continue the state in `store`.
-fn mixed(store: &impl Store) -> String {
+fn other_history(store: &impl Store) -> String {
     format!(
         "it belongs to another history than the entries before it, as after a rollback of a disk. \
          Restore with --to-revision {} or an earlier one. With --skip-hash-check, a restore mixes \

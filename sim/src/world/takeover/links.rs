@@ -20,8 +20,8 @@ use holdfast_core::limits::Limits;
 use holdfast_core::message::{LeaseAnswer, LeaseAsk, Message, Transfer};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node::fact::Fact;
-use holdfast_member::border::{Imported, Shipment};
 use holdfast_member::driver::DriverInput;
+use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{EngineIdentity, Import};
 

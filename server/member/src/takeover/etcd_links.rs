@@ -6,13 +6,10 @@
 //! Worked example: n4 finds that the page `/version` of n5 is Holdfast's, and dials n5 as usual. The
 //! messages for n1, an etcd, go to [`EtcdLinks::send`].
 
-use std::rc::Rc;
-
 use holdfast_core::api::membership::Membership;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::Message;
 
-use super::Peers;
 use crate::driver::Driver;
 
 /// The connections to the members of etcd.
@@ -27,33 +24,4 @@ pub trait EtcdLinks {
     fn update(&self, membership: &Membership);
     /// Exchanges snapshots with the driver, before the orders of a turn are carried out.
     fn after_turn(&self, driver: &mut Driver);
-}
-
-impl Peers {
-    /// Sets the links to etcd, before the member's tasks first run.
-    #[doc(hidden)]
-    pub fn set_etcd(&self, links: Rc<dyn EtcdLinks>) {
-        // Called once. A second call would have no effect.
-        let _ = self.etcd.set(links);
-    }
-
-    pub(crate) fn etcd(&self) -> Option<&dyn EtcdLinks> {
-        self.etcd.get().map(|links| &**links)
-    }
-
-    /// Whether any peer may be an etcd.
-    pub(super) fn has_etcd(&self) -> bool {
-        self.queues.borrow().keys().any(|peer| self.etcd_for(*peer).is_some())
-    }
-
-    /// The links that reach a peer, if it may be an etcd.
-    pub(super) fn etcd_for(&self, peer: MemberId) -> Option<&dyn EtcdLinks> {
-        let is_own = || {
-            self.queues
-                .borrow()
-                .get(&peer)
-                .is_some_and(|queue| queue.connected.get() || queue.heard.get() > 0)
-        };
-        self.etcd().filter(|links| links.may_be_etcd(peer) && !is_own())
-    }
 }

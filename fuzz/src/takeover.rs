@@ -26,7 +26,7 @@ use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::Store;
 use holdfast_etcdfile::{Lease, Member, Plan, RecordKey, State, Writer};
-use holdfast_member::border::Imported;
+use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::{Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import};
 use prost::Message as _;

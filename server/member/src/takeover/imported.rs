@@ -1,38 +1,30 @@
-//! Converts snapshots between etcd's database file and Holdfast's files, for a mixed cluster.
+//! Converts a snapshot of etcd to Holdfast's files.
 //!
 //! A database from etcd is imported on a scratch disk. [`Imported`] then offers the new files to the
 //! member, as a leader of Holdfast would. So the member verifies and installs them like any snapshot.
 //!
-//! Laws:
-//!  1. A snapshot for etcd has the published state, which may be later than the one that Raft has asked for.
-//!  2. A database is refused if its members differ from those of its message, or if it has later entries.
+//! Law: a database is refused if its members differ from those of its message, or if it has later entries.
 //!
 //! Price: the data of a snapshot from etcd are written three times, and lie twice on the disk for a while.
 //!
 //! Worked example: etcd's leader sends its database at 90@5. The import writes a manifest, two value
 //! files and a page file. The member asks for them chunk by chunk, and installs the state at 90@5.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_border::report::Report;
-use holdfast_border::{members, raftpb};
+use holdfast_border::raftpb;
 use holdfast_core::api::auth::Role;
-use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{MemberId, Position, Term};
-use holdfast_core::machine;
 use holdfast_core::machine::import::MixedParts;
 use holdfast_core::machine::mixed::{self, Mixed, Release};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Batch, Store, View};
-use holdfast_etcdfile::{Database, Downgrade, ReadAt, State};
+use holdfast_etcdfile::{Database, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;
 
-use crate::backup::making::Making;
-use crate::backup::state;
-pub use crate::driver::etcd_peers::Shipment;
 use crate::restore::{NewState, database};
 
 /// The bytes of a chunk: whole disk blocks.
@@ -40,49 +32,6 @@ const CHUNK_BYTES: u64 = 2 << 20;
 
 /// The most members of a snapshot. A superblock has room for no more.
 const MEMBERS_MAX: usize = 400;
-
-/// The results of the comparisons with etcd, which all edges of a member report.
-pub type Comparisons = Arc<Mutex<Report>>;
-
-impl Shipment {
-    /// The snapshot's message, and the maker of its database. The last piece is a checksum, and is not sent.
-    ///
-    /// # Errors
-    /// The state does not fit into etcd's format.
-    pub fn begin(self) -> Result<(raftpb::Message, Making), Rejection> {
-        let version = machine::cluster_version(&self.state);
-        let target = Mixed::of(&self.state).and_then(|mixed| mixed.downgrade);
-        let mut content = State {
-            cluster_version: version.map(|version| version.to_string()),
-            storage_version: version
-                .filter(|it| *it >= Release::OLDEST.version())
-                .map(|it| it.to_string()),
-            downgrade: target.map(|it| Downgrade { target_version: it.to_string(), enabled: true }),
-            ..state::of(&self.state)
-        };
-        for member in &mut content.members {
-            member.is_learner &= !mixed::is_mislabelled(&self.state, MemberId(member.id));
-        }
-        let members = content
-            .conf_state
-            .clone()
-            .map(|it| raftpb::ConfState { voters: it.voters, learners: it.learners });
-        let Position { term, index } = self.state.mark().applied;
-        let snapshot = raftpb::Snapshot {
-            data: members::old_store(&machine::membership(&self.state), version).into(),
-            metadata: Some(raftpb::Metadata { members, index: index.0, term: term.0 }),
-        };
-        let message = raftpb::Message {
-            kind: raftpb::SNAPSHOT,
-            from: self.from.0,
-            to: self.to.0,
-            term: self.term.0,
-            snapshot: Some(snapshot),
-            ..raftpb::Message::default()
-        };
-        Ok((message, Making::with_content(self.state, &content)?))
-    }
-}
 
 /// A snapshot of etcd in Holdfast's files.
 pub struct Imported {
