@@ -53,6 +53,7 @@ impl Rig {
     fn commands(&mut self, puts: u64) -> Vec<Command> {
         let command = |sequence| Command {
             id: RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence },
+            etcd: None,
             identity: Identity::default(),
             op: Op::Put(Put {
                 key: format!("/bench/{:08}", self.rng.below(KEYS)).into(),

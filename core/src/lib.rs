@@ -18,6 +18,8 @@ pub mod node;
 pub mod raft;
 pub mod store;
 pub mod support;
+#[doc(hidden)]
+pub mod takeover;
 pub mod time;
 pub mod watch;
 

@@ -48,11 +48,11 @@ pub mod import;
 mod lease;
 mod ledger;
 mod member;
-#[doc(hidden)]
-pub mod mixed;
 mod precheck;
 mod put;
 pub mod rights;
+#[doc(hidden)]
+pub mod takeover;
 mod task;
 mod txn;
 
@@ -72,6 +72,7 @@ use crate::machine::task::Task;
 pub use crate::mvcc::compaction_cursor::compaction_cursor;
 use crate::mvcc::{Budget, ReadError};
 use crate::store::{Batch, Fault, Mark, Store, View};
+use crate::takeover::Rules;
 pub use alarm::{ActiveAlarm, alarms};
 pub use auth::{auth_state, role, user};
 pub use cluster::{genesis, initial_members, members};
@@ -148,7 +149,7 @@ pub struct Machine {
     /// The command in progress.
     task: Option<Task>,
     /// The form in which a mixed state applies the command in progress, if that is another one.
-    substitute: Option<mixed::rules::Substitute>,
+    substitute: Option<takeover::Substitute>,
     /// All alarms that are up, and whether the member concerned raised it itself.
     alarms: Vec<ActiveAlarm>,
     raised: Raised,
@@ -222,12 +223,12 @@ impl Machine {
         out: &mut Applied,
         budget: &mut Budget,
     ) -> Result<bool, Fault> {
-        if !self.is_mixed() {
+        let Rules::Etcd(mixed) = self.rules() else {
             return self.advance_as_given((at, command), store, out, budget);
-        }
+        };
         let substitute = match self.task {
             Some(_) => self.substitute.take(),
-            None => self.begin_mixed(command, store),
+            None => self.begin_mixed(mixed, command, store),
         };
         let applied = substitute.as_ref().map_or(command, |substitute| &substitute.command);
         let is_done = self.advance_as_given((at, applied), store, out, budget);
@@ -250,9 +251,9 @@ impl Machine {
             out.events.clear();
             out.leases.clear();
             out.tokens.clear();
-            permitted = match self.room.mixed {
-                Some(mixed) => self.permit_as(mixed.release, &*store, command),
-                None => self.permit(&*store, command),
+            permitted = match self.rules() {
+                Rules::Etcd(mixed) => self.permit_as(mixed.release, &*store, command),
+                Rules::Holdfast => self.permit(&*store, command),
             };
         }
         let mut task = self.task.take().unwrap_or_else(|| Task::new(&command.op));
@@ -396,7 +397,7 @@ impl Machine {
 /// Carries out a command that has only one step.
 fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, ReadError> {
     budget.spend(1, 0);
-    if let Some(decided) = mixed::rules::decide(draft, op) {
+    if let Some(decided) = takeover::decide(draft, op) {
         return Ok(decided?);
     }
     Ok(match op {
@@ -424,6 +425,8 @@ fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, R
         Op::Alarm(op) => alarm::perform(draft, *op),
         // The node compares the digests. They do not change the state.
         Op::Audit(_) => Body::Done,
+        // The switch is final.
+        Op::Takeover(_) => Body::Done,
         Op::Publish { member, name, client_urls } => {
             cluster::publish(draft, *member, name, client_urls);
             Body::Done

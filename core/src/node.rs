@@ -108,6 +108,7 @@ use ready::appends::Appends;
 use repair::{Losses, Repairs};
 use requests::Requests;
 use space::Space;
+use takeover::Mode;
 use turn::{LastTurn, NextPublication};
 
 /// Identity and settings of a node.
@@ -208,8 +209,7 @@ pub struct Node {
     next_tick: Instant,
     last_turn: LastTurn,
     publication: NextPublication,
-    /// The configured limits, while `config` has those of a mixed cluster.
-    own_limits: Option<Limits>,
+    mode: Mode,
 }
 
 impl Node {
@@ -261,7 +261,7 @@ impl Node {
             next_tick: now + config.limits.heartbeat,
             last_turn: LastTurn::default(),
             publication: NextPublication::default(),
-            own_limits: None,
+            mode: Mode::Plain,
             raft,
             config,
         };
@@ -282,8 +282,7 @@ impl Node {
             Input::Wake => {}
             Input::WallClock { unix_ms } => self.take_wall_clock(unix_ms),
             Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse_fenced(&request),
-            Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
-            Input::Request(request) => self.admit(now, request),
+            Input::Request(request) => self.take_request(now, request, store),
             Input::Message { from, message } => self.receive(now, from, message, out),
             Input::Claimed(claim) => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
@@ -483,7 +482,7 @@ impl Node {
         let Node {
             applier, leases, checkpoints, unsaved, space, members, proposer, publication,
             // `installed` updates these in a fixed order, because they depend on each other.
-            raft: _, appends: _, repairs: _, machine: _, config: _, own_limits: _, disputes: _,
+            raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, disputes: _,
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
@@ -506,7 +505,7 @@ impl Node {
     }
 
     pub(crate) fn take_wall_clock(&mut self, unix_ms: u64) {
-        if !self.is_mixed() {
+        if self.may(Duty::RecordTimes) {
             self.proposer.dater.set(unix_ms);
         }
     }
@@ -563,9 +562,7 @@ impl Node {
         if !self.listens_to(from) || !self.disputes.heard(now, from, &message) || is_ignored {
             return;
         }
-        let message =
-            if self.is_mixed() { self.filter_mixed(from, message) } else { Some(message) };
-        let Some(message) = message else { return };
+        let Some(message) = self.adapt_message(from, message) else { return };
         match message {
             Message::Raft(received) if !self.passes_comparison(now, from, &received) => {}
             Message::Raft(received) if self.has_no_memory_for(&received) => {}

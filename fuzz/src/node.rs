@@ -289,7 +289,7 @@ fn entry(choices: &mut Choices<'_>) -> Entry {
                 incarnation: Incarnation(1),
                 sequence: u64::from(choices.byte()),
             };
-            codec::encode_entry(&[Command { id, identity: Identity::default(), op: op(choices) }])
+            codec::encode_entry(&[Command::new(id, Identity::default(), op(choices))])
         }
     };
     Entry { at: Position::default(), kind, data }

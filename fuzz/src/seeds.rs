@@ -371,7 +371,7 @@ fn make_checkpoint(keys: u64) -> Image {
             engine.set_formats(Formats::Newest);
         }
         let op = Op::Put(put(format!("/seed/{:03}", n * 7 % 400).into(), vec![n as u8; 40].into()));
-        let command = Command { id: RequestId::default(), identity: Identity::default(), op };
+        let command = Command::new(RequestId::default(), Identity::default(), op);
         let mut applied = Applied::default();
         machine
             .apply(Position::new(n, 1), &command, &mut engine, &mut applied)
@@ -478,7 +478,7 @@ fn commands() -> Vec<Command> {
         },
     ];
     let id = |n| RequestId { member: MemberId(1), incarnation: Incarnation(2), sequence: n };
-    let command = |(n, op)| Command { id: id(n), identity: Identity::default(), op };
+    let command = |(n, op)| Command::new(id(n), Identity::default(), op);
     (1..).zip(ops).map(command).collect()
 }
 

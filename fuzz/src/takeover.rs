@@ -21,10 +21,11 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, MemberId, Position};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::mixed::{self, Mixed, Release};
+use holdfast_core::machine::takeover;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::Store;
+use holdfast_core::takeover::{Mixed, Release};
 use holdfast_etcdfile::{Lease, Member, Plan, RecordKey, State, Writer};
 use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::{Image, MemoryDisk};
@@ -86,7 +87,7 @@ fn translate(message: &Message, release: Release) {
         "entries keep their bytes"
     );
     let mut store = MemoryStore::default();
-    store.absorb(&mut mixed::genesis());
+    store.absorb(&mut takeover::genesis());
     let mut machine = Machine::load(&limits, &store);
     for (entry, index) in ours.entries.iter().zip(1..) {
         let commands = match entry.kind {
@@ -159,8 +160,9 @@ pub(crate) fn seeds(commands: &[Command]) -> Vec<(&'static str, Vec<u8>)> {
         entry::to_etcd(&Entry { at: Position::default(), kind: EntryKind::Normal, data })
             .map(|it| it.data)
     };
-    let of_etcd =
-        commands.iter().map(|it| Command { id: Release::OLDEST.request(7), ..it.clone() });
+    let of_etcd = commands
+        .iter()
+        .map(|it| Command::of_etcd(Release::OLDEST, 7, it.identity.clone(), it.op.clone()));
     let (mut messages, mut appends) =
         (BytesMut::from(Kind::Messages.sign_of_life()), BytesMut::new());
     for data in commands.iter().cloned().flat_map(sent) {

@@ -134,7 +134,7 @@ impl Pair {
     /// Applies a command in slices of `keys` keys, or at once if `keys` is 0.
     fn apply(&mut self, op: Op, keys: usize) {
         let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command { id, identity, op: op.clone() };
+        let command = Command::new(id, identity, op.clone());
         let budget = if keys == 0 { Budget::unbounded() } else { Budget::new(keys, usize::MAX) };
         let mut applied = Applied::default();
         let mut slice = || {

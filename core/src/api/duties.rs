@@ -30,6 +30,12 @@ pub enum Duty {
     Serve,
     /// It writes to the archive.
     Archive,
+    /// It writes times to the log: that of each entry, and those that leases have left.
+    RecordTimes,
+    /// It raises the NOSPACE alarm even while it has no vote.
+    AlarmAsLearner,
+    /// It sends records to a peer that repairs its files.
+    LendRecords,
 }
 
 /// Something that keeps a member from some of its duties.
@@ -63,8 +69,8 @@ pub enum Condition {
 const FORBIDDEN: [(Condition, &[Duty]); 11] = {
     use Duty::*;
     [
-        // An empty store must not reach the archive.
-        (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive]),
+        // An empty store must not reach the archive. It does not show whether the cluster is mixed.
+        (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive, AlarmAsLearner]),
         (Condition::ReplacesState, &[Lead, Apply, SaveState]),
         (Condition::LacksEntries, &[Lead]),
         (Condition::Defers, &[Lead]),
@@ -75,8 +81,9 @@ const FORBIDDEN: [(Condition, &[Duty]); 11] = {
         // Its clients must move to another member.
         (Condition::OnlyVotes, &[NameLeader]),
         (Condition::Forces, &[Apply]),
-        // A restore applies the entries of an archive by Holdfast's rules.
-        (Condition::Mixed, &[ManageMembers, Archive]),
+        // A restore applies the entries of an archive by Holdfast's rules. A learner must not stop the
+        // writes of etcds.
+        (Condition::Mixed, &[ManageMembers, Archive, RecordTimes, AlarmAsLearner, LendRecords]),
         (
             Condition::Fenced,
             &[TakePart, Lead, SaveState, NameLeader, ManageMembers, Serve, Archive],

@@ -278,6 +278,19 @@ pub enum Op {
     },
     /// The leader has decided the cluster's version.
     ClusterVersion(Version),
+    /// A step of the take-over of an etcd cluster.
+    Takeover(TakeoverOp),
+}
+
+/// An operation that only a mixed state carries out. It changes nothing in any other state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TakeoverOp {
+    /// Stands for a request of etcd that changes nothing.
+    Nothing,
+    /// etcd begins a downgrade. Without a target, it ends one.
+    Downgrade { target: Option<Version> },
+    /// Ends the mixed state for good, if it has exactly these members. Their ids ascend.
+    Switch { members: Vec<MemberId> },
 }
 
 /// A note of how long a lease has left.
@@ -306,6 +319,7 @@ impl Op {
             | Op::AlarmList
             | Op::Alarm(_)
             | Op::Audit(_)
+            | Op::Takeover(_)
             | Op::Publish { .. }
             | Op::Auth(_)
             | Op::Member(_)

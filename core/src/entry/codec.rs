@@ -60,6 +60,8 @@
 //!  4. An entry of kind `ConfChange` has one command, a membership change. No other entry contains
 //!     a membership change.
 //!  5. The first command of an entry may carry the time of the entry ([`time_of`]).
+//!  6. Some values are reserved for commands that older releases must be able to decode
+//!     (`codec/takeover.rs`, [`crate::api::marker`]). Law 1 does not cover other uses of these values.
 //!
 //! Worked example: `put a=b` as request 5 of member n1 in run i2 is
 //! `01 01 | 01 00×7 | 02 00×7 | 05 | 00 | 00 | 01 | 00 01 61 01 62`.
@@ -69,6 +71,7 @@ mod date;
 mod decode;
 mod encode;
 mod member;
+mod takeover;
 
 use std::fmt;
 
@@ -78,6 +81,8 @@ use crate::api::request::{Op, Txn, TxnOp};
 use crate::entry::command::Command;
 pub(crate) use date::{ROOM_BYTES, finish_in_room};
 pub use date::{time_of, with_time};
+#[doc(hidden)]
+pub use takeover::with_decoded_sender;
 
 /// Deepest nesting of transactions that an entry can carry. The outermost transaction has depth 1.
 /// Protobuf decoders stop at about 50, so no client reaches this limit.

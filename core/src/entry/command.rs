@@ -2,22 +2,34 @@
 
 use crate::api::request::{Identity, Op};
 use crate::id::{Incarnation, MemberId, RequestId};
+use crate::takeover::Release;
 
 /// One command of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The client's request. The member that it names sends the answer.
     pub id: RequestId,
+    /// The release of the etcd that has sent the command. `None` for a command of Holdfast.
+    pub etcd: Option<Release>,
     /// The user. Permissions are checked when the command is applied.
     pub identity: Identity,
-    /// The operation.
     pub op: Op,
 }
 
 impl Command {
+    pub fn new(id: RequestId, identity: Identity, op: Op) -> Command {
+        Command { id, etcd: None, identity, op }
+    }
+
+    /// A command that an etcd has numbered. Its id names no member, so no member of Holdfast answers.
+    pub fn of_etcd(release: Release, number: u64, identity: Identity, op: Op) -> Command {
+        let id = RequestId { sequence: number, ..RequestId::default() };
+        Command { id, etcd: Some(release), identity, op }
+    }
+
     /// A command that a node issues by itself, with the identity of the cluster.
     pub fn own(member: MemberId, incarnation: Incarnation, op: Op) -> Command {
         let id = RequestId { member, incarnation, sequence: 0 };
-        Command { id, identity: Identity::SYSTEM, op }
+        Command::new(id, Identity::SYSTEM, op)
     }
 }

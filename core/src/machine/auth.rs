@@ -33,6 +33,7 @@ use crate::api::rejection::Rejection;
 use crate::machine::draft::Draft;
 use crate::store::{Table, View};
 use crate::support::varint::{put_varint, take_varint};
+use crate::takeover::Rules;
 
 /// Whether authentication is on, and the auth revision.
 pub fn auth_state(view: &dyn View) -> AuthState {
@@ -134,7 +135,7 @@ fn authenticate(draft: &mut Draft<'_>, name: &str, token: &Secret, checked: u64)
         return Ok(AuthReply::Authenticated { token: Secret::default(), revision });
     }
     let mut whole = token.0.to_vec();
-    let named = draft.applied().index.0 - u64::from(draft.mixed().is_some());
+    let named = draft.applied().index.0 - draft.rules().token_lag();
     whole.extend_from_slice(format!(".{named}").as_bytes());
     let token = Secret(whole.into());
     let assigned = TokenChange::Assigned { user: name.to_owned(), token: token.clone() };
@@ -241,10 +242,10 @@ fn grant_permission(draft: &mut Draft<'_>, name: &str, permission: Option<&Permi
     }
     let mut role = known_role(draft, name)?;
     let range = |of: &Permission| (of.key.clone(), of.range_end.clone());
-    match (draft.mixed(), role.permissions.binary_search_by_key(&range(permission), range)) {
-        (Some(mixed), _) => mixed.release.grant(&mut role.permissions, permission),
-        (None, Ok(place)) => role.permissions[place].kind = permission.kind,
-        (None, Err(place)) => role.permissions.insert(place, permission.clone()),
+    match (draft.rules(), role.permissions.binary_search_by_key(&range(permission), range)) {
+        (Rules::Etcd(mixed), _) => mixed.release.grant(&mut role.permissions, permission),
+        (Rules::Holdfast, Ok(place)) => role.permissions[place].kind = permission.kind,
+        (Rules::Holdfast, Err(place)) => role.permissions.insert(place, permission.clone()),
     }
     set_role(draft, name, &role);
     Ok(changed(draft))

@@ -18,7 +18,6 @@
 
 use bytes::Bytes;
 
-use super::mixed::Mixed;
 use crate::api::auth::TokenChange;
 use crate::api::kv::{KeyValue, key_slice};
 use crate::api::response::Event;
@@ -28,14 +27,14 @@ use crate::machine::ledger::{Delta, record_bytes};
 use crate::machine::{Applied, LeaseChange};
 use crate::store::{Batch, Change, Fault, Mark, Record, Row, Table, View};
 use crate::support::arena::Arena;
+use crate::takeover::Rules;
 
 /// Memory that one draft after the other uses, so that a command allocates little.
 #[derive(Clone, Debug)]
 pub(super) struct DraftBuffer {
     pub(super) batch: Batch,
     pairs: Arena,
-    /// Set while the state is mixed.
-    pub(super) mixed: Option<Mixed>,
+    pub(super) rules: Rules,
 }
 
 impl DraftBuffer {
@@ -44,7 +43,7 @@ impl DraftBuffer {
         DraftBuffer {
             batch: Batch::new(view.mark()),
             pairs: Arena::default(),
-            mixed: Mixed::of(view),
+            rules: Rules::of(view),
         }
     }
 }
@@ -201,9 +200,8 @@ impl<'a> Draft<'a> {
         self.mark.applied
     }
 
-    /// Set if the state is mixed.
-    pub(super) fn mixed(&self) -> Option<Mixed> {
-        self.room.mixed
+    pub(super) fn rules(&self) -> Rules {
+        self.room.rules
     }
 
     fn write(&mut self, key: Bytes, row: Row, record: Record) {

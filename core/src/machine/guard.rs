@@ -155,6 +155,7 @@ impl Guard {
             | Op::Started { .. }
             | Op::ClusterVersion(_)
             | Op::Audit(_)
+            | Op::Takeover(_)
             | Op::LeaseExpire { .. }
             | Op::LeaseCheckpoint(_) => Ok(()),
             Op::Auth(op) => self.auth(view, who, op),

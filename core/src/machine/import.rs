@@ -21,16 +21,14 @@ use super::cluster::{self, genesis};
 use super::compact::target_of;
 use super::lease::{attachment, key_of, row_of};
 use super::ledger::{Delta, Ledger, record_bytes};
-use super::mixed::{Mixed, merged};
 use crate::api::alarm::LEASE_OVERHEAD;
 use crate::api::auth::{AuthState, Role, User};
 use crate::api::kv::{KeyValue, key_slice};
-use crate::api::membership::Version;
-use crate::api::response::Alarm;
 use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
 use crate::mvcc::compaction_cursor::{PROGRESS_KEY, cursor_row};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
+use crate::takeover::merged;
 
 /// An import in progress.
 pub struct Import {
@@ -220,38 +218,6 @@ impl Import {
         self.batch.renew(store.mark());
         self.batch.push(Change::Set { table, key, value });
         store.absorb(&mut self.batch);
-    }
-}
-
-/// The parts of etcd's database that only a member of etcd's own cluster needs.
-#[doc(hidden)]
-pub struct MixedParts {
-    pub mixed: Mixed,
-    pub version: Option<Version>,
-    pub alarms: Vec<Alarm>,
-    /// The roles by name, with their permissions as etcd lists them.
-    pub roles: Vec<(Bytes, Role)>,
-}
-
-impl MixedParts {
-    /// Makes the state of a finished import a mixed one.
-    pub fn add_to(self, store: &mut dyn Store) {
-        let (mut batch, mut ledger) = (Batch::new(store.mark()), Ledger::load(store));
-        ledger.drop_digest();
-        batch.push(ledger.row());
-        batch.push(self.mixed.row());
-        batch.push(Change::Clear { table: Table::Meta, key: Bytes::from_static(cluster::GENESIS) });
-        let mut set = |table, (key, value)| batch.push(Change::Set { table, key, value });
-        if let Some(version) = self.version {
-            set(Table::Meta, super::member::version_row(version));
-        }
-        for alarm in self.alarms {
-            set(Table::Alarms, (super::alarm::key_of(alarm), Bytes::new()));
-        }
-        for (name, role) in self.roles {
-            set(Table::Roles, (name, encode_role(&role)));
-        }
-        store.absorb(&mut batch);
     }
 }
 

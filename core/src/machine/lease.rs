@@ -160,7 +160,7 @@ pub(super) fn grant(draft: &mut Draft<'_>, id: LeaseId, ttl: i64) -> Result<(), 
         return Err(Rejection::LeaseExists);
     }
     let key = Bytes::copy_from_slice(&key_of(id));
-    let granted = if draft.mixed().is_some() { Index(0) } else { draft.applied().index };
+    let granted = draft.rules().recorded_grant(draft.applied().index);
     draft.set(Table::Leases, key, row_of(ttl, granted, None));
     draft.lease_changed(LeaseChange::Granted { id, ttl, granted });
     Ok(())

@@ -10,7 +10,7 @@
 //!  1. The id of a removed member is never used again.
 //!  2. The last voter cannot be removed.
 //!  3. A member's first birth counts; a later one changes nothing.
-//!  4. The cluster's version never falls, unless the state is mixed (`machine/mixed.rs`).
+//!  4. The cluster's version never falls, unless the state is mixed (`core/src/takeover.rs`).
 //!
 //! Worked example: `Add n4` when n4 was removed once is refused with "member not found", as etcd
 //! words it.

@@ -3,7 +3,7 @@
 //! Laws:
 //!  1. A range is allowed exactly if every key of it is in the union. So grants that touch combine.
 //!  2. An empty range is allowed exactly if its start is, since etcd looks only for the start.
-//!     etcd may still refuse a range that ends before its start (`mixed/inverted.rs`).
+//!     etcd may still refuse a range that ends before its start (`takeover/inverted.rs`).
 //!  3. An empty granted range allows nothing, nor does a kind that etcd does not know.
 //!
 //! Worked example: reading `[a, c)` and `c` are granted: `[a, c\0)` may be read, `[a, d)` may not.

@@ -367,8 +367,8 @@ impl Members {
             if matches!(next.origin, Origin::Other(Some(asked)) if asked != term) {
                 continue; // the member that has forwarded it proposes it again
             }
-            let is_permitted =
-                context.machine.is_mixed() || context.machine.permits(&next.command, context.store);
+            let is_permitted = context.machine.rules().refuses_before_log()
+                || context.machine.permits(&next.command, context.store);
             let is_term_new =
                 context.now.since(self.term_begun) <= context.config.limits.election_timeout;
             let checked = match next.is_checked || !is_permitted {

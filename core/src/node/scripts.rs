@@ -67,7 +67,7 @@ fn command(sequence: u64, word: &str) -> Result<Command, String> {
         }),
         (None, None) => return Err(format!("`{word}` is no command of a client")),
     };
-    Ok(Command { id: request_id(sequence), identity: Identity::default(), op })
+    Ok(Command::new(request_id(sequence), Identity::default(), op))
 }
 
 fn text(bytes: &[u8]) -> String {

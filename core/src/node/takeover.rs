@@ -1,4 +1,4 @@
-//! What a node does differently while its cluster may have members of etcd (`machine/mixed.rs`).
+//! What a node does differently while its cluster may have members of etcd (`core/src/takeover.rs`).
 //!
 //! Laws:
 //!  1. An entry has one command and no time, because etcd's entries have no room for more.
@@ -13,24 +13,48 @@
 
 use super::{IndexWaiter, Node};
 use crate::api::rejection::Rejection;
-use crate::api::request::{Ask, Request};
+use crate::api::request::{Ask, Op, Request, TakeoverOp};
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, codec};
 use crate::history::lineage::Lineage;
 use crate::id::{MemberId, Position};
 use crate::limits::Limits;
-use crate::machine::mixed::{self, Note};
 use crate::message::repair::Repair;
 use crate::message::{Extension, Message, RaftKind, RaftMessage};
-use crate::store::View;
+use crate::store::{Store, View};
+use crate::takeover::{self, Rules};
 use crate::time::Instant;
+
+/// Whether a node acts as a member of a mixed cluster. The mode follows the [`Rules`] of the state only
+/// when a whole entry is applied, because the only voter applies commands before their commit.
+pub(super) enum Mode {
+    Plain,
+    /// The node has narrower limits, and gets the configured ones back at the switch.
+    Mixed {
+        configured: Box<Limits>,
+    },
+}
+
+impl Mode {
+    fn follow(&mut self, rules: Rules, limits: &mut Limits) {
+        if let Mode::Mixed { configured } = std::mem::replace(self, Mode::Plain) {
+            *limits = *configured;
+        }
+        if let Rules::Etcd(_) = rules {
+            *self = Mode::Mixed { configured: Box::new(limits.clone()) };
+            limits.entry_commands_max = 1;
+            limits.sticky_no_space = true;
+            limits.auto_replace = false;
+        }
+    }
+}
 
 impl Node {
     /// Whether the cluster may have members of etcd.
     #[doc(hidden)]
     pub fn is_mixed(&self) -> bool {
-        self.own_limits.is_some()
+        matches!(self.mode, Mode::Mixed { .. })
     }
 
     /// Whether a peer counts as a member of etcd: it has not connected over Holdfast's protocol.
@@ -41,35 +65,42 @@ impl Node {
 
     /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
     pub(super) fn follow_rules(&mut self, view: &dyn View) {
-        self.raft.log_mut().switched = mixed::switched_at(view).unwrap_or_default();
+        self.raft.log_mut().switched = takeover::switched_at(view).unwrap_or_default();
         let at =
             if self.lacks_state() { self.raft.log().checkpoint().at } else { view.mark().applied };
-        self.raft
-            .set_lineage((!self.machine.is_mixed()).then(|| Lineage::load(view, at)), at.index);
-        if let Some(own) = self.own_limits.take() {
-            self.config.limits = own;
-        }
-        if self.machine.is_mixed() {
-            let limits = Limits {
-                entry_commands_max: 1,
-
-                sticky_no_space: true,
-                auto_replace: false,
-                ..self.config.limits.clone()
-            };
-            self.own_limits = Some(std::mem::replace(&mut self.config.limits, limits));
+        self.mode.follow(self.machine.rules(), &mut self.config.limits);
+        let lineage = (!self.is_mixed()).then(|| Lineage::load(view, at));
+        self.raft.set_lineage(lineage, at.index);
+        if self.is_mixed() {
             self.proposer.dater = Default::default();
         }
     }
 
+    /// Leaves the mixed mode, if the applied entry at `at` was the switch.
+    pub(super) fn follow_switch(&mut self, now: Instant, at: Position, store: &impl Store) {
+        if self.is_mixed() && self.machine.rules() == Rules::Holdfast {
+            self.follow_rules(store);
+            self.members.save_commit();
+            self.members_changed(now, at, store);
+        }
+    }
+
     /// Takes a client's request, by law 4.
-    pub(super) fn admit_mixed(&mut self, now: Instant, request: Request, view: &dyn View) {
+    #[inline]
+    pub(super) fn take_request(&mut self, now: Instant, request: Request, view: &dyn View) {
+        match self.mode {
+            Mode::Plain => self.admit(now, request),
+            Mode::Mixed { .. } => self.admit_mixed(now, request, view),
+        }
+    }
+
+    fn admit_mixed(&mut self, now: Instant, request: Request, view: &dyn View) {
         let Request { id, identity, ask: Ask::Propose(op), deadline } = request else {
             return self.admit(now, request);
         };
-        let command = Command { id, identity, op };
-        let has_stranger = matches!(Note::of(&command.op), Some(Note::Switch(ids))
-            if !ids.iter().all(|id| *id == self.config.member || self.members.is_of_holdfast(*id)));
+        let command = Command::new(id, identity, op);
+        let has_stranger = matches!(&command.op, Op::Takeover(TakeoverOp::Switch { members })
+            if !members.iter().all(|id| *id == self.config.member || self.members.is_of_holdfast(*id)));
         if !has_stranger && self.machine.admits(view, &command).is_ok() {
             let Command { identity, op, .. } = command;
             return self.admit(now, Request { id, identity, ask: Ask::Propose(op), deadline });
@@ -88,8 +119,10 @@ impl Node {
     }
 
     /// Adapts a peer's message to a mixed cluster. `None` if it is dropped.
-    pub(super) fn filter_mixed(&self, from: MemberId, message: Message) -> Option<Message> {
+    #[inline]
+    pub(super) fn adapt_message(&self, from: MemberId, message: Message) -> Option<Message> {
         match message {
+            _ if !self.is_mixed() => Some(message),
             Message::Repair(Repair::AskEntries { .. } | Repair::AskState { .. }) => None,
             Message::HashAsk(_) if self.raft.role() == Role::Learner => None,
             Message::Raft(mut proposal) if proposal.kind == RaftKind::Propose => {

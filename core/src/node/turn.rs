@@ -137,8 +137,7 @@ impl Node {
     /// expired leases.
     fn queue_own_commands(&mut self, now: Instant, out: &mut Output) {
         let node = NodeContext::new(now, &self.config, &self.raft);
-        // A learner must not stop the writes of etcds. Without a state, it does not know whether there are any.
-        let may_raise = node.role != Role::Learner || !(self.is_mixed() || self.lacks_state());
+        let may_raise = node.role != Role::Learner || self.may(Duty::AlarmAsLearner);
         self.space.raise_alarm(&node, may_raise, &self.machine, &mut self.proposer);
         let voters = || self.raft.voters();
         self.auditor.raise_alarm(&node, voters, self.machine.alarms(), &mut self.proposer);
@@ -244,7 +243,7 @@ impl Node {
         }
         let has_corrupt_alarm = self.machine.raised().corrupt;
         self.leases.expire(&node, has_corrupt_alarm, &mut self.proposer, out);
-        if !self.is_mixed() {
+        if self.may(Duty::RecordTimes) {
             self.leases.note(&node, &mut self.proposer);
         }
         if let Some(oldest) = self.appends.oldest() {

@@ -108,7 +108,7 @@ impl World {
             };
             return Ok([vec!["read-only".to_owned()], answer].concat());
         }
-        let command = Command { id: RequestId::default(), identity: self.who.clone(), op };
+        let command = Command::new(RequestId::default(), self.who.clone(), op);
         let mut out = Applied::default();
         let at = self.next_position();
         let before = state_hash(&self.store).map_err(|fault| fault.to_string())?;
@@ -269,7 +269,7 @@ fn codec_bytes(words: &mut Words<'_>) -> Printed {
     let word = words.next()?;
     let op = parse::op(word, words)?.ok_or("not a replicated operation")?;
     words.end()?;
-    let command = Command { id: RequestId::default(), identity: Identity::default(), op };
+    let command = Command::new(RequestId::default(), Identity::default(), op);
     let data = codec::encode_entry(std::slice::from_ref(&command));
     assert_eq!(codec::decode_entry(&data), Ok(vec![command]), "the codec is its own inverse");
     // Version, count, and the sixteen zero bytes of the request id are left out.

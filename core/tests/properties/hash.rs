@@ -32,7 +32,7 @@ impl World {
     fn apply(&mut self, op: Op) {
         self.index += 1;
         let at = Position::new(self.index, 1);
-        let command = Command { id: RequestId::default(), identity: Identity::default(), op };
+        let command = Command::new(RequestId::default(), Identity::default(), op);
         let mut out = Applied::default();
         self.machine.apply(at, &command, &mut self.store, &mut out).expect("memory works");
         out.result.expect("is not refused");

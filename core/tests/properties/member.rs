@@ -37,7 +37,7 @@ impl Member {
 
     pub fn apply_as(&mut self, who: &Identity, op: &Op) -> Applied {
         self.index += 1;
-        let command = Command { id: RequestId::default(), identity: who.clone(), op: op.clone() };
+        let command = Command::new(RequestId::default(), who.clone(), op.clone());
         let at = Position::new(self.index, 1);
         let mut out = Applied::default();
         let applied = self.machine.apply(at, &command, &mut self.store, &mut out);
@@ -50,7 +50,7 @@ impl Member {
     pub fn apply_in_slices(&mut self, op: &Op, budget: Budget) -> (Applied, usize) {
         self.index += 1;
         let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command { id, identity, op: op.clone() };
+        let command = Command::new(id, identity, op.clone());
         let at = Position::new(self.index, 1);
         let (mut out, mut events, mut slices) = (Applied::default(), Vec::new(), 1);
         let mut slice = |machine: &mut Machine, out: &mut Applied| {

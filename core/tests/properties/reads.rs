@@ -125,7 +125,7 @@ impl World {
 
     fn apply(&mut self, op: Op) -> Result<Applied, Fault> {
         let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command { id, identity, op };
+        let command = Command::new(id, identity, op);
         let at = Position::new(self.store.mark().applied.index.0 + 1, 1);
         let mut out = Applied::default();
         self.machine.apply(at, &command, &mut self.store, &mut out).map(|()| out)

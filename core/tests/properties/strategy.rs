@@ -143,7 +143,7 @@ pub fn command() -> impl Strategy<Value = Command> {
     (id, identity, op).prop_map(|((member, incarnation, sequence), (user, auth_revision), op)| {
         let (member, incarnation) = (MemberId(member), Incarnation(incarnation));
         let identity = Identity { user: user.into(), auth_revision };
-        Command { id: RequestId { member, incarnation, sequence }, identity, op }
+        Command::new(RequestId { member, incarnation, sequence }, identity, op)
     })
 }
 

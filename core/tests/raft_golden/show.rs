@@ -152,6 +152,7 @@ fn op(op: &Op) -> String {
         | Op::Compact { .. }
         | Op::AlarmList
         | Op::Audit(_)
+        | Op::Takeover(_)
         | Op::Auth(_)
         | Op::Publish { .. } => "another command".to_owned(),
         Op::Member(change) => change.to_string(),

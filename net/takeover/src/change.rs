@@ -14,7 +14,7 @@ use holdfast_core::api::request::{Identity, Op};
 use holdfast_core::entry::codec;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_etcdfile::MemberChange as Logged;
 use prost::Message;
 use serde_json::{Value, json};
@@ -59,16 +59,13 @@ pub(crate) fn from_etcd(
         Logged::Update(_, peer_urls) => MemberChange::Update { id, peer_urls },
         Logged::Remove(_) => MemberChange::Remove { id },
     };
-    let command = Command {
-        id: release.request(logged.id),
-        identity: Identity::SYSTEM,
-        op: Op::Member(change),
-    };
+    let command = Command::of_etcd(release, logged.id, Identity::SYSTEM, Op::Member(change));
     Ok(codec::encode_with_original(&command, data).expect("it is no transaction"))
 }
 
 pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
-    let Command { id, op, .. } = codec::decode_change(data).map_err(|error| error.to_string())?;
+    let Command { id, etcd, op, .. } =
+        codec::decode_change(data).map_err(|error| error.to_string())?;
     let Op::Member(change) = op else { return Err("it changes no member".into()) };
     let member = change.id().0;
     let (kind, mut context) = match change {
@@ -84,6 +81,6 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
     context["id"] = member.into();
     context["holdfast"] = STANDARD.encode(data).into();
     // A leader encodes a forwarded change anew. The etcd that has forwarded it waits for its own id.
-    let id = Release::of_request(id).map_or(FOREIGN_ID, |_| id.sequence);
+    let id = etcd.map_or(FOREIGN_ID, |_| id.sequence);
     Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
 }

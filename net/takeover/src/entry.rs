@@ -9,16 +9,16 @@
 //!     that changes nothing in etcd travels as a question for the status of authentication.
 //!
 //! Worked example: `22 06 0a 01 62 12 01 32 a2 06 02 08 07` is etcd's request 7, a put of "b". It becomes
-//! the command `put b=2` of member 0 with the sequence number 7.
+//! the command `put b=2` with that etcd's release and the sequence number 7.
 
 use bytes::Bytes;
 use holdfast_core::api::auth::{AuthOp, ROOT, Secret};
-use holdfast_core::api::request::{Identity, Op};
+use holdfast_core::api::request::{Identity, Op, TakeoverOp};
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::mixed::{Note, Release};
+use holdfast_core::takeover::Release;
 use holdfast_net::wire::decode_logged;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, message, skip_field};
@@ -112,22 +112,21 @@ pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, String> {
 fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, String> {
     let mut envelope = Envelope::decode(data.clone()).map_err(|error| error.to_string())?;
     let header = envelope.header.take().unwrap_or_default();
-    let (identity, op, id) = if header.own_entry.is_empty() {
+    let command = if header.own_entry.is_empty() {
         let (identity, op) = operation(data, envelope, flags)?;
-        let id = match header.own_id[..] {
+        let identity = if identity == root() { Identity::SYSTEM } else { identity };
+        codec::with_decoded_sender(match header.own_id[..] {
             [member, run, sequence] => {
-                RequestId { member: MemberId(member), incarnation: Incarnation(run), sequence }
+                let (member, incarnation) = (MemberId(member), Incarnation(run));
+                Command::new(RequestId { member, incarnation, sequence }, identity, op)
             }
-            _ => release.request(header.id),
-        };
-        (if identity == root() { Identity::SYSTEM } else { identity }, op, id)
+            _ => Command::of_etcd(release, header.id, identity, op),
+        })
     } else {
         let commands = codec::decode_entry(&header.own_entry).map_err(|error| error.to_string())?;
-        let [Command { id, identity, op }] =
-            commands.try_into().map_err(|_| "it has several commands")?;
-        (identity, op, id)
+        let [command] = commands.try_into().map_err(|_| "it has several commands")?;
+        command
     };
-    let command = Command { id, identity, op };
     if codec::encoded_len(&command) != usize::MAX {
         let plain = codec::encode_entry(std::slice::from_ref(&command));
         if encode(&command, &plain) == *data {
@@ -148,7 +147,8 @@ fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity
         }
         Envelope { version: Some(set), .. } => Op::ClusterVersion(version(&set.text)?),
         Envelope { downgrade: Some(set), .. } => {
-            Note::Downgrade(set.is_enabled.then(|| version(&set.target)).transpose()?).op()
+            let target = set.is_enabled.then(|| version(&set.target)).transpose()?;
+            Op::Takeover(TakeoverOp::Downgrade { target })
         }
         // Since 3.5, only the unused password of a user without one reaches the log without a hash.
         _ => match decode_logged(data, &mut |_| Secret::default()) {
@@ -156,10 +156,12 @@ fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity
                 return Ok((identity, Op::LeaseGrant { id, ttl: ttl.max(flags.lease_ttl_min) }));
             }
             Ok(Some(request)) => return Ok(request),
-            Ok(None) => Note::Nothing.op(),
+            Ok(None) => Op::Takeover(TakeoverOp::Nothing),
             // etcd 3.6 logs names that are not UTF-8, even for a client without permission. Such a client
             // must not stop this member. If the request has an effect, the comparison of users shows it.
-            Err(why) if why.contains("UTF-8") || is_about_users(data) => Note::Nothing.op(),
+            Err(why) if why.contains("UTF-8") || is_about_users(data) => {
+                Op::Takeover(TakeoverOp::Nothing)
+            }
             Err(why) => return Err(why),
         },
     };
@@ -177,12 +179,12 @@ fn is_about_users(mut data: &[u8]) -> bool {
 
 /// The request of etcd for the only command of `entry`.
 fn encode(command: &Command, entry: &Bytes) -> Bytes {
-    let Command { id, identity, op } = command;
+    let Command { id, etcd, identity, op } = command;
     let Identity { user, auth_revision } =
         if identity.is_system() { root() } else { identity.clone() };
     let mut header = Header { id: raftpb::FOREIGN_ID, user, auth_revision, ..Header::default() };
     match op {
-        _ if Release::of_request(*id).is_some() => header.id = id.sequence,
+        _ if etcd.is_some() => header.id = id.sequence,
         Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) => {
             header.own_id = vec![id.member.0, id.incarnation.0, id.sequence]
         }

@@ -10,7 +10,7 @@
 //! etcd's messages.
 //!
 //! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/takeover.rs`), and the
-//! rules by which etcd applies a command (`core/src/machine/mixed/rules.rs`).
+//! rules by which etcd applies a command (`core/src/takeover/release.rs`).
 //!
 //! The crate is internal: any release may change it.
 #![doc(hidden)]

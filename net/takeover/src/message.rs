@@ -12,8 +12,8 @@
 use bytes::Bytes;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Index, MemberId, Position, Term};
-use holdfast_core::machine::mixed::Release;
 use holdfast_core::message::{PeerHello, RaftKind, RaftMessage};
+use holdfast_core::takeover::Release;
 
 use crate::entry::{self, Flags};
 use crate::raftpb;

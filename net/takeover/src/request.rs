@@ -87,6 +87,7 @@ pub(crate) fn encode(op: &Op, out: &mut Vec<u8>) {
         Op::AlarmList
         | Op::Alarm(AlarmOp::List(_) | AlarmOp::Nothing)
         | Op::Audit(_)
+        | Op::Takeover(_)
         | Op::Member(_)
         | Op::Started { .. } => {
             field(AUTH_STATUS, &(), out);

@@ -14,7 +14,7 @@
 //! lead, add h3, promote h3, remove e1, switch.
 
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 
 use crate::report::Report;
 

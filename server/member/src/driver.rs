@@ -24,6 +24,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::duties::Duty;
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{Incarnation, MemberId, Term};
@@ -323,7 +324,7 @@ impl Driver {
                 let events = self.engine.transfer(from, transfer, ops, transfers);
                 self.learn(now, events)?;
             }
-            Message::Repair(Repair::AskRecords { .. }) if self.node.is_mixed() => {}
+            Message::Repair(Repair::AskRecords { .. }) if !self.node.may(Duty::LendRecords) => {}
             Message::Repair(message @ (Repair::AskRecords { .. } | Repair::Records { .. })) => {
                 self.engine.repair_message(from, message);
             }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
 use holdfast_core::machine;
-use holdfast_core::machine::mixed::Mixed;
 use holdfast_core::message::PeerHello;
 use holdfast_core::store::{Fault, View};
+use holdfast_core::takeover::Rules;
 use holdfast_net::grpc::{GrpcOptions, Services, Streams};
 use holdfast_net::peer::LocalPeer;
 use holdfast_net::runtime::address::{address_of, is_secure};
@@ -324,7 +324,7 @@ impl<R: Runtime> Member<R> {
         let is_loading = || {
             let sessions = self.sessions.borrow();
             let state = sessions.view().snapshot();
-            Mixed::of(state).is_some()
+            matches!(Rules::of(state), Rules::Etcd(_))
                 && machine::members(state).iter().all(|it| it.id != self.config.boot.member)
         };
         while is_loading() {
@@ -356,7 +356,7 @@ impl<R: Runtime> Member<R> {
         let is_open = || {
             let sessions = self.sessions.borrow();
             let (view, own) = (sessions.view(), &self.config.boot.member);
-            let records_birth = self.has_birth && Mixed::of(view.snapshot()).is_none();
+            let records_birth = self.has_birth && Rules::of(view.snapshot()).records_births();
             machine::cluster_version(view.snapshot()).is_none()
                 || (records_birth && !machine::started(view.snapshot()).contains_key(own))
         };

@@ -248,7 +248,7 @@ impl World {
     pub fn write(&mut self, op: Op) -> Answered {
         self.index += 1;
         let at = Position::new(self.index, 1);
-        let command = Command { id: RequestId::default(), identity: Identity::default(), op };
+        let command = Command::new(RequestId::default(), Identity::default(), op);
         let mut out = Applied::default();
         self.machine.apply(at, &command, &mut self.store, &mut out).expect("memory does not fail");
         self.machine.end_entry(at, &mut self.store);

@@ -170,6 +170,7 @@ impl Users {
             | Op::Started { .. }
             | Op::ClusterVersion(_)
             | Op::Audit(_)
+            | Op::Takeover(_)
             | Op::LeaseExpire { .. }
             | Op::LeaseCheckpoint(_) => Ok(()),
             Op::Auth(op) => self.may_call(who, op),

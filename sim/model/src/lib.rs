@@ -398,9 +398,11 @@ impl Model {
                 Ok((self.revision, AnswerBody::Compact))
             }
             // The model ignores what members report about themselves. No client gets these answers.
-            Op::Started { .. } | Op::ClusterVersion(_) | Op::Audit(_) | Op::LeaseCheckpoint(_) => {
-                Ok((self.revision, AnswerBody::Compact))
-            }
+            Op::Started { .. }
+            | Op::ClusterVersion(_)
+            | Op::Audit(_)
+            | Op::Takeover(_)
+            | Op::LeaseCheckpoint(_) => Ok((self.revision, AnswerBody::Compact)),
         }
     }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use holdfast_core::api::auth::AuthOp;
 use holdfast_core::api::query::AnswerBody;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{Identity, Op};
-use holdfast_core::id::{Index, LeaseId};
+use holdfast_core::api::request::{Identity, Op, TakeoverOp};
+use holdfast_core::id::{Index, LeaseId, MemberId};
 
 use super::{Model, Verdict, space};
 
@@ -63,9 +63,7 @@ impl Model {
             }
         }
         match op {
-            Op::Audit(audit) if audit.from.0 == u64::MAX && audit.digests.first() == Some(&2) => {
-                self.switch(entry, &audit.digests[1..])
-            }
+            Op::Takeover(TakeoverOp::Switch { members }) => self.switch(entry, members),
             Op::Auth(AuthOp::Authenticate { user, token, checked: 0 }) => {
                 let (user, token, checked) = (user.clone(), token.clone(), self.users.revision());
                 self.perform(entry, &Op::Auth(AuthOp::Authenticate { user, token, checked }))
@@ -80,10 +78,8 @@ impl Model {
         }
     }
 
-    /// `named` has both halves of each member's id.
-    fn switch(&mut self, entry: Index, named: &[u32]) -> Verdict {
-        let present = self.members().keys().flat_map(|id| [(id.0 >> 32) as u32, id.0 as u32]);
-        if !present.eq(named.iter().copied()) {
+    fn switch(&mut self, entry: Index, named: &[MemberId]) -> Verdict {
+        if !self.members().keys().eq(named) {
             return Err(Rejection::Unhealthy);
         }
         self.etcd.get_or_insert_default().switched = Some(entry);

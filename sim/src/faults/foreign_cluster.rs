@@ -78,7 +78,7 @@ fn foreign_put(at: usize, copy: usize, cx: &mut Context) -> Message {
         ignore_lease: false,
     };
     let id = RequestId { member: from, incarnation, sequence };
-    let command = Command { id, identity: Identity::default(), op: Op::Put(put) };
+    let command = Command::new(id, Identity::default(), Op::Put(put));
     let data = codec::encode_entry(&[command]);
     let entries = vec![Entry { at: Position::default(), kind: EntryKind::Normal, data }];
     let plain = RaftMessage::new(RaftKind::Propose, from, to, Term(0));

@@ -152,7 +152,7 @@ impl Script {
 
     fn carry_out(&mut self, place: usize, member: &mut Member, op: &Op) -> Verdict {
         let at = self.at(member.applied);
-        let command = Command { id: id(), identity: Identity::SYSTEM, op: op.clone() };
+        let command = Command::new(id(), Identity::SYSTEM, op.clone());
         let mut applied = Applied::default();
         let done = member.machine.apply(at, &command, &mut member.state, &mut applied);
         done.expect("a state in memory can be read");

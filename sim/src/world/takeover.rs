@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use holdfast_core::api::query::Query;
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 
 use super::report::Report;
 use super::scenario::Verdict;

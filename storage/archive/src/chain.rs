@@ -20,9 +20,13 @@ use holdfast_core::api::request::Op;
 use holdfast_core::entry::Entry;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, Index, MemberId};
+use holdfast_core::takeover::Release;
 
 use crate::name::Moment;
 use crate::piece::{Anchor, Link, Piece};
+
+/// A run of Holdfast. The commands of etcd name only its release.
+type Process = (Incarnation, Option<Release>);
 
 /// Checks the entries that a restore applies to a snapshot.
 #[derive(Debug)]
@@ -32,7 +36,7 @@ pub struct Chain {
     /// The number of pieces that were joined without a proof (law 3).
     doubts: u64,
     /// For each member, its known processes, and the value of `doubts` at its last command.
-    processes: BTreeMap<MemberId, (BTreeSet<Incarnation>, u64)>,
+    processes: BTreeMap<MemberId, (BTreeSet<Process>, u64)>,
 }
 
 impl Chain {
@@ -76,7 +80,7 @@ impl Chain {
         }
         let first = (BTreeSet::new(), self.doubts);
         let (known, doubts) = self.processes.entry(command.id.member).or_insert(first);
-        let is_new = known.insert(command.id.incarnation);
+        let is_new = known.insert((command.id.incarnation, command.etcd));
         let is_doubtful = std::mem::replace(doubts, self.doubts) < self.doubts;
         !(is_write && is_new && is_doubtful)
     }

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{CodecError, Problem, TXN_DEPTH_MAX};
+use super::{CodecError, Problem, TXN_DEPTH_MAX, takeover};
 use crate::api::alarm::AlarmOp;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
@@ -64,10 +64,11 @@ impl<'a> Reader<'a> {
     pub(super) fn command(&mut self) -> Read<Command> {
         let member = MemberId(self.fixed()?);
         let incarnation = Incarnation(self.fixed()?);
-        let id = RequestId { member, incarnation, sequence: self.varint()? };
+        let sequence = self.varint()?;
+        let (id, etcd) = takeover::decode_sender(RequestId { member, incarnation, sequence });
         let auth_revision = self.varint()?;
         let identity = Identity { user: self.bytes()?, auth_revision };
-        Ok(Command { id, identity, op: self.op()? })
+        Ok(Command { id, etcd, identity, op: self.op()? })
     }
 
     fn op(&mut self) -> Read<Op> {
@@ -81,7 +82,8 @@ impl<'a> Reader<'a> {
             7 => Op::AlarmList,
             0x60 => Op::Alarm(self.alarm()?),
             0x61 => {
-                Op::Audit(Audit { from: Index(self.varint()?), digests: self.list(Reader::short)? })
+                let (from, digests) = (Index(self.varint()?), self.list(Reader::short)?);
+                takeover::decode_op(Audit { from, digests })
             }
             8 => Op::Publish {
                 member: MemberId(self.fixed()?),

@@ -3,12 +3,14 @@
 //!
 //! Worked example: `Writer::counting()` given a put of "a" to "b" ends with `len() == 25`.
 
+use super::takeover;
 use crate::api::alarm::AlarmOp;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, LeaseNote, Op, Put, Range, SortOrder,
     SortTarget, Txn, TxnOp,
 };
+use crate::audit::Audit;
 use crate::entry::command::Command;
 use crate::support::varint::{put_varint, varint_len};
 
@@ -48,9 +50,10 @@ impl Writer {
     }
 
     pub(super) fn command(&mut self, command: &Command) {
-        self.raw(&command.id.member.0.to_le_bytes());
-        self.raw(&command.id.incarnation.0.to_le_bytes());
-        self.varint(command.id.sequence);
+        let id = takeover::encode_sender(command);
+        self.raw(&id.member.0.to_le_bytes());
+        self.raw(&id.incarnation.0.to_le_bytes());
+        self.varint(id.sequence);
         self.varint(command.identity.auth_revision);
         self.bytes(&command.identity.user);
         self.op(&command.op);
@@ -74,10 +77,8 @@ impl Writer {
             Op::AlarmList => self.byte(7),
             Op::Alarm(op) => self.tagged(0x60, |w| w.alarm(*op)),
             Op::LeaseCheckpoint(notes) => self.tagged(9, |w| w.list(notes, Writer::lease_note)),
-            Op::Audit(audit) => self.tagged(0x61, |w| {
-                w.varint(audit.from.0);
-                w.list(&audit.digests, |w, digest| w.raw(&digest.to_le_bytes()));
-            }),
+            Op::Audit(audit) => self.audit(audit),
+            Op::Takeover(op) => self.audit(&takeover::encode_op(op)),
             Op::Publish { member, name, client_urls } => self.tagged(8, |w| {
                 w.raw(&member.0.to_le_bytes());
                 w.bytes(name.as_bytes());
@@ -88,6 +89,12 @@ impl Writer {
             Op::Started { member, started } => self.started(*member, *started),
             Op::ClusterVersion(version) => self.cluster_version(*version),
         }
+    }
+
+    fn audit(&mut self, audit: &Audit) {
+        self.byte(0x61);
+        self.varint(audit.from.0);
+        self.list(&audit.digests, |w, digest| w.raw(&digest.to_le_bytes()));
     }
 
     fn lease_note(&mut self, note: &LeaseNote) {

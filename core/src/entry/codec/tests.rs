@@ -1,8 +1,10 @@
 //! Examples of the codec; the round trip over random commands is in `tests/properties/codec.rs`.
 
 use super::*;
-use crate::api::request::{Identity, Put};
+use crate::api::membership::Version;
+use crate::api::request::{Identity, Put, TakeoverOp};
 use crate::id::{Incarnation, LeaseId, MemberId, RequestId};
+use crate::takeover::Release;
 
 fn put(key: &'static [u8], value: &'static [u8]) -> Command {
     let id = RequestId { member: MemberId(1), incarnation: Incarnation(2), sequence: 5 };
@@ -14,7 +16,7 @@ fn put(key: &'static [u8], value: &'static [u8]) -> Command {
         ignore_value: false,
         ignore_lease: false,
     };
-    Command { id, identity: Identity::default(), op: Op::Put(put) }
+    Command::new(id, Identity::default(), Op::Put(put))
 }
 
 fn nested(depth: usize) -> Command {
@@ -92,9 +94,56 @@ fn a_time_is_an_audit_without_digests() {
     let plain = encode_entry(&commands);
     let id = RequestId { member: MemberId(0), incarnation: Incarnation(1 << 40), sequence: 0 };
     let audit = crate::audit::Audit { from: crate::id::Index(0), digests: Vec::new() };
-    let date = Command { id, identity: Identity::default(), op: Op::Audit(audit) };
+    let date = Command::new(id, Identity::default(), Op::Audit(audit));
     let dated = with_time(&plain, 1 << 40);
     assert_eq!(dated, encode_entry(&[vec![date], commands].concat()));
     assert_eq!((time_of(&dated), time_of(&plain), time_of(&[])), (Some(1 << 40), None, None));
     assert_eq!(with_time(&Bytes::new(), 5), Bytes::new());
+}
+
+/// An entry with one command, which has this encoded operation and otherwise zeros.
+fn entry_of(op: &[&[u8]]) -> Bytes {
+    [&[1, 1][..], &[0; 19], &op.concat()].concat().into()
+}
+
+fn plain(op: Op) -> Command {
+    Command::new(RequestId::default(), Identity::default(), op)
+}
+
+const VARINT_MAX: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
+
+#[test]
+fn the_steps_of_a_takeover_have_fixed_bytes_and_odd_ones_keep_their_meaning() {
+    let downgrade = TakeoverOp::Downgrade { target: Some(Version { major: 3, minor: 6 }) };
+    let switch = TakeoverOp::Switch { members: vec![MemberId(5 << 32 | 4)] };
+    let cases: [(TakeoverOp, &[&[u8]]); 4] = [
+        (TakeoverOp::Nothing, &[b"\0", b"\x01\x09\0\0\0", b"\x02\x01\0\0\0\x03\0\0\0"]),
+        (TakeoverOp::Downgrade { target: None }, &[b"\x01\x01\0\0\0"]),
+        (downgrade, &[b"\x03\x01\0\0\0\x03\0\0\0\x06\0\0\0", b"\x03\x01\0\0\0\x03odd\x06odd"]),
+        (
+            switch,
+            &[b"\x03\x02\0\0\0\x05\0\0\0\x04\0\0\0", b"\x04\x02\0\0\0\x05\0\0\0\x04\0\0\0half"],
+        ),
+    ];
+    for (op, forms) in cases {
+        let commands = vec![plain(Op::Takeover(op))];
+        let entry = |digests: &[u8]| entry_of(&[b"\x61", VARINT_MAX, digests]);
+        assert_eq!(encode_entry(&commands), entry(forms[0]));
+        assert_eq!(encoded_len(&commands[0]), entry(forms[0]).len() - 2);
+        for form in forms {
+            assert_eq!(decode_entry(&entry(form)).as_ref(), Ok(&commands));
+        }
+    }
+}
+
+#[test]
+fn the_release_of_etcd_has_fixed_bytes() {
+    let sent = vec![Command::of_etcd(Release(3, 6, 12), 9, Identity::default(), Op::AlarmList)];
+    let data = Bytes::from_static(b"\x01\x01\0\0\0\0\0\0\0\0\x0c\x06\x03\0\0\0\0\0\x09\0\0\x07");
+    assert_eq!(encode_entry(&sent), data);
+    assert_eq!(decode_entry(&data), Ok(sent));
+    for (member, run) in [(1, 0x03_060c), (0, 0x060c), (0, 0x0103_060c)] {
+        let other = vec![Command::own(MemberId(member), Incarnation(run), Op::AlarmList)];
+        assert_eq!(decode_entry(&encode_entry(&other)), Ok(other));
+    }
 }

@@ -81,8 +81,12 @@ impl Node {
         let plain = |entry: &Entry| entry.kind == EntryKind::Normal && !entry.data.is_empty();
         let Some(entry) = entry.filter(plain) else { return Ok(None) };
         let begun = self.applier.decode(&entry)?;
-        let may_begin =
-            |op: &Op| matches!(op, Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Audit(_));
+        let may_begin = |op: &Op| {
+            matches!(
+                op,
+                Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Audit(_) | Op::Takeover(_)
+            )
+        };
         if begun.rest().iter().all(|command| may_begin(&command.op)) {
             return Ok(Some(begun));
         }

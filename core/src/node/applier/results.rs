@@ -220,11 +220,7 @@ impl Node {
             out.facts.push(Fact::Compacted { revision, before });
             before = revision;
         }
-        if self.is_mixed() && !self.machine.is_mixed() {
-            self.follow_rules(*store);
-            self.members.save_commit();
-            self.members_changed(*now, entry.at, *store);
-        }
+        self.follow_switch(*now, entry.at, *store);
         self.publication.add(results);
         self.applier.finish(store.mark());
         self.raft.applied(entry.at.index);

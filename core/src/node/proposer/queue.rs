@@ -266,7 +266,7 @@ mod tests {
             ignore_lease: false,
         };
         let id = RequestId { sequence, ..RequestId::default() };
-        Command { id, identity: Identity::default(), op: Op::Put(put) }
+        Command::new(id, Identity::default(), Op::Put(put))
     }
 
     fn take(queue: &mut Queue, limits: &Limits) -> Vec<Command> {

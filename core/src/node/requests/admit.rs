@@ -26,15 +26,15 @@ impl Node {
         }
         match ask {
             Ask::Propose(op @ Op::Member(_)) => {
-                self.members.admit_change(deadline, Command { id, identity, op });
+                self.members.admit_change(deadline, Command::new(id, identity, op));
             }
             Ask::Propose(op) if self.space.must_confirm_alarm(&op, &self.machine) => {
-                match self.space.held.hold(Command { id, identity, op }, &self.config.limits) {
+                match self.space.held.hold(Command::new(id, identity, op), &self.config.limits) {
                     Ok(()) => self.reads.join(IndexWaiter::Write(id)),
                     Err(rejection) => self.requests.answer(id, Err(rejection)),
                 }
             }
-            Ask::Propose(op) => self.admit_command(Command { id, identity, op }),
+            Ask::Propose(op) => self.admit_command(Command::new(id, identity, op)),
             Ask::ReadIndex => self.reads.join(IndexWaiter::Request(id)),
             Ask::LeaseKeepAlive { id: lease } => {
                 self.ask_lease(now, id, LeaseQuestion { lease, renew: true });
@@ -101,7 +101,9 @@ impl Node {
             let Some(command) = self.space.held.take(id) else { continue };
             match self.machine.admits(view, &command) {
                 Err(Rejection::NoSpace) => self.requests.answer(id, Err(Rejection::NoSpace)),
-                Err(rejection) if self.is_mixed() => self.requests.answer(id, Err(rejection)),
+                Err(rejection) if self.machine.rules().refuses_before_log() => {
+                    self.requests.answer(id, Err(rejection))
+                }
                 // The change is dropped when its request times out.
                 _ if matches!(command.op, Op::Member(_)) => {
                     self.members.admit_change(Instant::NEVER, command)

@@ -93,7 +93,7 @@ impl World {
                 self.asked += 1;
                 let (member, incarnation) = (MemberId(2), Incarnation(1));
                 let id = RequestId { member, incarnation, sequence: self.asked };
-                let command = Command { id, identity: Identity::default(), op };
+                let command = Command::new(id, Identity::default(), op);
                 let (at, kind) = (Position::default(), EntryKind::ConfChange);
                 let entry = Entry { at, kind, data: codec::encode_entry(&[command]) };
                 self.members.forwarded_change(self.now, &entry, None, &self.config.limits);
@@ -104,7 +104,7 @@ impl World {
                 let deadline = self.now + self.config.limits.request_timeout;
                 self.requests.add(self.asked, OpenRequest { deadline, is_proposal: true });
                 let id = request_id(self.asked);
-                let command = Command { id, identity: Identity::default(), op };
+                let command = Command::new(id, Identity::default(), op);
                 self.members.admit_change(deadline, command);
             }
         }

@@ -252,6 +252,6 @@ pub fn own_entry(identity: Identity, op: Op) -> Entry {
     Entry {
         at: Position::default(),
         kind,
-        data: codec::encode_entry(&[Command { id, identity, op }]),
+        data: codec::encode_entry(&[Command::new(id, identity, op)]),
     }
 }

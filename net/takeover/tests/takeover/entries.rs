@@ -7,11 +7,10 @@ use holdfast_border::entry::{from_etcd, to_etcd};
 use holdfast_border::raftpb::{self, CONF_CHANGE, ConfChange, NORMAL};
 use holdfast_core::api::auth::AuthOp;
 use holdfast_core::api::membership::{MemberChange, Version};
-use holdfast_core::api::request::{Identity, Op, Put, TxnOp};
+use holdfast_core::api::request::{Identity, Op, Put, TakeoverOp, TxnOp};
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{MemberId, Revision};
-use holdfast_core::machine::mixed::Note;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde_json::{Value, json};
@@ -31,7 +30,7 @@ fn own_entries() -> Vec<Entry> {
         Op::Txn(nested(codec::TXN_DEPTH_MAX, TxnOp::Put(put("a")))),
         Op::Publish { member: MemberId(4), name: NAMES[2].into(), client_urls: urls.to_vec() },
         Op::ClusterVersion(Version::OWN),
-        Note::Switch(vec![MemberId(u64::MAX)]).op(),
+        Op::Takeover(TakeoverOp::Switch { members: vec![MemberId(u64::MAX)] }),
     ];
     ops.extend((0..10_000).map(|_| draw.op()));
     for id in [1, u64::MAX].repeat(50) {
@@ -124,11 +123,10 @@ fn changes_of_members_have_the_numbers_of_etcd() {
 fn a_plain_put_of_etcd_needs_no_original() {
     let data = hex("22060a01621201 32 a2060a08879aa2cbc7d4e8b579");
     let entry = translate(NORMAL, data.clone()).expect("etcd has written it");
-    let (id, op) =
-        (RELEASE.request(0x796b_a2a4_7968_8d07), Op::Put(Put { value: "2".into(), ..put("b") }));
+    let (id, op) = (0x796b_a2a4_7968_8d07, Op::Put(Put { value: "2".into(), ..put("b") }));
     assert_eq!(
         entry.data,
-        codec::encode_entry(&[Command { id, identity: Identity::default(), op }])
+        codec::encode_entry(&[Command::of_etcd(RELEASE, id, Identity::default(), op)])
     );
     assert_eq!(to_etcd(&entry).map(|it| it.data), Ok(data));
 }
@@ -139,7 +137,7 @@ fn an_entry_with_its_original_has_fixed_bytes() {
     let data = hex("02 0b 3a0408051001a206020807 0000000000000000 0107030000000000 07 \
         ffffffffffffffffff01 00 04 0a");
     let op = Op::Compact { revision: Revision(5) };
-    let command = Command { id: RELEASE.request(7), identity: Identity::SYSTEM, op };
+    let command = Command::of_etcd(RELEASE, 7, Identity::SYSTEM, op);
     assert_eq!(translate(NORMAL, original.clone()).map(|it| it.data), Ok(data.clone()));
     assert_eq!(codec::decode_entry(&data), Ok(vec![command]));
     assert_eq!((codec::original_of(&data), codec::time_of(&data)), (Some(original), None));

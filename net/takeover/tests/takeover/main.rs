@@ -13,7 +13,7 @@ mod switch;
 
 use bytes::Bytes;
 use holdfast_border::entry::Flags;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 
 /// The flags of the recorded clusters.
 const FLAGS: Flags = Flags { lease_ttl_min: 3, learners_max: 1 };

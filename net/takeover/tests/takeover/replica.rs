@@ -5,7 +5,7 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::Position;
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{Applied, Machine, mixed};
+use holdfast_core::machine::{Applied, Machine, takeover};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::hash::{HashKv, KvHash};
 use holdfast_core::mvcc::memory_store::MemoryStore;
@@ -22,7 +22,7 @@ impl Replica {
     /// The state before the first entry of etcd's log.
     pub fn mixed() -> Replica {
         let mut store = MemoryStore::default();
-        store.absorb(&mut mixed::genesis());
+        store.absorb(&mut takeover::genesis());
         Replica::of(store)
     }
 }

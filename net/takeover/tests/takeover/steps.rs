@@ -4,7 +4,7 @@ use holdfast_border::report::Report;
 use holdfast_border::steps::Program::{self, Etcd, Holdfast};
 use holdfast_border::steps::{Condition, Seen, Step, Survey};
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 
 use crate::RELEASE;
 use crate::draw::Draw;

@@ -9,15 +9,15 @@ use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, PermissionType};
 use holdfast_core::api::membership::{MemberChange, Version};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{Identity, KeyRange, Op, Put, Range, TxnOp};
+use holdfast_core::api::request::{Identity, KeyRange, Op, Put, Range, TakeoverOp, TxnOp};
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{ClusterId, Index, MemberId};
-use holdfast_core::machine::mixed::{Mixed, Note, Release, switched_at};
 use holdfast_core::machine::{self, applied_digest};
 use holdfast_core::message::Transfer;
 use holdfast_core::store::{Table, View};
+use holdfast_core::takeover::{Mixed, Release, switched_at};
 use holdfast_etcdfile::Database;
 use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::MemoryDisk;
@@ -33,7 +33,10 @@ pub fn compare_with_import(mut replayed: Replica, database: &[u8], release: Rele
     let mut imported = Replica::of(import(&replayed, database, release));
     let ids = machine::members(&replayed.store).iter().map(|member| member.id).collect();
     let mut draw = Draw { revision: replayed.store.mark().revision.0, ..Draw::new(1) };
-    for op in [Note::Switch(ids).op()].into_iter().chain((0..300).map(|_| draw.op())) {
+    for op in [Op::Takeover(TakeoverOp::Switch { members: ids })]
+        .into_iter()
+        .chain((0..300).map(|_| draw.op()))
+    {
         assert_eq!(replayed.run(op.clone()).result.err(), imported.run(op).result.err());
         assert_eq!(rows(&replayed.store), rows(&imported.store));
         assert_eq!(replayed.hash(), imported.hash());
@@ -90,12 +93,12 @@ fn three_members() -> Replica {
 }
 
 fn switch(ids: &[u64]) -> Op {
-    Note::Switch(ids.iter().copied().map(MemberId).collect()).op()
+    Op::Takeover(TakeoverOp::Switch { members: ids.iter().copied().map(MemberId).collect() })
 }
 
 /// An entry that an etcd of this release has sent.
 fn sent_by(release: Release, identity: Identity, op: Op) -> Entry {
-    let data = codec::encode_entry(&[Command { id: release.request(7), identity, op }]);
+    let data = codec::encode_entry(&[Command::of_etcd(release, 7, identity, op)]);
     Entry { data, ..own_entry(Identity::SYSTEM, Op::AlarmList) }
 }
 
@@ -104,10 +107,11 @@ fn the_row_of_a_mixed_state_has_fixed_bytes() {
     let mut replica = three_members();
     let row = |replica: &Replica| replica.store.table(Table::Meta, b"etcd").expect("it is there");
     assert_eq!(row(&replica), hex("01 030600"));
-    let downgrade = Note::Downgrade(Some(Version { major: 3, minor: 6 }));
-    replica.append(sent_by(RELEASE, Identity::default(), downgrade.op()));
+    let downgrade =
+        Op::Takeover(TakeoverOp::Downgrade { target: Some(Version { major: 3, minor: 6 }) });
+    replica.append(sent_by(RELEASE, Identity::default(), downgrade));
     assert_eq!(row(&replica), hex("01 030701 0306"));
-    replica.run(Note::Downgrade(None).op());
+    replica.run(Op::Takeover(TakeoverOp::Downgrade { target: None }));
     assert_eq!(row(&replica), hex("01 030701"));
     replica.run(switch(&[4, 5, 6]));
     assert_eq!(row(&replica), hex("02 0000000000000006"));
@@ -129,7 +133,7 @@ fn a_switched_state_never_becomes_mixed_again() {
     replica.run(switch(&[4, 5, 6]));
     let late = raftpb::Entry { data: hex("2206 0a0162 120132 a20602 0807"), ..Default::default() };
     replica.append(entry::from_etcd(&late, RELEASE, FLAGS).expect("it is a put"));
-    replica.run(Note::Downgrade(None).op());
+    replica.run(Op::Takeover(TakeoverOp::Downgrade { target: None }));
     replica.run(switch(&[4, 5, 6]));
     let store = &replica.store;
     assert_eq!((Mixed::of(store), switched_at(store)), (None, Some(Index(4))));

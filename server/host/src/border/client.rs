@@ -14,7 +14,7 @@ use futures_util::stream::LocalBoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use holdfast_border::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_net::runtime::address::{address_of, place_of};
 use holdfast_net::runtime::socket::file_of;
 use http::{HeaderMap, Method, Request, Response, StatusCode};

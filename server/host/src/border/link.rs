@@ -20,7 +20,7 @@ use holdfast_border::steps::Program;
 use holdfast_border::stream::{Kind, Reader};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::peers::log_activity;
 use http::{Method, StatusCode};

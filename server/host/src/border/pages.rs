@@ -29,7 +29,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::history::History;
 use holdfast_core::id::{LeaseId, MemberId};
 use holdfast_core::machine;
-use holdfast_core::machine::mixed::{self, Mixed};
+use holdfast_core::takeover::{self, Mixed};
 use holdfast_member::auth::{Credential, Token};
 use holdfast_net::proto::etcdserverpb as pb;
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -112,7 +112,7 @@ impl<'a> Visit<'a> {
             true => path != "/raft/probing" && starts.iter().any(|start| path.starts_with(start)),
             false => {
                 path.starts_with("/raft/stream/")
-                    && mixed::switched_at(&self.border.state()).is_some()
+                    && takeover::switched_at(&self.border.state()).is_some()
             }
         }
     }

@@ -30,7 +30,7 @@ use holdfast_core::api::auth::ROOT;
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::entry::codec;
 use holdfast_core::id::{LeaseId, RevSub, Revision};
-use holdfast_core::machine::mixed;
+use holdfast_core::machine::takeover;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
 use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store, View};
@@ -91,7 +91,7 @@ pub fn salvage_member(
                 .next()
                 .is_some_and(|first| codec::original_of(&first.data).is_some())
             {
-                state.absorb(&mut mixed::genesis());
+                state.absorb(&mut takeover::genesis());
             }
             log
         }

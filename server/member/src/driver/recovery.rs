@@ -161,7 +161,7 @@ fn create(
     };
     let meta = SnapshotMeta { at: Position::default(), voters: ids(false), learners: ids(true) };
     let genesis = match config.genesis.is_empty() {
-        true => machine::mixed::genesis(),
+        true => machine::takeover::genesis(),
         false => machine::genesis(&config.genesis),
     };
     Engine::create(disk, identity, config.engine.clone(), genesis, meta)

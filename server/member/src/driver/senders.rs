@@ -253,7 +253,7 @@ mod tests {
     fn a_peer_is_a_member_as_soon_as_the_log_adds_it() {
         let (id, peer_urls) = (MemberId(4), Vec::new());
         let op = Op::Member(MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 1 });
-        let command = Command { id: Default::default(), identity: Default::default(), op };
+        let command = Command::new(Default::default(), Default::default(), op);
         let data = codec::encode_entry(&[command]);
         let mut senders = Senders::default();
         senders.appended(&Entry { at: Default::default(), kind: EntryKind::ConfChange, data });

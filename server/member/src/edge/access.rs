@@ -18,8 +18,8 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Identity;
 use holdfast_core::id::Index;
 use holdfast_core::machine::guard::{Act, Guard, KeyReader};
-use holdfast_core::machine::mixed::Mixed;
 use holdfast_core::store::View;
+use holdfast_core::takeover::Rules;
 use holdfast_core::time::Instant;
 
 use crate::auth::jwt::{Claims, Signer};
@@ -36,8 +36,7 @@ const NAME_BYTES_MAX: usize = 128;
 pub(super) struct Access {
     guard: Guard,
     tokens: Tokens,
-    /// Whether a simple token names the entry before its own, as in etcd.
-    is_mixed: bool,
+    rules: Rules,
     /// Random bytes, the wall clock, and slow cryptography.
     pub vault: Box<dyn Vault>,
     now: Instant,
@@ -70,13 +69,7 @@ impl Access {
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
-        Access {
-            guard: Guard::load(view),
-            tokens,
-            is_mixed: Mixed::of(view).is_some(),
-            vault,
-            now: Instant(0),
-        }
+        Access { guard: Guard::load(view), tokens, rules: Rules::of(view), vault, now: Instant(0) }
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
@@ -86,7 +79,7 @@ impl Access {
     /// Takes a new state, with the changes of tokens.
     pub(super) fn published(&mut self, view: &dyn View, changes: &[TokenChange], restored: bool) {
         self.guard.refresh(view);
-        self.is_mixed = (self.is_mixed || restored) && Mixed::of(view).is_some();
+        self.rules = if restored { Rules::of(view) } else { self.rules.advanced(view) };
         if let Tokens::Simple(simple) = &mut self.tokens {
             if restored {
                 simple.clear();
@@ -105,7 +98,7 @@ impl Access {
         match (by, &self.tokens) {
             (Credential::Token(token), Tokens::Simple(_)) if self.guard.state().enabled => {
                 tokens::assigned_at(&token.0)
-                    .map(|named| Index(named.0.saturating_add(self.is_mixed.into())))
+                    .map(|named| Index(named.0.saturating_add(self.rules.token_lag())))
             }
             _ => None,
         }

@@ -121,7 +121,7 @@ impl Rig {
     fn apply_as(&mut self, identity: Identity, op: Op) -> Response {
         self.index += 1;
         let id = RequestId { member: MEMBER, incarnation: Incarnation(1), sequence: self.index };
-        let command = Command { id, identity, op };
+        let command = Command::new(id, identity, op);
         let mut applied = Applied::default();
         let at = Position::new(self.index, 1);
         self.machine.apply(at, &command, &mut self.engine, &mut applied).expect("memory works");

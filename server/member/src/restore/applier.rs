@@ -38,7 +38,7 @@ impl<'a, S: Store> Applier<'a, S> {
     pub fn apply(&mut self, identity: Identity, op: Op) -> Result<bool, String> {
         // No client waits for an answer, so the id is empty.
         let id = RequestId { member: MemberId(0), incarnation: Incarnation(0), sequence: 0 };
-        let command = Command { id, identity, op };
+        let command = Command::new(id, identity, op);
         let done = self.machine.apply(self.at, &command, self.store, &mut self.applied);
         done.map_err(text)?;
         fault_of(self.store)?;

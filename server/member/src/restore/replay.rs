@@ -251,6 +251,7 @@ impl LogReplay {
     fn translated(&self, mut op: Op, store: &impl Store) -> Option<Op> {
         match &mut op {
             Op::Audit(_)
+            | Op::Takeover(_)
             | Op::Publish { .. }
             | Op::Member(_)
             | Op::Started { .. }

@@ -110,7 +110,7 @@ impl Rig {
         let (mut events, mut replies) = (Vec::new(), Vec::new());
         for (id, op) in commands {
             self.index += 1;
-            let command = Command { id, identity: Identity::default(), op };
+            let command = Command::new(id, Identity::default(), op);
             let (at, mut applied) = (Position::new(self.index, 1), Applied::default());
             let done = self.machine.apply(at, &command, &mut self.engine, &mut applied);
             done.expect("memory works");

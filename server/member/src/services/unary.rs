@@ -9,7 +9,7 @@ use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
 use holdfast_core::machine::guard::Act;
-use holdfast_core::machine::mixed::Mixed;
+use holdfast_core::takeover::Mixed;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
 use holdfast_net::wire::{self, Origin};

@@ -17,10 +17,10 @@ use holdfast_border::raftpb;
 use holdfast_core::api::auth::Role;
 use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{MemberId, Position, Term};
-use holdfast_core::machine::import::MixedParts;
-use holdfast_core::machine::mixed::{self, Mixed, Release};
+use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Batch, Store, View};
+use holdfast_core::takeover::{self, Mixed, Release};
 use holdfast_etcdfile::{Database, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;
@@ -67,7 +67,7 @@ impl Imported {
             content.members.iter().filter(|it| !it.is_learner).map(|it| MemberId(it.id));
         listed_voters
             .filter(|id| meta.learners.contains(id))
-            .for_each(|id| labels.push(mixed::mislabel(id)));
+            .for_each(|id| labels.push(takeover::mislabel(id)));
         store.absorb(&mut labels);
         store.finish(meta.clone()).map_err(|fault| fault.to_string())?;
         let files = Import::offered_files(&*disk)?;

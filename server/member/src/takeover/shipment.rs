@@ -6,8 +6,8 @@ use holdfast_border::{members, raftpb};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{MemberId, Position};
 use holdfast_core::machine;
-use holdfast_core::machine::mixed::{self, Mixed, Release};
 use holdfast_core::store::View;
+use holdfast_core::takeover::{self, Mixed, Release};
 use holdfast_etcdfile::{Downgrade, State};
 
 use super::Shipment;
@@ -31,7 +31,7 @@ impl Shipment {
             ..state::of(&self.state)
         };
         for member in &mut content.members {
-            member.is_learner &= !mixed::is_mislabelled(&self.state, MemberId(member.id));
+            member.is_learner &= !takeover::is_mislabelled(&self.state, MemberId(member.id));
         }
         let members = content
             .conf_state

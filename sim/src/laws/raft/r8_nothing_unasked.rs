@@ -33,6 +33,7 @@ impl Checker for NothingUnasked {
                 | Op::ClusterVersion(_)
                 | Op::LeaseCheckpoint(_)
                 | Op::Audit(_)
+                | Op::Takeover(_)
                 | Op::Member(MemberChange::ForceNew { .. })
                 | Op::Alarm(AlarmOp::Raise { automatic: true, .. } | AlarmOp::Clear { .. })
                     if who.is_system() =>

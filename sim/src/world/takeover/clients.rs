@@ -16,7 +16,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Answer, AnswerBody, Header, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Op, TxnOp};
-use holdfast_core::id::{Index, LeaseId, MemberId, Revision, Term};
+use holdfast_core::id::{Index, LeaseId, MemberId, RequestId, Revision, Term};
 use holdfast_core::message::{LeaseAnswer, LeaseAsk, LeaseOutcome};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
@@ -27,7 +27,7 @@ use serde_json::json;
 use super::links::Packet;
 use super::raft::{PROP, READ_INDEX};
 use super::replay::whole_token;
-use super::{RELEASE, TakeOver, Verdict, World};
+use super::{TakeOver, Verdict, World};
 use crate::clients::history::OpId;
 use crate::clients::wire::protobuf::Writer;
 use crate::clients::wire::request;
@@ -83,7 +83,8 @@ impl TakeOver {
                 Ok(request) => {
                     let id = self.propose(member, &user, request)?;
                     self.etcd(member).waiters.insert(id, Waiter::Write(op));
-                    self.world.cx.verifier.requests_mut().ops.insert(RELEASE.request(id), op);
+                    let id = RequestId { sequence: id, ..RequestId::default() };
+                    self.world.cx.verifier.requests_mut().ops.insert(id, op);
                 }
                 Err(rejection) => self.answer(op, Err(rejection)),
             },

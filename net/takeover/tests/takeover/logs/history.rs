@@ -12,11 +12,11 @@ use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, ROOT, Secret};
 use holdfast_core::api::membership::{MemberChange, Version};
 use holdfast_core::api::request::{
-    DeleteRange, Identity, KeyRange, LeaseNote, Op, Put, Range, RangeEnd, TxnOp,
+    DeleteRange, Identity, KeyRange, LeaseNote, Op, Put, Range, RangeEnd, TakeoverOp, TxnOp,
 };
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
-use holdfast_core::machine::mixed::{Note, Release};
+use holdfast_core::takeover::Release;
 use serde_json::json;
 
 use super::recorder::Recorder;
@@ -101,7 +101,7 @@ impl History {
         self.propose("", Op::ClusterVersion(lower));
         self.etcd.call(&downgrade("CANCEL"), "");
         self.propose("", Op::ClusterVersion(own));
-        self.propose("", Note::Switch(vec![MemberId(4)]).op());
+        self.propose("", Op::Takeover(TakeoverOp::Switch { members: vec![MemberId(4)] }));
     }
 
     fn users(&mut self) {

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use holdfast_border::raftpb;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_etcdfile::{Database, Log, State};
 use holdfast_jepsen::harness::Folder;
 use holdfast_jepsen::harness::etcd::Etcd;

@@ -17,8 +17,8 @@ use holdfast_border::members;
 use holdfast_client::method as pb;
 use holdfast_core::api::auth::{Permission, PermissionType, ROOT, Role};
 use holdfast_core::api::response::Member;
-use holdfast_core::machine::{self, mixed};
 use holdfast_core::store::View;
+use holdfast_core::{machine, takeover};
 use holdfast_member::backup::state;
 use holdfast_member::restore::database::permissions_of;
 use holdfast_storage::snapshot::Snapshot;
@@ -202,7 +202,10 @@ fn user_row(name: &[u8], mut roles: Vec<String>) -> (String, String) {
 
 fn role_row(name: &[u8], permissions: Vec<Permission>) -> (String, String) {
     // etcd shows the role root with a permission that it does not store.
-    let role =
-        if name == ROOT.as_bytes() { Role::default() } else { mixed::merged(Role { permissions }) };
+    let role = if name == ROOT.as_bytes() {
+        Role::default()
+    } else {
+        takeover::merged(Role { permissions })
+    };
     (format!("role \"{}\"", name.escape_ascii()), format!("{:?}", role.permissions))
 }

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_border::members;
 use holdfast_core::id::ClusterId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_net::peer::MemberList;
 use holdfast_net::runtime::Runtime;
 use http::{Request, Response};

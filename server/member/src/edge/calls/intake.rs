@@ -10,11 +10,11 @@ use holdfast_border::report::SWITCH_TARGET;
 use holdfast_core::api::auth::AuthQuery;
 use holdfast_core::api::query::{AnswerBody, Downgrade, Header, Query, Write};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{Ask, Identity, Op};
+use holdfast_core::api::request::{Ask, Identity, Op, TakeoverOp};
 use holdfast_core::id::{Index, MemberId, Revision};
 use holdfast_core::machine;
 use holdfast_core::machine::guard::Act;
-use holdfast_core::machine::mixed::{Mixed, Note};
+use holdfast_core::takeover::{Mixed, Rules};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;
@@ -288,25 +288,21 @@ impl Intake<'_> {
     /// Takes a Downgrade call. In a mixed cluster, one target stands for the switch.
     fn downgrade(&mut self, caller: Caller, asked: Downgrade, inbox: &mut Vec<DriverInput>) {
         let (Caller { call, by }, view) = (caller, self.state.snapshot());
-        let mixed = Mixed::of(view);
-        match asked {
-            Downgrade::Enable(target) if target == SWITCH_TARGET && mixed.is_some() => {
+        match (asked, Rules::of(view)) {
+            (Downgrade::Enable(target), Rules::Etcd(_)) if target == SWITCH_TARGET => {
                 if self.may(call, &by, Act::Admin) {
-                    let switch =
-                        Note::Switch(machine::membership(view).members.into_keys().collect());
-                    self.pass_to_driver(
-                        &by,
-                        RequestPurpose::Write(call),
-                        Ask::Propose(switch.op()),
-                        inbox,
-                    );
+                    let members = machine::membership(view).members.into_keys().collect();
+                    let switch = Ask::Propose(Op::Takeover(TakeoverOp::Switch { members }));
+                    self.pass_to_driver(&by, RequestPurpose::Write(call), switch, inbox);
                 }
             }
             // Only a member of etcd can cancel the downgrade that it has begun.
-            Downgrade::Cancel if mixed.is_some_and(|mixed| mixed.downgrade.is_some()) => {
+            (Downgrade::Cancel, Rules::Etcd(Mixed { downgrade: Some(_), .. })) => {
                 self.calls.answers.refuse(call, Rejection::DowngradeUnsupported);
             }
-            _ => self.take_read(PendingRead { call, by, read: Read::Downgrade(asked) }, false),
+            (asked, _) => {
+                self.take_read(PendingRead { call, by, read: Read::Downgrade(asked) }, false)
+            }
         }
     }
 

@@ -160,7 +160,7 @@ impl Rig {
                 Ask::Propose(op) => {
                     self.index += 1;
                     let at = Position::new(self.index, 1);
-                    let command = Command { id, identity, op };
+                    let command = Command::new(id, identity, op);
                     let mut applied = Applied::default();
                     let engine = &mut self.engine;
                     self.machine.apply(at, &command, engine, &mut applied).expect("memory works");

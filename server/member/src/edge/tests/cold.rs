@@ -133,7 +133,7 @@ fn a_command_pauses_while_another_thread_reads_its_value() {
     {
         let (mut rig, disk) = cold();
         let id = RequestId { member: MEMBER, incarnation: Incarnation(1), sequence: 501 };
-        let command = Command { id, identity: Identity::default(), op };
+        let command = Command::new(id, Identity::default(), op);
         let mut applied = Applied::default();
         assert!(rig.engine.take_load().is_none());
         let mut advance = |rig: &mut Rig| {

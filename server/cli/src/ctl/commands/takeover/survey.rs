@@ -15,7 +15,7 @@ use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::MemberId;
-use holdfast_core::machine::mixed::Release;
+use holdfast_core::takeover::Release;
 use holdfast_net::proto::stub::Rpc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

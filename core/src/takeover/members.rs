@@ -1,4 +1,4 @@
-//! Changes the members of a mixed state as etcd does.
+//! etcd's rules for the members of a mixed state.
 //!
 //! ```text
 //! Table::Meta  "etcd/" member id (8 bytes big-endian)  → nothing: a mislabelled learner
@@ -17,13 +17,9 @@ use std::net::Ipv6Addr;
 
 use bytes::Bytes;
 
-use super::Release;
 use crate::api::membership::MemberChange;
 use crate::api::rejection::Rejection;
-use crate::api::response::Body;
 use crate::id::MemberId;
-use crate::machine::draft::Draft;
-use crate::machine::{cluster, member};
 use crate::store::{Change, Table, View};
 
 /// Whether law 1 applies to a learner.
@@ -36,43 +32,12 @@ pub fn mislabel(id: MemberId) -> Change {
     Change::Set { table: Table::Meta, key: label_key(id), value: Bytes::new() }
 }
 
-pub(super) fn label_key(id: MemberId) -> Bytes {
+pub(crate) fn label_key(id: MemberId) -> Bytes {
     [&b"etcd/"[..], &id.0.to_be_bytes()].concat().into()
 }
 
-pub(super) fn change(
-    draft: &mut Draft<'_>,
-    release: Release,
-    change: &MemberChange,
-) -> Result<Body, Rejection> {
-    let (view, id, mut change) = (draft.view(), change.id(), change.clone());
-    let before = cluster::members(view);
-    match &mut change {
-        MemberChange::Promote { .. } if is_mislabelled(view, id) => {
-            return Err(Rejection::MemberNotLearner);
-        }
-        MemberChange::Add { learners_max, .. } => {
-            let uncounted = before.iter().filter(|member| is_mislabelled(view, member.id)).count();
-            *learners_max = learners_max.saturating_add(uncounted as u64);
-        }
-        _ => {}
-    }
-    let body = member::change(draft, &change)?;
-    let is_learner = before.iter().any(|member| member.id == id && member.is_learner);
-    match (change, &body) {
-        (MemberChange::Update { .. }, _) if is_learner && release < Release(3, 6, 12) => {
-            draft.set(Table::Meta, label_key(id), Bytes::new());
-        }
-        (MemberChange::Remove { .. }, _) => draft.clear(Table::Meta, label_key(id)),
-        // No etcd is left after `--force-new-cluster`.
-        (MemberChange::ForceNew { .. }, Body::Members(members)) => super::switch(draft, members),
-        _ => {}
-    }
-    Ok(body)
-}
-
 /// Law 2.
-pub(super) fn check_urls(change: &MemberChange) -> Result<(), Rejection> {
+pub(crate) fn check_urls(change: &MemberChange) -> Result<(), Rejection> {
     let (MemberChange::Add { peer_urls, .. } | MemberChange::Update { peer_urls, .. }) = change
     else {
         return Ok(());
@@ -100,9 +65,10 @@ mod tests {
     use crate::entry::command::Command;
     use crate::id::Position;
     use crate::limits::Limits;
-    use crate::machine::{Applied, Machine, mixed};
+    use crate::machine::{Applied, Machine, takeover};
     use crate::mvcc::memory_store::MemoryStore;
     use crate::store::Store;
+    use crate::takeover::Release;
 
     #[test]
     fn a_url_that_go_cannot_parse_is_not_plain() {
@@ -118,18 +84,14 @@ mod tests {
     fn an_updated_learner_of_an_early_release_gets_no_vote() {
         for (release, is_promoted) in [(Release(3, 6, 11), false), (Release(3, 6, 12), true)] {
             let (mut store, mut applied) = (MemoryStore::default(), Applied::default());
-            store.absorb(&mut mixed::genesis());
+            store.absorb(&mut takeover::genesis());
             let (mut machine, id) = (Machine::load(&Limits::default(), &store), MemberId(4));
             let add =
                 MemberChange::Add { id, peer_urls: vec![], is_learner: true, learners_max: 1 };
             let changes =
                 [add, MemberChange::Update { id, peer_urls: vec![] }, MemberChange::Promote { id }];
             for (index, change) in (1..).zip(changes) {
-                let command = Command {
-                    id: release.request(7),
-                    identity: Identity::SYSTEM,
-                    op: Op::Member(change),
-                };
+                let command = Command::of_etcd(release, 7, Identity::SYSTEM, Op::Member(change));
                 machine
                     .apply(Position::new(index, 1), &command, &mut store, &mut applied)
                     .expect("no disk");

@@ -12,33 +12,49 @@
 
 use bytes::Bytes;
 
+use super::Release;
 use crate::api::auth::Permission;
-use crate::api::request::{DeleteRange, KeyRange, RangeEnd, Txn, TxnOp};
-use crate::machine::rights::Need;
+use crate::api::request::{DeleteRange, KeyRange, Op, RangeEnd, Txn, TxnOp};
 use crate::mvcc::range::after;
 
 /// The inverted ranges of a request: the needed access, the start and the end.
 #[derive(Default)]
-pub(super) struct Inverted<'a>(Vec<(Need, &'a Bytes, &'a Bytes)>);
+pub(crate) struct Inverted<'a>(Vec<(Access, &'a Bytes, &'a Bytes)>);
+
+enum Access {
+    Read,
+    Write,
+}
 
 impl<'a> Inverted<'a> {
+    /// The ranges that this release checks.
+    pub fn of(op: &'a Op, release: Release) -> Inverted<'a> {
+        let mut ranges = Inverted::default();
+        match op {
+            Op::DeleteRange(delete) => ranges.add_delete(delete),
+            Op::Txn(txn) => ranges.add_txn(txn, !release.ignores_ranges(), release.checks_nested()),
+            _ => {}
+        }
+        ranges
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn add_delete(&mut self, delete: &'a DeleteRange) {
-        self.add(Need::Write, &delete.keys);
+    fn add_delete(&mut self, delete: &'a DeleteRange) {
+        self.add(Access::Write, &delete.keys);
         if delete.prev_kv {
-            self.add(Need::Read, &delete.keys);
+            self.add(Access::Read, &delete.keys);
         }
     }
 
-    /// The switches tell whether the outermost ranges count, and whether nested transactions do.
-    pub fn add_txn(&mut self, txn: &'a Txn, with_ranges: bool, with_nested: bool) {
-        txn.compares.iter().for_each(|compare| self.add(Need::Read, &compare.keys));
+    /// The flags tell whether the outermost ranges count, and whether nested transactions do.
+    fn add_txn(&mut self, txn: &'a Txn, with_ranges: bool, with_nested: bool) {
+        txn.compares.iter().for_each(|compare| self.add(Access::Read, &compare.keys));
         for op in txn.success.iter().chain(&txn.failure) {
             match op {
-                TxnOp::Range(range) if with_ranges => self.add(Need::Read, &range.keys),
+                TxnOp::Range(range) if with_ranges => self.add(Access::Read, &range.keys),
                 TxnOp::Txn(inner) if with_nested => self.add_txn(inner, true, true),
                 TxnOp::DeleteRange(delete) => self.add_delete(delete),
                 TxnOp::Range(_) | TxnOp::Txn(_) | TxnOp::Put(_) => {}
@@ -46,7 +62,7 @@ impl<'a> Inverted<'a> {
         }
     }
 
-    fn add(&mut self, need: Need, keys: &'a KeyRange) {
+    fn add(&mut self, need: Access, keys: &'a KeyRange) {
         if let RangeEnd::Before(end) = &keys.end
             && *end < keys.start
         {
@@ -54,9 +70,10 @@ impl<'a> Inverted<'a> {
         }
     }
 
-    /// Whether etcd finds a permission for each range. With `by_end`, its tree orders equal keys by the
-    /// ends of their ranges.
-    pub fn are_found(&self, permissions: &[Permission], by_end: bool) -> bool {
+    /// Whether etcd finds a permission for each range.
+    pub fn are_found(&self, permissions: &[Permission], release: Release) -> bool {
+        // Since 3.7, the tree orders equal keys by the ends of their ranges.
+        let by_end = release >= Release(3, 7, 0);
         let (mut read, mut write) = (Tree::default(), Tree::default());
         for one in permissions {
             for (tree, has_it) in [(&mut read, one.kind.reads()), (&mut write, one.kind.writes())] {
@@ -70,8 +87,8 @@ impl<'a> Inverted<'a> {
             }
         }
         self.0.iter().all(|(need, start, end)| match need {
-            Need::Read => read.finds(start, end),
-            Need::Write => write.finds(start, end),
+            Access::Read => read.finds(start, end),
+            Access::Write => write.finds(start, end),
         })
     }
 }

@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-use crate::api::auth::Permission;
+use crate::api::auth::{Permission, Role};
 
 const PARTITIONED: Range<usize> = 13..50;
 
@@ -32,6 +32,20 @@ pub(super) fn grant(list: &mut Vec<Permission>, new: &Permission, shifts: Shifts
             sort(list, None, shuffles, shifts);
         }
     }
+}
+
+/// A role with one permission for each range, in order. etcd can have several permissions for one
+/// range, and grants their union.
+pub fn merged(mut role: Role) -> Role {
+    role.permissions.sort();
+    role.permissions.dedup_by(|later, kept| {
+        let is_same = (&later.key, &later.range_end) == (&kept.key, &kept.range_end);
+        if is_same {
+            kept.kind = kept.kind.union(later.kind);
+        }
+        is_same
+    });
+    role
 }
 
 /// Sorts a part of the list. `floor` is the pivot to its left. Each uneven partition causes a shuffle,

@@ -1,0 +1,306 @@
+//! Applies the commands of a mixed state by etcd's rules, and carries out the switch ([`crate::takeover`]).
+//!
+//! Law: a member proposes no command that etcd's rules would allow and Holdfast's refuse on its present
+//! state ([`Machine::admits`]). So its clients gain no permission in a mixed cluster.
+//!
+//! Worked example: bob, who is not root, asks for a compaction. Every etcd would apply it. The member
+//! refuses it before the log.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::draft::Draft;
+use super::guard::Act;
+use super::ledger::Ledger;
+use super::{Applied, Machine, alarm, auth, cluster, lease_ttl, member};
+use crate::api::alarm::AlarmOp;
+use crate::api::auth::{AuthOp, Permission, ROOT, Role};
+use crate::api::membership::{MemberChange, Version};
+use crate::api::rejection::Rejection;
+use crate::api::request::{Identity, LeaseNote, Op, TakeoverOp, Txn, TxnOp};
+use crate::api::response::{Alarm, Body, Member};
+use crate::entry::command::Command;
+use crate::id::Index;
+use crate::mvcc::check_range;
+use crate::store::{Batch, Change, Mark, Store, Table, View};
+use crate::takeover::inverted::Inverted;
+use crate::takeover::members::{check_urls, label_key};
+use crate::takeover::{KEY, Mixed, Release, Rules, is_mislabelled, merged, switched_value};
+
+/// The state before the first entry of etcd's log. The first entries add the founders.
+pub fn genesis() -> Batch {
+    let mut batch = Batch::new(Mark::EMPTY);
+    batch.push(Mixed { release: Release::OLDEST, downgrade: None }.row());
+    // An import always writes this row, and the call Hash covers it.
+    let (key, value) = auth::state_row(Default::default());
+    batch.push(Change::Set { table: Table::Auth, key, value });
+    batch
+}
+
+/// The parts of etcd's database that only a member of etcd's own cluster needs.
+pub struct MixedParts {
+    pub mixed: Mixed,
+    pub version: Option<Version>,
+    pub alarms: Vec<Alarm>,
+    /// The roles by name, with their permissions as etcd lists them.
+    pub roles: Vec<(Bytes, Role)>,
+}
+
+impl MixedParts {
+    /// Makes the state of a finished import a mixed one.
+    pub fn add_to(self, store: &mut dyn Store) {
+        let (mut batch, mut ledger) = (Batch::new(store.mark()), Ledger::load(store));
+        ledger.drop_digest();
+        batch.push(ledger.row());
+        batch.push(self.mixed.row());
+        batch.push(Change::Clear { table: Table::Meta, key: Bytes::from_static(cluster::GENESIS) });
+        let mut set = |table, (key, value)| batch.push(Change::Set { table, key, value });
+        if let Some(version) = self.version {
+            set(Table::Meta, member::version_row(version));
+        }
+        for alarm in self.alarms {
+            set(Table::Alarms, (alarm::key_of(alarm), Bytes::new()));
+        }
+        for (name, role) in self.roles {
+            set(Table::Roles, (name, auth::encode_role(&role)));
+        }
+        store.absorb(&mut batch);
+    }
+}
+
+/// A command in the form that has etcd's effect under Holdfast's rules.
+#[derive(Clone, Debug)]
+pub(super) struct Substitute {
+    pub command: Command,
+    /// Ranges were left out, so the answer would not fit the request.
+    lacks_ranges: bool,
+}
+
+impl Machine {
+    pub(crate) fn rules(&self) -> Rules {
+        self.room.rules
+    }
+
+    /// Checks a client's command before it is proposed. A range of a transaction counts in either
+    /// branch, because the branch is not known yet.
+    pub(crate) fn admits(&mut self, view: &dyn View, command: &Command) -> Result<(), Rejection> {
+        self.permit(view, command)?;
+        let Rules::Etcd(mixed) = self.rules() else { return Ok(()) };
+        if let Op::Member(change) = &command.op {
+            check_urls(change)?;
+        }
+        let Op::Txn(txn) = &command.op else { return Ok(()) };
+        let mut ops = txn.success.iter().chain(&txn.failure);
+        ops.try_for_each(|op| match op {
+            TxnOp::Range(range) if mixed.release.ignores_ranges() => check_range(view, range),
+            _ => Ok(()),
+        })
+    }
+
+    /// Prepares a command of a mixed state. Returns the command to apply in its place, if one is needed.
+    pub(super) fn begin_mixed(
+        &mut self,
+        mut mixed: Mixed,
+        command: &Command,
+        store: &mut impl Store,
+    ) -> Option<Substitute> {
+        if let Some(release) = command.etcd.filter(|release| *release != mixed.release) {
+            mixed.release = release;
+            self.room.rules = Rules::Etcd(mixed);
+            let mut batch = Batch::new(store.mark());
+            batch.push(mixed.row());
+            store.absorb(&mut batch);
+        }
+        let op = match &command.op {
+            Op::Txn(txn) if mixed.release.ignores_ranges() => {
+                Op::Txn(self.without_refused_ranges(store, &command.identity, txn)?)
+            }
+            Op::LeaseCheckpoint(notes) => {
+                let known = notes.iter().filter_map(|note| {
+                    let left = if note.left < lease_ttl(store, note.id)? { note.left } else { 0 };
+                    Some(LeaseNote { id: note.id, granted: Index(0), left })
+                });
+                Op::LeaseCheckpoint(known.collect())
+            }
+            &Op::Alarm(AlarmOp::Raise { member, kind, .. }) => {
+                Op::Alarm(AlarmOp::Raise { member, kind, automatic: false })
+            }
+            Op::Auth(AuthOp::Authenticate { user, token, .. }) if command.etcd.is_some() => {
+                let checked = self.guard.state().revision;
+                Op::Auth(AuthOp::Authenticate { user: user.clone(), token: token.clone(), checked })
+            }
+            _ => return None,
+        };
+        let (lacks_ranges, identity) = (matches!(op, Op::Txn(_)), command.identity.clone());
+        Some(Substitute { command: Command { identity, op, ..*command }, lacks_ranges })
+    }
+
+    /// Finishes a command of a state that was mixed before it.
+    pub(super) fn end_mixed(&mut self, op: &Op, view: &dyn View, out: &mut Applied) {
+        if self.substitute.take().is_some_and(|it| it.lacks_ranges) && out.result.is_ok() {
+            // This error tells a client that its write may have taken effect.
+            out.result = Err(Rejection::Timeout);
+        }
+        if matches!(op, Op::Takeover(_) | Op::Member(_)) {
+            self.room.rules = Rules::of(view);
+            if self.rules() == Rules::Holdfast {
+                self.ledger.restart_digest();
+            }
+        }
+    }
+
+    /// Checks alarms and permissions as a release of etcd does when it applies a command.
+    pub(super) fn permit_as(
+        &mut self,
+        release: Release,
+        view: &dyn View,
+        command: &Command,
+    ) -> Result<(), Rejection> {
+        let Command { identity, op, .. } = command;
+        match (self.raised.refusal(op), op) {
+            (Some(Rejection::NoSpace), Op::Txn(txn)) if release.overlooks_puts(txn) => {}
+            (Some(rejection), _) => return Err(rejection),
+            (None, _) => {}
+        }
+        match op {
+            _ if !self.guard.state().enabled => return Ok(()),
+            Op::Compact { .. } | Op::LeaseGrant { .. } | Op::Alarm(_) | Op::Member(_) => Ok(()),
+            Op::LeaseRevoke { id } if !identity.is_system() => {
+                self.guard.lease(view, identity, *id)
+            }
+            Op::Txn(txn) => {
+                let part = release.checked_part(txn);
+                self.guard.permit(view, identity, part.as_ref().map_or(Act::Op(op), Act::Txn))
+            }
+            _ => self.guard.permit(view, identity, Act::Op(op)),
+        }?;
+        let listed = |role: &str| auth::role(view, role).unwrap_or_default().permissions;
+        match permits_inverted(release, view, (identity, op), listed) {
+            true => Ok(()),
+            false => Err(Rejection::PermissionDenied),
+        }
+    }
+
+    /// A transaction without its outermost ranges, if one of them could refuse it.
+    fn without_refused_ranges(
+        &mut self,
+        view: &dyn View,
+        who: &Identity,
+        txn: &Txn,
+    ) -> Option<Txn> {
+        let is_refused = txn.success.iter().chain(&txn.failure).any(|op| {
+            let TxnOp::Range(range) = op else { return false };
+            self.guard
+                .permit(view, who, Act::Range(&range.keys))
+                .and(check_range(view, range))
+                .is_err()
+        });
+        let rest = |ops: &[TxnOp]| {
+            ops.iter().filter(|op| !matches!(op, TxnOp::Range(_))).cloned().collect()
+        };
+        is_refused.then(|| Txn {
+            compares: txn.compares.clone(),
+            success: rest(&txn.success),
+            failure: rest(&txn.failure),
+        })
+    }
+}
+
+/// Whether etcd allows the inverted ranges of a request that is allowed otherwise. `listed` gives the
+/// permissions of a role in etcd's order.
+pub fn permits_inverted(
+    release: Release,
+    view: &dyn View,
+    (who, op): (&Identity, &Op),
+    listed: impl Fn(&str) -> Vec<Permission>,
+) -> bool {
+    let ranges = Inverted::of(op, release);
+    if ranges.is_empty() || who.is_system() || !auth::auth_state(view).enabled {
+        return true;
+    }
+    let roles = auth::user(view, &who.user).map(|user| user.roles).unwrap_or_default();
+    let permissions: Vec<_> = roles.iter().flat_map(|role| listed(role)).collect();
+    roles.iter().any(|role| role == ROOT) || ranges.are_found(&permissions, release)
+}
+
+/// Carries out a command that has another effect in a mixed state. `None` for all others.
+pub(super) fn decide(draft: &mut Draft<'_>, op: &Op) -> Option<Result<Body, Rejection>> {
+    let Rules::Etcd(mixed) = draft.rules() else { return None };
+    Some(match op {
+        Op::Takeover(op) => perform(draft, mixed, op),
+        Op::Started { .. } => Ok(Body::Done),
+        Op::ClusterVersion(version) => {
+            let (key, value) = member::version_row(*version);
+            draft.set(Table::Meta, key, value);
+            Ok(Body::Done)
+        }
+        Op::Member(change) => change_members(draft, mixed.release, change),
+        _ => return None,
+    })
+}
+
+fn perform(draft: &mut Draft<'_>, mixed: Mixed, op: &TakeoverOp) -> Result<Body, Rejection> {
+    match op {
+        TakeoverOp::Nothing => {}
+        TakeoverOp::Downgrade { target } => {
+            let value = Mixed { downgrade: *target, ..mixed }.value();
+            draft.set(Table::Meta, Bytes::from_static(KEY), value);
+        }
+        TakeoverOp::Switch { members: ids } => {
+            let members = cluster::members(draft.view());
+            if !members.iter().map(|member| &member.id).eq(ids) {
+                return Err(Rejection::Unhealthy);
+            }
+            switch(draft, &members);
+        }
+    }
+    Ok(Body::Done)
+}
+
+/// Ends the mixed state. Later members join as if `members` had founded the cluster.
+fn switch(draft: &mut Draft<'_>, members: &[Member]) {
+    let value = switched_value(draft.applied().index);
+    draft.set(Table::Meta, Bytes::from_static(KEY), value);
+    draft.set(Table::Meta, Bytes::from_static(cluster::GENESIS), cluster::encode_all(members));
+    for member in cluster::members(draft.view()) {
+        draft.clear(Table::Meta, label_key(member.id));
+    }
+    draft.view().table_scan(Table::Roles, b"", &mut |name, row| {
+        if let Some(role) = auth::decode_role(row) {
+            draft.set(Table::Roles, Bytes::copy_from_slice(name), auth::encode_role(&merged(role)));
+        }
+        ControlFlow::Continue(())
+    });
+}
+
+fn change_members(
+    draft: &mut Draft<'_>,
+    release: Release,
+    change: &MemberChange,
+) -> Result<Body, Rejection> {
+    let (view, id, mut change) = (draft.view(), change.id(), change.clone());
+    let before = cluster::members(view);
+    match &mut change {
+        MemberChange::Promote { .. } if is_mislabelled(view, id) => {
+            return Err(Rejection::MemberNotLearner);
+        }
+        MemberChange::Add { learners_max, .. } => {
+            let uncounted = before.iter().filter(|member| is_mislabelled(view, member.id)).count();
+            *learners_max = learners_max.saturating_add(uncounted as u64);
+        }
+        _ => {}
+    }
+    let body = member::change(draft, &change)?;
+    let is_learner = before.iter().any(|member| member.id == id && member.is_learner);
+    match (change, &body) {
+        (MemberChange::Update { .. }, _) if is_learner && release.mislabels_learners() => {
+            draft.set(Table::Meta, label_key(id), Bytes::new());
+        }
+        (MemberChange::Remove { .. }, _) => draft.clear(Table::Meta, label_key(id)),
+        // No etcd is left after `--force-new-cluster`.
+        (MemberChange::ForceNew { .. }, Body::Members(members)) => switch(draft, members),
+        _ => {}
+    }
+    Ok(body)
+}

@@ -1,0 +1,119 @@
+//! The take-over of a running etcd cluster. The cluster is *mixed* while it may have members of etcd, and
+//! follows etcd's [`Rules`] until its *switch*. The state machine and the node act on these rules in
+//! one file each: `machine/takeover.rs` and `node/takeover.rs`.
+//!
+//! ```text
+//! Table::Meta  "etcd"  → 01 major minor patch (major minor)?   mixed: etcd's release, a downgrade's target
+//!                      | 02 index (8 bytes big-endian)         switched by that entry
+//! ```
+//!
+//! A cluster that Holdfast has founded has no such row. Leaves out etcd's protocol (`net/takeover`).
+//!
+//! Laws:
+//!  1. A mixed state stores nothing that a snapshot of etcd would lose: no births, no digest, no entry
+//!     of a lease's grant, and no origin of an alarm. So members have equal tables at the switch,
+//!     whether they have followed the log or imported a snapshot. Only their counts of bytes may differ.
+//!  2. A command has the effect that it has in etcd (`takeover/release.rs`).
+//!  3. The switch names all members, and is refused if the members are others by then. Its proposer
+//!     has met each of them over Holdfast's protocol. So no member of etcd is left.
+//!  4. A switched state never becomes mixed again.
+//!
+//! Worked example: n4 proposes the switch of n4, n5 and n6, while an operator adds an etcd as n7. The
+//! addition comes first in the log. All members refuse the switch, and the cluster stays mixed.
+
+mod grants;
+pub(crate) mod inverted;
+pub(crate) mod members;
+mod release;
+
+use bytes::Bytes;
+
+use crate::api::membership::Version;
+use crate::id::Index;
+use crate::store::{Change, Table, View};
+
+pub use grants::merged;
+pub use members::{is_mislabelled, mislabel};
+pub use release::Release;
+
+pub(crate) const KEY: &[u8] = b"etcd";
+const MIXED: u8 = 1;
+const SWITCHED: u8 = 2;
+
+/// The rules by which a state applies its commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    Holdfast,
+    Etcd(Mixed),
+}
+
+impl Rules {
+    pub fn of(view: &dyn View) -> Rules {
+        Mixed::of(view).map_or(Rules::Holdfast, Rules::Etcd)
+    }
+
+    /// The rules after further entries. Only a mixed state is read again (law 4).
+    pub fn advanced(self, view: &dyn View) -> Rules {
+        if self == Rules::Holdfast { self } else { Rules::of(view) }
+    }
+
+    /// A simple token names the entry that lies this far before the entry of its login.
+    pub fn token_lag(self) -> u64 {
+        u64::from(self != Rules::Holdfast)
+    }
+
+    /// Law 1.
+    pub fn records_births(self) -> bool {
+        self == Rules::Holdfast
+    }
+
+    /// The entry that a lease records as its grant (law 1).
+    pub(crate) fn recorded_grant(self, granted: Index) -> Index {
+        if self == Rules::Holdfast { granted } else { Index(0) }
+    }
+
+    /// Whether a refusal must come before the log, because members of etcd might apply the command.
+    pub(crate) fn refuses_before_log(self) -> bool {
+        self != Rules::Holdfast
+    }
+}
+
+/// What a mixed state knows about its members of etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mixed {
+    /// The release of the etcd that has sent the last command, or the snapshot.
+    pub release: Release,
+    /// The target of etcd's downgrade, while one is under way.
+    pub downgrade: Option<Version>,
+}
+
+impl Mixed {
+    /// `None` if the state is not mixed.
+    pub fn of(view: &dyn View) -> Option<Mixed> {
+        let row = view.table(Table::Meta, KEY)?;
+        let [MIXED, major, minor, patch, ref target @ ..] = row[..] else { return None };
+        let downgrade = target.first_chunk().map(|&[major, minor]| Version { major, minor });
+        Some(Mixed { release: Release(major, minor, patch), downgrade })
+    }
+
+    pub(crate) fn value(self) -> Bytes {
+        let Release(major, minor, patch) = self.release;
+        let target = self.downgrade.into_iter().flat_map(|target| [target.major, target.minor]);
+        [MIXED, major, minor, patch].into_iter().chain(target).collect()
+    }
+
+    pub(crate) fn row(self) -> Change {
+        Change::Set { table: Table::Meta, key: Bytes::from_static(KEY), value: self.value() }
+    }
+}
+
+/// The entry that has switched a state that was mixed.
+pub fn switched_at(view: &dyn View) -> Option<Index> {
+    let row = view.table(Table::Meta, KEY)?;
+    Some(Index(u64::from_be_bytes(row.strip_prefix(&[SWITCHED])?.try_into().ok()?)))
+}
+
+/// The row's value after a switch.
+pub(crate) fn switched_value(at: Index) -> Bytes {
+    [&[SWITCHED][..], &at.0.to_be_bytes()].concat().into()
+}
