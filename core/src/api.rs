@@ -12,6 +12,7 @@ pub mod auth;
 pub mod duties;
 pub mod key_range;
 pub mod kv;
+pub mod marker;
 pub mod membership;
 pub(crate) mod pairs;
 pub mod query;

@@ -68,3 +68,10 @@ mod node_methods {
         }
     }
 }
+
+impl crate::history::History {
+    #[doc(hidden)]
+    pub fn of(known: &membership::Membership) -> Self {
+        Self::decode(&known.removed)
+    }
+}

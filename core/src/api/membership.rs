@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::api::marker::{History, Marker, is_marker};
 use crate::api::response::Member;
 use crate::id::MemberId;
 
@@ -56,6 +57,8 @@ pub enum MemberChange {
         /// The member that stays.
         id: MemberId,
     },
+    /// A forced start leaves its marker. [`MemberChange::ForceNew`] follows in the next entry.
+    BeginHistory(Marker),
 }
 
 impl MemberChange {
@@ -67,6 +70,7 @@ impl MemberChange {
             | MemberChange::Update { id, .. }
             | MemberChange::Remove { id }
             | MemberChange::ForceNew { id } => *id,
+            MemberChange::BeginHistory(marker) => marker.id(),
         }
     }
 }
@@ -80,7 +84,44 @@ impl fmt::Display for MemberChange {
             MemberChange::Update { id, .. } => write!(f, "update {id}"),
             MemberChange::Remove { id } => write!(f, "remove {id}"),
             MemberChange::ForceNew { id } => write!(f, "force a new cluster of {id}"),
+            MemberChange::BeginHistory(marker) => write!(f, "{}", marker.stored_change()),
         }
+    }
+}
+
+/// A peer URL of a listed member. The log, the tables and the API all have its encoded text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerUrl<'a> {
+    Own(&'a str),
+    /// A successor gets this URL when the member that it replaces is removed. Nobody can dial the
+    /// encoded text, and it differs from that of the old member.
+    Pending(&'a str),
+}
+
+const PENDING: &str = "#pending";
+
+impl<'a> PeerUrl<'a> {
+    pub fn decode(text: &'a str) -> PeerUrl<'a> {
+        let url = text.trim_end_matches(PENDING);
+        if url == text { PeerUrl::Own(url) } else { PeerUrl::Pending(url) }
+    }
+
+    pub fn encode(self) -> String {
+        match self {
+            PeerUrl::Own(url) => url.to_owned(),
+            PeerUrl::Pending(url) => format!("{url}{PENDING}"),
+        }
+    }
+
+    pub fn url(self) -> &'a str {
+        let (PeerUrl::Own(url) | PeerUrl::Pending(url)) = self;
+        url
+    }
+
+    /// The URL as a member's flags have it. Flags drop a fragment, which the API allows after the path of
+    /// a Unix socket.
+    pub fn as_flag(self) -> &'a str {
+        self.url().split('#').next().unwrap_or_default()
     }
 }
 
@@ -130,16 +171,26 @@ pub struct Advertised {
 pub struct Membership {
     /// By id.
     pub members: BTreeMap<MemberId, Member>,
-    /// Ids of removed members. They are never used again.
+    /// Ids that are never used again: those of removed members, and those that markers occupy.
     pub removed: BTreeSet<MemberId>,
     /// The births that started members have announced.
     pub births: BTreeMap<MemberId, u64>,
+    pub history: History,
 }
 
 impl Membership {
     /// Members with a vote.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
+    }
+
+    pub fn removed_members(&self) -> impl Iterator<Item = MemberId> {
+        self.removed.iter().copied().filter(|id| !is_marker(*id))
+    }
+
+    /// Whether the cluster has ever removed a member, was restored, or was forced to start.
+    pub(crate) fn has_past(&self) -> bool {
+        !self.removed.is_empty()
     }
 
     /// Why a peer with this id and birth is refused; `None` if it is accepted.

@@ -64,7 +64,7 @@ impl OwnView {
     /// This member's history, if its state shows it. A joining member applies the log from its
     /// beginning, and has passed all markers only when it finds itself in the list.
     pub fn history(&self) -> Option<History> {
-        let history = History::of(&self.known);
+        let history = self.known.history;
         let is_unused = self.known.births.is_empty() && !self.log.has_entries;
         let is_open = self.log.is_forcing || (is_unused && history == History::default());
         (self.lists(self.member) && !is_open).then_some(history)
@@ -115,7 +115,7 @@ impl OwnView {
     /// Whether a peer that the state does not list must connect again when it can show its history.
     /// The only voter needs that to notice that it is an old copy.
     fn awaits_history(&self, intro: &Introduction) -> bool {
-        let is_forced = History::of(&self.known).forced != 0;
+        let is_forced = self.known.history.forced != 0;
         let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
         asks && intro.history().is_none() && !self.lists(intro.peer) && self.lists(self.member)
     }
@@ -265,15 +265,15 @@ impl Admission {
     /// history before it knew its own.
     fn birth_met(&self, peer: MemberId) -> Option<u64> {
         let (birth, history) = self.met.get(&peer)?;
-        let restored = History::of(&self.own.known).restored;
+        let restored = self.own.known.history.restored;
         history.is_none_or(|history| history.restored == restored).then_some(*birth)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{force_marker, restore_marker};
     use super::*;
+    use crate::api::marker::Marker;
     use crate::id::{Incarnation, Revision};
 
     /// Member `id` with the birth `id + era`. It knows no births.
@@ -281,9 +281,11 @@ mod tests {
         let listed = |id: &u64| (MemberId(*id), Member { id: MemberId(*id), ..Member::default() });
         let mut admission = Admission::new(MemberId(id), id + era);
         admission.own.log.has_entries = true;
+        let removed = removed.iter().copied().collect();
         admission.set_membership(Membership {
             members: voters.iter().map(listed).collect(),
-            removed: removed.iter().copied().collect(),
+            history: History::decode(&removed),
+            removed,
             ..Membership::default()
         });
         admission
@@ -295,8 +297,9 @@ mod tests {
 
     #[test]
     fn restored_members_accept_each_other_and_no_member_from_before() {
-        let restored =
-            |id, revision| member(id, 100, &[1, 2, 3], &[restore_marker(Revision(revision))]);
+        let restored = |id, revision| {
+            member(id, 100, &[1, 2, 3], &[Marker::of_restore(Revision(revision)).id()])
+        };
         let mut one = restored(1, 7);
         let refused = Some(PeerRefusal::OtherHistory);
         assert_eq!(one.objection(&introduction(&restored(2, 7))), None);
@@ -307,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_member_without_a_marker_is_accepted_before_its_first_entry_and_by_its_birth() {
-        let mut one = member(1, 0, &[1, 2], &[restore_marker(Revision(7))]);
+        let mut one = member(1, 0, &[1, 2], &[Marker::of_restore(Revision(7)).id()]);
         let mut two = member(2, 0, &[1, 2], &[]);
         two.own.log.has_entries = false;
         assert_eq!(one.objection(&introduction(&two)), None);
@@ -320,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_forced_cluster_refuses_later_members_of_the_old_one() {
-        let gone = [MemberId(2), force_marker(Incarnation(9))];
+        let gone = [MemberId(2), Marker::of_forced_start(Incarnation(9)).id()];
         let mut one = member(1, 0, &[1, 5], &gone);
         let mut old = member(4, 0, &[1, 4], &gone[..1]);
         old.own.known.births.insert(MemberId(1), 1);
@@ -336,8 +339,12 @@ mod tests {
 
     #[test]
     fn a_member_that_knows_no_births_hears_that_a_forced_peer_has_removed_it() {
-        let mut forced =
-            member(3, 0, &[3], &[MemberId(1), MemberId(2), force_marker(Incarnation(9))]);
+        let mut forced = member(
+            3,
+            0,
+            &[3],
+            &[MemberId(1), MemberId(2), Marker::of_forced_start(Incarnation(9)).id()],
+        );
         let mut old = member(1, 0, &[1, 2, 3], &[]);
         assert_eq!(forced.objection(&introduction(&old)), Some(PeerRefusal::Removed));
         assert_eq!(old.objection(&introduction(&forced)), None);

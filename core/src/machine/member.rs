@@ -22,6 +22,7 @@ use bytes::Bytes;
 
 use super::cluster::{encode, key_of, members};
 use super::draft::Draft;
+use crate::api::marker::{History, Marker};
 use crate::api::membership::{MemberChange, Membership, Started, Version};
 use crate::api::rejection::Rejection;
 use crate::api::response::{Body, Member};
@@ -42,6 +43,7 @@ pub fn membership(view: &dyn View) -> Membership {
         known.removed.extend(id_of(key));
         ControlFlow::Continue(())
     });
+    known.history = History::decode(&known.removed);
     let births = started(view).into_iter().map(|(id, started)| (id, started.birth));
     known.births = births.collect();
     known
@@ -72,7 +74,7 @@ pub fn is_removed(view: &dyn View, id: MemberId) -> bool {
 /// restore.
 pub fn mark_restored(store: &mut dyn Store) {
     let mut batch = Batch::new(store.mark());
-    let key = key_of(history::restore_marker(store.mark().revision));
+    let key = key_of(Marker::of_restore(store.mark().revision).id());
     batch.push(Change::Set { table: Table::Removed, key, value: Bytes::new() });
     store.absorb(&mut batch);
     history::lineage::begin_restored(store);
@@ -124,6 +126,7 @@ pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Bod
             }
             clear(draft, id);
         }
+        MemberChange::BeginHistory(marker) => return self::change(draft, &marker.stored_change()),
         MemberChange::ForceNew { .. } => {
             // The member's data may end before the entry that added it. Then it is not in the list.
             // etcd makes up this URL, too.

@@ -424,7 +424,8 @@ impl Members {
             MemberChange::Remove { id } => check.remove(*id),
             MemberChange::Promote { .. }
             | MemberChange::Update { .. }
-            | MemberChange::ForceNew { .. } => Ok(()),
+            | MemberChange::ForceNew { .. }
+            | MemberChange::BeginHistory(_) => Ok(()),
         }
     }
 

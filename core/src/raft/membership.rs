@@ -19,12 +19,12 @@ use raft::eraftpb::ConfChangeType;
 use super::raw::{Progress, Raw};
 use super::{Boot, Raft, message};
 use crate::api::duties::Condition;
+use crate::api::marker::Marker;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
 
 impl Boot {
@@ -36,8 +36,7 @@ impl Boot {
     /// Handles `--force-new-cluster`: appends the entry that makes this member the only one, and
     /// counts the whole log as committed. Returns the entries that are not on disk yet.
     ///
-    /// An entry before it adds the marker of the new history as a learner, so that it is removed
-    /// with the others ([`crate::history`]). A member that publishes no birth leaves no marker.
+    /// An entry before it has the [`Marker`] of the new history, if the member publishes a birth.
     ///
     /// Uncommitted entries stay, because the other members may have committed them and answered
     /// their clients. Only an uncommitted removal of this member is replaced by an empty entry,
@@ -84,9 +83,8 @@ impl Boot {
 }
 
 fn add_marker(member: MemberId, incarnation: Incarnation) -> Command {
-    let (id, peer_urls) = (history::force_marker(incarnation), Vec::new());
-    let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX };
-    Command::own(member, incarnation, Op::Member(add))
+    let begin = MemberChange::BeginHistory(Marker::of_forced_start(incarnation));
+    Command::own(member, incarnation, Op::Member(begin))
 }
 
 fn removes(entry: &Entry, member: MemberId) -> bool {
@@ -222,6 +220,7 @@ impl Raft {
             }
             MemberChange::Update { .. } => {}
             MemberChange::Remove { .. } => self.reconfigure(ConfChangeType::RemoveNode, id),
+            MemberChange::BeginHistory(marker) => self.apply_change(&marker.stored_change()),
             MemberChange::ForceNew { .. } => {
                 self.reconfigure(ConfChangeType::AddNode, id);
                 let others = self.voters().into_iter().chain(self.learners());

@@ -60,7 +60,9 @@ impl Raft {
                     removals += usize::from(id != own && others.contains(&id));
                 }
                 MemberChange::ForceNew { .. } => return None,
-                MemberChange::Add { .. } | MemberChange::Update { .. } => {}
+                MemberChange::Add { .. }
+                | MemberChange::Update { .. }
+                | MemberChange::BeginHistory(_) => {}
             }
         }
         others.remove(&own);

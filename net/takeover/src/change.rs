@@ -68,7 +68,16 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
         codec::decode_change(data).map_err(|error| error.to_string())?;
     let Op::Member(change) = op else { return Err("it changes no member".into()) };
     let member = change.id().0;
-    let (kind, mut context) = match change {
+    let (kind, mut context) = kind_and_context(change)?;
+    context["id"] = member.into();
+    context["holdfast"] = STANDARD.encode(data).into();
+    // A leader encodes a forwarded change anew. The etcd that has forwarded it waits for its own id.
+    let id = etcd.map_or(FOREIGN_ID, |_| id.sequence);
+    Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
+}
+
+fn kind_and_context(change: MemberChange) -> Result<(i32, Value), String> {
+    Ok(match change {
         MemberChange::Add { peer_urls, is_learner, .. } => {
             let kind = if is_learner { ADD_LEARNER } else { ADD_VOTER };
             (kind, json!({ "peerURLs": peer_urls, "isLearner": is_learner }))
@@ -77,10 +86,6 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
         MemberChange::Update { peer_urls, .. } => (UPDATE, json!({ "peerURLs": peer_urls })),
         MemberChange::Remove { .. } => (REMOVE, json!({})),
         MemberChange::ForceNew { .. } => return Err("it forces a new cluster".into()),
-    };
-    context["id"] = member.into();
-    context["holdfast"] = STANDARD.encode(data).into();
-    // A leader encodes a forwarded change anew. The etcd that has forwarded it waits for its own id.
-    let id = etcd.map_or(FOREIGN_ID, |_| id.sequence);
-    Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
+        MemberChange::BeginHistory(marker) => kind_and_context(marker.stored_change())?,
+    })
 }

@@ -18,7 +18,6 @@ use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::Entry;
-use holdfast_core::history::History;
 use holdfast_core::id::{ClusterId, Index, Revision};
 use holdfast_core::machine;
 use holdfast_core::store::{Mark, View};
@@ -174,7 +173,7 @@ impl Archive {
             return;
         }
         let mark = state().mark();
-        let history = History::of(&machine::membership(&state()));
+        let history = machine::membership(&state()).history;
         self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
         self.archiver.restored(Some(history.restored).filter(|id| *id != 0));
         let seen = Seen {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
 use holdfast_core::machine;
@@ -444,9 +445,9 @@ fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fau
 }
 
 /// Whether a name is free for a member. A successor has no name yet, and its state may still list the
-/// member that it replaces. That one has the same peer URLs, apart from a fragment.
+/// member that it replaces. That one has the successor's pending URLs.
 fn may_be_called(own: &core::Member, name: &str, members: &[core::Member]) -> bool {
-    let is_own = |url: &String| own.peer_urls.iter().any(|it| it.split('#').next() == Some(url));
+    let is_own = |url: &String| own.peer_urls.iter().any(|it| PeerUrl::decode(it).as_flag() == url);
     let is_replaced =
         |other: &core::Member| own.name.is_empty() && other.peer_urls.iter().any(is_own);
     own.name == name || members.iter().filter(|other| other.name == name).all(is_replaced)

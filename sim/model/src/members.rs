@@ -35,6 +35,9 @@ impl Members {
         if let MemberChange::Add { peer_urls, is_learner, learners_max, .. } = change {
             return self.add(id, peer_urls, (*is_learner, *learners_max));
         }
+        if let MemberChange::BeginHistory(_) = change {
+            return self.add(id, &[], (true, u64::MAX));
+        }
         let Some(mut member) = known else { return Err(Rejection::MemberNotFound) };
         match change {
             MemberChange::Promote { .. } if !member.is_learner => {

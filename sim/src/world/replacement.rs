@@ -362,7 +362,7 @@ impl Run {
                 }
                 MemberChange::Promote { .. } => self.learners.remove(&member) && has_run,
                 MemberChange::Update { .. } => !has_run,
-                MemberChange::ForceNew { .. } => false,
+                MemberChange::ForceNew { .. } | MemberChange::BeginHistory(_) => false,
             };
             if !is_allowed {
                 let lost = &self.may_go;

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_core::api::marker::Marker;
 use holdfast_core::id::{Index, Revision};
 
 use crate::history::dates::FAR_MS;
@@ -22,9 +23,6 @@ use crate::time::Time;
 
 /// A timeline that begins this many revisions after another one was restored from it.
 const RAISED_MIN: i64 = 100_000_000;
-
-/// The upper half of the signature of a restored cluster ([`holdfast_core::history`]).
-const RESTORED: u64 = 0xffff_ff01;
 
 /// The archive's objects in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -134,7 +132,8 @@ impl Catalog {
     fn is_stranger(&self, timeline: Timeline, earlier: Timeline) -> bool {
         // The signature of a forced start proves nothing: an empty cluster can be forced, too.
         let is_heir = |birth: u64| {
-            birth >> 32 == RESTORED || self.owners.contains(&Owner { timeline: earlier, birth })
+            matches!(Marker::decode(birth), Some(Marker::Restored(_)))
+                || self.owners.contains(&Owner { timeline: earlier, birth })
         };
         let mut owners = self.owners_of(timeline).peekable();
         earlier < timeline && owners.peek().is_some() && !owners.any(is_heir)

@@ -5,6 +5,7 @@
 
 use super::decode::{Read, Reader};
 use super::encode::Writer;
+use crate::api::marker::Marker;
 use crate::api::membership::{MemberChange, Started, Version};
 use crate::api::request::Op;
 use crate::id::MemberId;
@@ -34,6 +35,7 @@ impl Writer {
             }
             MemberChange::Remove { .. } => self.of(REMOVE, id),
             MemberChange::ForceNew { .. } => self.of(FORCE_NEW, id),
+            MemberChange::BeginHistory(marker) => self.change(&marker.stored_change()),
         }
     }
 
@@ -85,7 +87,9 @@ impl Reader<'_> {
             flag @ (0 | 1) => flag == 1,
             kind => return Err(self.unknown(kind)),
         };
-        Ok(MemberChange::Add { id, peer_urls, is_learner, learners_max: self.varint()? })
+        let add = MemberChange::Add { id, peer_urls, is_learner, learners_max: self.varint()? };
+        let marker = Marker::decode(id.0).filter(|marker| marker.stored_change() == add);
+        Ok(marker.map_or(add, MemberChange::BeginHistory))
     }
 
     fn member(&mut self) -> Read<MemberId> {

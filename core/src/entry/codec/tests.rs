@@ -1,9 +1,10 @@
 //! Examples of the codec; the round trip over random commands is in `tests/properties/codec.rs`.
 
 use super::*;
-use crate::api::membership::Version;
+use crate::api::marker::{History, Marker};
+use crate::api::membership::{MemberChange, Version};
 use crate::api::request::{Identity, Put, TakeoverOp};
-use crate::id::{Incarnation, LeaseId, MemberId, RequestId};
+use crate::id::{Incarnation, LeaseId, MemberId, RequestId, Revision};
 use crate::takeover::Release;
 
 fn put(key: &'static [u8], value: &'static [u8]) -> Command {
@@ -146,4 +147,19 @@ fn the_release_of_etcd_has_fixed_bytes() {
         let other = vec![Command::own(MemberId(member), Incarnation(run), Op::AlarmList)];
         assert_eq!(decode_entry(&encode_entry(&other)), Ok(other));
     }
+}
+
+#[test]
+fn markers_have_fixed_bytes() {
+    let forced = Marker::of_forced_start(Incarnation(8 << 32 | 1));
+    let begin = plain(Op::Member(MemberChange::BeginHistory(forced)));
+    let entry = |max: &[u8]| entry_of(&[b"\x40\x09\0\0\0\x02\xff\xff\xff\0\x01", max]);
+    assert_eq!(encode_entry(std::slice::from_ref(&begin)), entry(VARINT_MAX));
+    assert_eq!(decode_change(&entry(VARINT_MAX)), Ok(begin));
+    let similar = decode_change(&entry(b"\x01")).map(|command| command.op);
+    assert!(matches!(similar, Ok(Op::Member(MemberChange::Add { learners_max: 1, .. }))));
+
+    let removed = [MemberId(3), Marker::of_restore(Revision(7)).id(), forced.id()];
+    let history = History { restored: 0xffff_ff01_0000_0007, forced: 0xffff_ff02_0000_0009 };
+    assert_eq!(History::decode(&removed.into()), history);
 }

@@ -229,7 +229,7 @@ impl Disputes {
     /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
     /// sent it that checkpoint, so it was restored.
     pub fn log_began_late(&mut self) {
-        self.own.log.is_imported |= self.own.is_only_voter() && self.own.known.removed.is_empty();
+        self.own.log.is_imported |= self.own.is_only_voter() && !self.own.known.has_past();
     }
 
     /// Takes the births and the removed ids of a state that is lost.
@@ -343,8 +343,8 @@ impl Disputes {
     /// Law 4. A member that founded its cluster alone has only its own word for its birth.
     fn has_lost_its_data(&self, leads_alone: bool) -> bool {
         let own = &self.own;
-        let began_empty = !own.log.is_imported && History::of(&own.known) == History::default();
-        let is_founder = leads_alone && own.known.removed.is_empty();
+        let began_empty = !own.log.is_imported && own.known.history == History::default();
+        let is_founder = leads_alone && !own.known.has_past();
         let is_unconfirmed = own.birth != 0 && own.birth_of(own.member) != Some(own.birth);
         let objects = |contact: &Contact| {
             matches!(contact.refusal, Some((PeerRefusal::Reborn, _)))
@@ -358,14 +358,14 @@ impl Disputes {
         let own = &self.own;
         // A peer with a protocol below 5 names no history. If such a peer is not listed, it could be
         // from a cluster that was given up.
-        let has_no_past = own.known.removed.is_empty() && !own.log.is_imported;
+        let has_no_past = !own.known.has_past() && !own.log.is_imported;
         if contact.acts_as_voter && (own.lists(peer) || has_no_past) {
             return true;
         }
         let Some(intro) = contact.intro.as_ref().filter(|intro| !own.is_mistaken_by(intro)) else {
             return false;
         };
-        let (history, Some(other)) = (History::of(&own.known), intro.history()) else {
+        let (history, Some(other)) = (own.known.history, intro.history()) else {
             return false;
         };
         // A forced cluster that knows this member's birth was forced from a later state of it.
@@ -386,7 +386,7 @@ impl Disputes {
         let dispute = |peer: &MemberId| Some((*peer, self.dispute(node, peer)?));
         let disputes: BTreeMap<MemberId, Dispute> =
             self.contacts.keys().filter_map(dispute).collect();
-        let history = History::of(&self.own.known);
+        let history = self.own.known.history;
         let is_led = self.led_at.is_some_and(|at| node.now.since(at) < timeout);
         if is_led || node.role == Role::Leader {
             let is_forced = |peer: &&MemberId| {
@@ -475,7 +475,7 @@ impl Disputes {
             return Some(Dispute::Foreign { is_restored });
         }
         // After a restore, a peer whose birth is unknown may be from before the restore.
-        let began_empty = History::of(&own.known).restored == 0 && !own.log.is_imported;
+        let began_empty = own.known.history.restored == 0 && !own.log.is_imported;
         let is_trusted = has_known_birth.unwrap_or(began_empty) && !self.overruled.contains(peer);
         (refusal == Some(PeerRefusal::Removed)).then_some(Dispute::Removed { is_trusted })
     }

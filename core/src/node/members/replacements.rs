@@ -5,7 +5,7 @@
 //!
 //! | change | when |
 //! |---|---|
-//! | add the *successor* as a learner, with `#pending` after each peer URL | laws 1 to 4 hold |
+//! | add the *successor* as a learner, with [pending](PeerUrl::Pending) peer URLs | laws 1 to 4 hold |
 //! | remove the old member | laws 1 to 3 still hold; otherwise the successor is removed |
 //! | give the successor the peer URLs | at once; the process finds its new id by them |
 //! | promote the successor | it has caught up, and the old member had a vote |
@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Members;
-use crate::api::membership::{MemberChange, Membership};
+use crate::api::membership::{MemberChange, Membership, PeerUrl};
 use crate::api::request::Op;
 use crate::api::response::Member;
 use crate::api::status::Role;
@@ -48,9 +48,6 @@ use crate::node::proposer::Proposer;
 use crate::raft::Raft;
 use crate::store::View;
 use crate::time::Instant;
-
-/// Ends the peer URLs of a successor while the old member has them. Nobody can dial such a URL.
-const PENDING: &str = "#pending";
 
 /// Election timeouts for which a member must be claimed and silent (law 2).
 const SILENT_TIMEOUTS: u32 = 2;
@@ -249,7 +246,7 @@ impl Replacements {
         let Some(old) = successor.old else {
             let urls = successor.member.peer_urls.iter();
             let peer_urls: Vec<String> =
-                urls.map(|url| url.trim_end_matches(PENDING).to_owned()).collect();
+                urls.map(|url| PeerUrl::decode(url).url().to_owned()).collect();
             let mut taken = now.known.members.values().flat_map(|member| &member.peer_urls);
             if taken.any(|url| peer_urls.contains(url)) {
                 return cancel(URLS_TAKEN);
@@ -292,7 +289,7 @@ fn begin(old: &Member, gets_vote: bool, now: &Situation<'_>) -> Step {
     while now.known.removed.contains(&new) {
         new.0 = new.0.wrapping_add(step);
     }
-    let peer_urls = old.peer_urls.iter().map(|url| format!("{url}{PENDING}")).collect();
+    let peer_urls = old.peer_urls.iter().map(|url| PeerUrl::Pending(url).encode()).collect();
     let add = MemberChange::Add { id: new, peer_urls, is_learner: true, learners_max: u64::MAX };
     (add, Some(Replacement::Begun { old: old.id, new }))
 }
@@ -324,7 +321,7 @@ fn id_step(gets_vote: bool, limits: &Limits) -> u64 {
 }
 
 fn is_pending(member: &Member) -> bool {
-    member.peer_urls.iter().any(|url| url.ends_with(PENDING))
+    member.peer_urls.iter().any(|url| matches!(PeerUrl::decode(url), PeerUrl::Pending(_)))
 }
 
 const CONNECTED: &str = "the old member is still connected";
@@ -344,7 +341,7 @@ mod tests {
 
     /// The old member and the vote of the successor `id`, among these members and removed ids.
     fn found(id: u64, others: &[u64], removed: &[u64]) -> Option<(Option<u64>, bool)> {
-        let peer_urls = vec![format!("http://a:1{PENDING}")];
+        let peer_urls = vec![PeerUrl::Pending("http://a:1").encode()];
         let learner = Member { id: MemberId(id), peer_urls, is_learner: true, ..Member::default() };
         let known = Membership {
             members: others.iter().map(|id| (MemberId(*id), Member::default())).collect(),
@@ -353,6 +350,15 @@ mod tests {
         };
         let limits = Limits { successor_id_step: 5, ..Limits::default() };
         as_successor(&learner, &known, &limits).map(|one| (one.old.map(|id| id.0), one.gets_vote))
+    }
+
+    #[test]
+    fn a_pending_url_has_a_fixed_text() {
+        assert_eq!(PeerUrl::Pending("http://a:1").encode(), "http://a:1#pending");
+        for text in ["http://a:1#pending", "http://a:1#pending#pending"] {
+            assert_eq!(PeerUrl::decode(text), PeerUrl::Pending("http://a:1"));
+        }
+        assert_eq!(PeerUrl::decode("unix://a#b"), PeerUrl::Own("unix://a#b"));
     }
 
     #[test]

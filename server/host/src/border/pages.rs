@@ -250,7 +250,7 @@ fn is_member(border: &Border, headers: &HeaderMap) -> bool {
 fn sender(border: &Rc<Border>, from: MemberId, headers: &HeaderMap) -> Result<Rc<Link>, Refusal> {
     let known = border.known.borrow();
     let is_voter = known.voters().any(|voter| voter.id == border.own());
-    if known.removed.contains(&from) && is_voter && History::of(&known) == History::default() {
+    if known.removed.contains(&from) && is_voter && known.history == History::default() {
         return Err((StatusCode::GONE, "removed member".into()));
     }
     let link = border.link(from).filter(|_| !headers.contains_key(HOLDFAST));

@@ -232,7 +232,7 @@ fn role_name(role: Role) -> &'static str {
 fn log_change(own: Own, change: &MemberChange) {
     let (cluster, me) = (Hex(own.cluster.0), Hex(own.member.0));
     match change {
-        MemberChange::Add { id, .. } if holdfast_core::history::is_marker(*id) => {}
+        MemberChange::BeginHistory(_) => {}
         MemberChange::Add { id, peer_urls, is_learner, .. } => info!(
             "cluster-id" = %cluster,
             "local-member-id" = %me,

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::response::Member;
 use holdfast_core::history::newcomer::{Newcomer, Next, Survey};
 use holdfast_core::id::{ClusterId, MemberId};
@@ -245,13 +246,12 @@ impl<R: Runtime> Search<'_, R> {
 const REMOVED: &str = "this member was removed, so its files are of no use: stop it, or add a \
                        learner with its peer URLs";
 
-/// Whether a peer lists this process as a member that nobody knows as removed. The peer URLs of a
-/// successor end with a fragment until its predecessor is removed.
+/// Whether a peer lists this process as a member that nobody knows as removed. Pending URLs count.
 fn is_listed(survey: &Survey, config: &Config) -> bool {
     let is_removed = |id| survey.listings.iter().any(|listing| listing.removed.contains(&id));
     let mut members = survey.listings.iter().flat_map(|listing| &listing.members);
     members.any(|member| {
-        let plain = |url: &String| url.split('#').next().unwrap_or_default().to_owned();
+        let plain = |url: &String| PeerUrl::decode(url).as_flag().to_owned();
         let peer_urls = member.peer_urls.iter().map(plain).collect();
         !is_removed(member.id) && is_own(&Member { peer_urls, ..member.clone() }, config)
     })

@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use holdfast_core::api::response::AlarmKind;
+use holdfast_core::machine;
 use holdfast_core::store::{Table, View};
-use holdfast_core::{history, machine};
 use holdfast_etcdfile::{
     Alarm, ConfState, Lease, Member, Permission, Role, State, User, UserOptions,
 };
@@ -27,7 +27,6 @@ pub fn of(view: &dyn View) -> State {
         let remaining_ttl = row.left.unwrap_or(0);
         leases.push(Lease { id: row.id.0, ttl: row.ttl, remaining_ttl });
     });
-    let removed = membership.removed.iter().filter(|id| !history::is_marker(**id));
     State {
         consistent_index: mark.applied.index.0,
         term: mark.applied.term.0,
@@ -42,7 +41,7 @@ pub fn of(view: &dyn View) -> State {
         cluster_version: None,
         downgrade: None,
         members: membership.members.values().map(member).collect(),
-        members_removed: removed.map(|id| id.0).collect(),
+        members_removed: membership.removed_members().map(|id| id.0).collect(),
         leases,
         alarms: machine::alarms(view).into_iter().map(alarm).collect(),
         auth_enabled: auth.enabled,

@@ -188,6 +188,7 @@ impl SimObserver {
                 }
                 false
             }
+            MemberChange::BeginHistory(_) => false,
             MemberChange::Add { id, peer_urls, is_learner, .. } => {
                 // A successor has a mark behind its URL until the old member is removed.
                 let urls = Vec::from_iter(peer_urls.iter().filter_map(|url| url.split('#').next()));

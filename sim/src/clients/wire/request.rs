@@ -50,7 +50,9 @@ pub fn path(query: &Query) -> &'static str {
             MemberChange::Promote { .. } => "/etcdserverpb.Cluster/MemberPromote",
             MemberChange::Update { .. } => "/etcdserverpb.Cluster/MemberUpdate",
             MemberChange::Remove { .. } => "/etcdserverpb.Cluster/MemberRemove",
-            MemberChange::Add { .. } | MemberChange::ForceNew { .. } => {
+            MemberChange::Add { .. }
+            | MemberChange::ForceNew { .. }
+            | MemberChange::BeginHistory(_) => {
                 unreachable!("no client chooses an id, or gives the others up")
             }
         },

@@ -93,7 +93,8 @@ impl WhoVotes {
                 removed.insert(*id);
                 Ok(())
             }
-            MemberChange::Add { id, .. } => {
+            MemberChange::Add { .. } | MemberChange::BeginHistory(_) => {
+                let id = &change.id();
                 scene.compared();
                 match removed.contains(id) {
                     true => Err(format!("member {member} takes {id} back, which was removed")),

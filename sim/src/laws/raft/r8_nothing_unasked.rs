@@ -34,7 +34,7 @@ impl Checker for NothingUnasked {
                 | Op::LeaseCheckpoint(_)
                 | Op::Audit(_)
                 | Op::Takeover(_)
-                | Op::Member(MemberChange::ForceNew { .. })
+                | Op::Member(MemberChange::ForceNew { .. } | MemberChange::BeginHistory(_))
                 | Op::Alarm(AlarmOp::Raise { automatic: true, .. } | AlarmOp::Clear { .. })
                     if who.is_system() =>
                 {
@@ -43,12 +43,6 @@ impl Checker for NothingUnasked {
                 // The commands of an etcd itself, and those of the operator of a take-over.
                 _ if id.member.0 == 0 && scene.model.is_from_etcd() => Ok(()),
                 Op::Member(_) if who.is_system() && scene.model.is_from_etcd() => Ok(()),
-                // A forced start adds the marker of its history. Nobody can dial it, and it has no vote.
-                Op::Member(MemberChange::Add { peer_urls, is_learner: true, .. })
-                    if who.is_system() && peer_urls.is_empty() =>
-                {
-                    Ok(())
-                }
                 _ => Err(format!("{id} was never asked: {op:?} of {who:?}")),
             };
         };

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
+use holdfast_core::api::membership::PeerUrl;
 use holdfast_net::proto::etcdserverpb::Member;
 
 /// One half of the work.
@@ -94,7 +95,7 @@ impl Goal {
 
 /// The first peer URL of a member, without the mark of an unfinished automatic replacement.
 pub fn url_of(member: &Member) -> &str {
-    member.peer_ur_ls.first().map_or("", |url| url.trim_end_matches("#pending"))
+    member.peer_ur_ls.first().map_or("", |url| PeerUrl::decode(url).url())
 }
 
 const NO_VOTER: &str = "no voter has one of --peer-urls: check the flag and the endpoints";

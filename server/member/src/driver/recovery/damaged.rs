@@ -16,7 +16,6 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::entry::EntryKind;
 use holdfast_core::entry::codec::decode_change;
-use holdfast_core::history::is_marker;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
@@ -208,7 +207,7 @@ impl Opening<'_> {
             left.entries.iter().chain(loose).filter(|entry| entry.kind != EntryKind::Normal);
         for command in changes.filter_map(|entry| decode_change(&entry.data).ok()) {
             match command.op {
-                Op::Member(MemberChange::Add { id, .. }) if !is_marker(id) => members.push(id),
+                Op::Member(MemberChange::Add { id, .. }) => members.push(id),
                 Op::Member(MemberChange::ForceNew { id }) => members = vec![id],
                 _ => {}
             }

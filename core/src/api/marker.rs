@@ -1,0 +1,93 @@
+//! The *markers* that a restore and `--force-new-cluster` leave in a state, and their encoding.
+//!
+//! A marker is stored as an id in the table of removed members. A forced start logs its marker as the
+//! addition of a learner, and its next entry removes that learner with all others. Every release applies
+//! these entries and keeps that table. So members of different releases have equal states and digests.
+//!
+//! Laws:
+//!  1. The marker of a restore depends only on the restored revision. So members that restore one
+//!     snapshot separately have the same history.
+//!  2. The marker of a forced start is random.
+//!
+//! Price: two restores of the same revision have the same marker. Only the births of their members
+//! tell them apart.
+//!
+//! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0100000007`. n3 still has
+//! its data from before, without a marker. n1 and n2 refuse n3.
+
+use std::collections::BTreeSet;
+
+use super::membership::MemberChange;
+use crate::id::{Incarnation, MemberId, Revision};
+
+/// The upper halves of the two kinds of markers. The id of a member is a hash, so one of two
+/// thousand million ids looks like a marker.
+const RESTORED: u64 = 0xffff_ff01;
+const FORCED: u64 = 0xffff_ff02;
+
+/// The beginning of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    Restored(u32),
+    Forced(u32),
+}
+
+impl Marker {
+    pub(crate) fn of_restore(newest: Revision) -> Marker {
+        Marker::Restored(fold(newest.0 as u64))
+    }
+
+    pub(crate) fn of_forced_start(run: Incarnation) -> Marker {
+        Marker::Forced(fold(run.0))
+    }
+
+    pub fn decode(number: u64) -> Option<Marker> {
+        match number >> 32 {
+            RESTORED => Some(Marker::Restored(number as u32)),
+            FORCED => Some(Marker::Forced(number as u32)),
+            _ => None,
+        }
+    }
+
+    /// The id under which the marker is stored.
+    pub(crate) fn id(self) -> MemberId {
+        MemberId(match self {
+            Marker::Restored(number) => RESTORED << 32 | u64::from(number),
+            Marker::Forced(number) => FORCED << 32 | u64::from(number),
+        })
+    }
+
+    /// The change that stands for [`MemberChange::BeginHistory`] in the log and in the tables.
+    pub fn stored_change(self) -> MemberChange {
+        let (id, peer_urls) = (self.id(), Vec::new());
+        MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX }
+    }
+}
+
+/// The identity of a history. The default is that of a cluster that was founded without data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// The marker of the restore with which the cluster began, or 0.
+    pub restored: u64,
+    /// The sum of the markers of all forced starts, or 0.
+    pub forced: u64,
+}
+
+impl History {
+    pub(crate) fn decode(removed: &BTreeSet<MemberId>) -> History {
+        let sum = |kind: u64| {
+            let markers = MemberId(kind << 32)..MemberId((kind + 1) << 32);
+            removed.range(markers).fold(0, |sum: u64, id| sum.wrapping_add(id.0))
+        };
+        History { restored: sum(RESTORED), forced: sum(FORCED) }
+    }
+}
+
+#[doc(hidden)]
+pub fn is_marker(id: MemberId) -> bool {
+    Marker::decode(id.0).is_some()
+}
+
+fn fold(number: u64) -> u32 {
+    (number ^ number >> 32) as u32
+}
