@@ -7,24 +7,19 @@ use bytes::Bytes;
 
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 
-/// How Raft treats an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EntryKind {
     /// A batch of commands in the entry codec, or nothing (a new leader's first entry).
     Normal = 0,
-    /// A membership change.
     ConfChange = 1,
     /// A membership change in its joint form.
     ConfChangeV2 = 2,
 }
 
-/// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Index and term.
     pub at: Position,
-    /// How to read `data`.
     pub kind: EntryKind,
     /// The payload. The log, messages and the state machine share its bytes.
     pub data: Bytes,

@@ -46,9 +46,7 @@ pub enum Contents {
 /// A member, as the sender of a [`Standing`] knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedMember {
-    /// Its id.
     pub id: MemberId,
-    /// Whether it has no vote.
     pub is_learner: bool,
     /// Its birth, or 0 if the sender does not know it.
     pub birth: u64,
@@ -57,7 +55,6 @@ pub struct ListedMember {
 /// What a peer has said about itself in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Its id.
     pub peer: MemberId,
     /// The birth of its data directory.
     pub birth: u64,

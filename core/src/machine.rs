@@ -109,12 +109,9 @@ impl Default for Applied {
     }
 }
 
-/// A change of the set of leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
-    /// A new lease.
     Granted {
-        /// The lease.
         id: LeaseId,
         /// Seconds.
         ttl: i64,
@@ -123,16 +120,12 @@ pub enum LeaseChange {
     },
     /// A leader has noted how long the lease has left, or has deleted that note.
     Noted {
-        /// The lease.
         id: LeaseId,
         /// Seconds left; `None` if the note was deleted.
         left: Option<i64>,
     },
     /// The lease and its keys are gone.
-    Revoked {
-        /// The lease.
-        id: LeaseId,
-    },
+    Revoked { id: LeaseId },
 }
 
 /// The state machine. Its state is in the store. The fields are copies of parts of it, for speed,

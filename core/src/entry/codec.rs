@@ -227,13 +227,10 @@ fn fits_depth(txn: &Txn, left: usize) -> bool {
 /// Why bytes cannot be decoded as an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodecError {
-    /// The offset in the entry.
     pub offset: usize,
-    /// What is wrong there.
     pub problem: Problem,
 }
 
-/// What can be wrong with an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// Written by a newer version of the program.

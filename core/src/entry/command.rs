@@ -4,7 +4,6 @@ use crate::api::request::{Identity, Op};
 use crate::id::{Incarnation, MemberId, RequestId};
 use crate::takeover::Release;
 
-/// One command of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The client's request. The member that it names sends the answer.

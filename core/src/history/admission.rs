@@ -150,7 +150,6 @@ impl Admission {
         &self.own.known
     }
 
-    /// Takes the members of a newer state.
     pub fn set_membership(&mut self, known: Membership) {
         self.own.known = known;
     }

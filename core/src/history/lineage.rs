@@ -33,12 +33,10 @@ use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::id::{Index, Position};
 use crate::store::{Batch, Change, Store, Table, View};
 
-/// The key of the row.
 pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 
 const VERSION: u8 = 1;
 
-/// The most points of a lineage.
 pub const POINTS_MAX: usize = 256;
 
 /// An entry, and the fingerprint of the log up to it.

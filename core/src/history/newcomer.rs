@@ -33,7 +33,6 @@ pub struct Claim {
 /// What a member that has data knows of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// The id of the cluster.
     pub cluster: ClusterId,
     /// The members in its state. Empty if that state does not list the member itself.
     pub members: Vec<Member>,
@@ -67,7 +66,6 @@ pub struct Newcomer {
     pub has_run: bool,
 }
 
-/// What the process does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next<'a> {
     /// It founds the cluster of its flags.

@@ -29,13 +29,11 @@ pub fn alarms(view: &dyn View) -> Vec<Alarm> {
 /// An alarm that was raised and not cleared.
 #[derive(Clone, Copy, Debug)]
 pub struct ActiveAlarm {
-    /// The alarm.
     pub alarm: Alarm,
     /// The member concerned has raised it itself.
     pub is_automatic: bool,
 }
 
-/// All active alarms.
 pub(crate) fn rows(view: &dyn View) -> Vec<ActiveAlarm> {
     let mut found = Vec::new();
     view.table_scan(Table::Alarms, b"", &mut |key, value| {
@@ -46,7 +44,6 @@ pub(crate) fn rows(view: &dyn View) -> Vec<ActiveAlarm> {
     found
 }
 
-/// Which kinds are among `alarms`.
 pub(super) fn raised(alarms: &[ActiveAlarm]) -> Raised {
     let has = |kind| alarms.iter().any(|active| active.alarm.kind == kind);
     Raised { no_space: has(AlarmKind::NoSpace), corrupt: has(AlarmKind::Corrupt) }

@@ -40,12 +40,10 @@ pub fn auth_state(view: &dyn View) -> AuthState {
     view.table(Table::Auth, STATE_KEY).as_deref().and_then(decode_state).unwrap_or_default()
 }
 
-/// A user, if it exists.
 pub fn user(view: &dyn View, name: &[u8]) -> Option<User> {
     view.table(Table::Users, name).as_deref().and_then(decode_user)
 }
 
-/// A role, if it exists.
 pub fn role(view: &dyn View, name: &str) -> Option<Role> {
     view.table(Table::Roles, name.as_bytes()).as_deref().and_then(decode_role)
 }
@@ -61,7 +59,6 @@ fn root_permission() -> Permission {
 
 type Done = Result<AuthReply, Rejection>;
 
-/// Carries out an Auth call.
 pub(super) fn perform(draft: &mut Draft<'_>, op: &AuthOp) -> Done {
     match op {
         AuthOp::Enable => enable(draft),
@@ -281,7 +278,6 @@ fn holds(user: &User, role: &str) -> bool {
     user.roles.iter().any(|held| held == role)
 }
 
-/// The names of all rows of a table.
 fn names(view: &dyn View, table: Table) -> Vec<String> {
     let mut names = Vec::new();
     view.table_scan(table, b"", &mut |key, _| {

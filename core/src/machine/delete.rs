@@ -37,7 +37,6 @@ pub(super) struct Deletion {
 }
 
 impl Deletion {
-    /// A DeleteRange that has examined nothing yet.
     pub(super) fn new(request: &DeleteRange) -> Deletion {
         Deletion { rest: request.keys.clone(), done: DeleteDone::default() }
     }
@@ -84,7 +83,6 @@ impl Deletion {
     }
 }
 
-/// A part of a range.
 struct RangePart {
     /// The living keys, one after the other.
     names: Vec<u8>,

@@ -38,7 +38,6 @@ pub(super) struct DraftBuffer {
 }
 
 impl DraftBuffer {
-    /// For drafts on a state at `mark`.
     pub(super) fn new(view: &dyn View) -> DraftBuffer {
         DraftBuffer {
             batch: Batch::new(view.mark()),
@@ -108,7 +107,6 @@ impl<'a> Draft<'a> {
         self.next
     }
 
-    /// Decides a compaction.
     pub(super) fn set_compacted(&mut self, revision: Revision) {
         self.mark.compacted = revision;
     }
@@ -174,12 +172,10 @@ impl<'a> Draft<'a> {
         self.write(key, row, Record { at, prev, tombstone: true, kv });
     }
 
-    /// Sets a row of a table.
     pub(super) fn set(&mut self, table: Table, key: Bytes, value: Bytes) {
         self.room.batch.push(Change::Set { table, key, value });
     }
 
-    /// Removes a row of a table.
     pub(super) fn clear(&mut self, table: Table, key: Bytes) {
         self.room.batch.push(Change::Clear { table, key });
     }

@@ -44,7 +44,6 @@ use crate::store::View;
 /// An action that may be allowed or not.
 #[derive(Clone, Copy, Debug)]
 pub enum Act<'a> {
-    /// A replicated operation.
     Op(&'a Op),
     /// Reading a range, or watching it.
     Range(&'a KeyRange),
@@ -81,7 +80,6 @@ const REMEMBERED_MAX: usize = 1024;
 type Decision = Result<(), Rejection>;
 
 impl Guard {
-    /// A guard over the tables of `view`.
     pub fn load(view: &dyn View) -> Guard {
         Guard { state: auth_state(view), known: BTreeMap::new() }
     }

@@ -30,7 +30,6 @@ use crate::mvcc::compaction_cursor::{PROGRESS_KEY, cursor_row};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
 use crate::takeover::merged;
 
-/// An import in progress.
 pub struct Import {
     batch: Batch,
     ledger: Ledger,
@@ -149,7 +148,6 @@ impl Import {
         self.set(store, Table::Removed, cluster::key_of(id), Bytes::new());
     }
 
-    /// Adds a user.
     pub fn user(&mut self, store: &mut dyn Store, name: &str, mut user: User) {
         user.roles.sort_unstable();
         user.roles.dedup();
@@ -164,7 +162,6 @@ impl Import {
         self.set(store, Table::Roles, name, encode_role(&merged(role)));
     }
 
-    /// Ends the import.
     pub fn finish(mut self, store: &mut dyn Store, auth: AuthState) {
         let (key, value) = state_row(auth);
         self.set(store, Table::Auth, key, value);

@@ -112,7 +112,6 @@ pub fn attached_from(
 /// A lease without its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRow {
-    /// Its id.
     pub id: LeaseId,
     /// Seconds granted.
     pub ttl: i64,
@@ -148,7 +147,6 @@ pub(super) fn checkpoint(draft: &mut Draft<'_>, notes: &[LeaseNote]) {
     }
 }
 
-/// Creates a lease.
 pub(super) fn grant(draft: &mut Draft<'_>, id: LeaseId, ttl: i64) -> Result<(), Rejection> {
     if id == LeaseId::NONE {
         return Err(Rejection::LeaseNotFound);

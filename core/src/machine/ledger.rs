@@ -91,7 +91,6 @@ impl Delta {
         }
     }
 
-    /// Adds the bytes of one more step.
     pub(super) fn add(&mut self, step: Delta) {
         self.written += step.written;
         self.garbage += step.garbage;

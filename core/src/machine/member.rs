@@ -65,7 +65,6 @@ pub fn cluster_version(view: &dyn View) -> Option<Version> {
     version_of(&view.table(Table::Meta, CLUSTER_VERSION)?)
 }
 
-/// Whether a member was removed.
 pub fn is_removed(view: &dyn View, id: MemberId) -> bool {
     view.table(Table::Removed, &key_of(id)).is_some()
 }
@@ -80,7 +79,6 @@ pub fn mark_restored(store: &mut dyn Store) {
     history::lineage::begin_restored(store);
 }
 
-/// Carries out a change, or refuses it.
 pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Body, Rejection> {
     let view = draft.view();
     let mut all: BTreeMap<MemberId, Member> =

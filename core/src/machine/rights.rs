@@ -16,12 +16,9 @@ use crate::api::auth::Permission;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::mvcc::range::after;
 
-/// The access that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Read access.
     Read,
-    /// Write access.
     Write,
 }
 
@@ -41,7 +38,6 @@ impl Rights {
         Rights { read: pick(|p| p.kind.reads()), write: pick(|p| p.kind.writes()) }
     }
 
-    /// Whether all of `keys` is allowed.
     pub(super) fn allow(&self, need: Need, keys: &KeyRange) -> bool {
         match need {
             Need::Read => self.read.covers(keys),

@@ -82,7 +82,6 @@ enum Work {
 }
 
 impl Task {
-    /// A command that has done nothing yet.
     pub(super) fn new(op: &Op) -> Task {
         let work = match op {
             Op::DeleteRange(request) => Work::DeleteRange(Deletion::new(request)),

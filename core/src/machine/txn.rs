@@ -33,7 +33,6 @@ pub(super) enum TxnTask {
 }
 
 impl TxnTask {
-    /// A transaction that has evaluated nothing yet.
     pub(super) fn new() -> TxnTask {
         TxnTask::Deciding(Compared::default())
     }
@@ -66,7 +65,6 @@ pub(super) struct Run {
     path: Path,
     /// The position in the transaction, and in each nested one around the present operation.
     levels: Vec<Level>,
-    /// The DeleteRange in progress.
     deletion: Option<Deletion>,
 }
 

@@ -176,7 +176,6 @@ pub(super) struct Members {
     forced_in: Option<WalSeq>,
 }
 
-/// Result of an attempt to propose a change.
 enum Offer {
     Made,
     Later,
@@ -268,7 +267,6 @@ impl Members {
         was_told && !self.is_connected(peer)
     }
 
-    /// Whether a peer's messages are dropped.
     pub(super) fn is_ignored(&self, peer: MemberId) -> bool {
         let stranger =
             self.members_if_only_voter.as_ref().is_some_and(|known| !known.contains(&peer));
@@ -286,7 +284,6 @@ impl Members {
         self.leaving.is_some()
     }
 
-    /// Forgets changes whose deadline has passed.
     pub(super) fn drop_late(&mut self, now: Instant, requests: &Requests) {
         self.changes.retain(|waiting| match waiting.origin {
             Origin::Other(_) => waiting.deadline > now,
@@ -599,7 +596,6 @@ fn is_blocked(raft: &Raft, proposer: &Proposer) -> bool {
     raft.is_installing() || proposer.was_dropped() || is_raft_busy
 }
 
-/// Proposes a change.
 fn offer(waiting: &AskedChange, context: &mut ChangeContext<'_, impl Store>) -> Offer {
     match context.proposer.propose_change(&waiting.command, context.raft) {
         true => Offer::Made,

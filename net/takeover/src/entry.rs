@@ -37,7 +37,6 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// The flags of this member.
     pub fn of(limits: &Limits) -> Flags {
         Flags { lease_ttl_min: limits.lease_ttl_min(), learners_max: limits.learners_max }
     }

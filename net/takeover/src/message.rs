@@ -48,7 +48,6 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    /// For a member with these flags.
     pub fn new(flags: Flags) -> Inbound {
         Inbound { flags, reads: 0 }
     }

@@ -29,7 +29,6 @@ pub(crate) const FOREIGN_ID: u64 = 1;
 pub const NORMAL: i32 = 0;
 pub const CONF_CHANGE: i32 = 1;
 
-/// A message between two members.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
     #[prost(int32, required, tag = "1")]

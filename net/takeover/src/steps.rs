@@ -18,7 +18,6 @@ use holdfast_core::takeover::Release;
 
 use crate::report::Report;
 
-/// The program of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Etcd,
@@ -57,7 +56,6 @@ pub struct Survey {
     pub is_downgrading: bool,
 }
 
-/// One step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Add a learner for the wanted program.
@@ -73,7 +71,6 @@ pub enum Step {
 }
 
 impl Seen {
-    /// The member's program, if it has answered.
     pub fn program(&self) -> Option<Program> {
         match self.condition {
             Condition::Etcd(_) => Some(Program::Etcd),

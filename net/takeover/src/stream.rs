@@ -18,7 +18,6 @@ use prost::Message as _;
 
 use crate::raftpb::{self, ENTRIES_MAX, Entry, MESSAGE_BYTES_MAX, Message};
 
-/// Which of the two streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Any message. A snapshot begins with one message in this form.
@@ -35,7 +34,6 @@ impl Kind {
         }
     }
 
-    /// Encodes a message.
     pub fn write(self, message: &Message, out: &mut BytesMut) {
         if self == Kind::Appends {
             out.put_u8(2);

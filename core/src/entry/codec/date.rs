@@ -16,7 +16,6 @@ use crate::support::varint::{put_varint, take_varint, varint_len};
 /// The bytes after the time: sequence, auth revision, user, and the audit.
 const TAIL: [u8; 6] = [0, 0, 0, 0x61, 0, 0];
 
-/// Bytes of the command that carries a time.
 const DATE_BYTES: usize = 16 + TAIL.len();
 
 /// Most bytes of an entry before its commands, if it has a time.

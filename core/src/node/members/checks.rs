@@ -24,7 +24,6 @@ use crate::time::Instant;
 /// How long a member must have been connected to count as healthy (etcd's health interval).
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a change is refused.
 #[derive(Debug)]
 pub(super) struct ChangeError {
     /// The answer for the client.

@@ -238,7 +238,6 @@ impl Disputes {
         self.own.log.removed = lost.removed;
     }
 
-    /// The table of members has changed.
     pub fn set_membership(&mut self, known: Membership) {
         self.contacts.retain(|peer, _| !known.removed.contains(peer));
         self.own.known = known;
@@ -264,7 +263,6 @@ impl Disputes {
         (contact.intro, contact.introduced_at) = (Some(intro), now);
     }
 
-    /// A peer has refused this member.
     pub fn refused(&mut self, now: Instant, peer: MemberId, why: PeerRefusal) {
         if let Some(contact) = self.contact(peer).filter(|_| why != PeerRefusal::Unknown) {
             contact.refusal = Some((why, now));

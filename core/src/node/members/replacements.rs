@@ -141,7 +141,6 @@ impl Replacements {
         self.claims.remove(&peer);
     }
 
-    /// A membership change was applied.
     pub fn applied(&mut self, change: &MemberChange) {
         if let Some(((_, Some(event)), _)) = self.proposed.take_if(|((own, _), _)| own == change) {
             self.reports.push(event);
