@@ -117,6 +117,6 @@ pub use holdfast_core::{
     store::Fault,
 };
 #[doc(inline)]
-pub use holdfast_host::config::ClusterState;
+pub use holdfast_settings::config::ClusterState;
 #[doc(hidden)]
 pub use old_paths::*;

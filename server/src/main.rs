@@ -13,11 +13,14 @@ use holdfast_cli::proxy::command;
 use holdfast_cli::proxy::command::{Parsed, Proxy};
 use holdfast_cli::{ctl, etcdutl, proxy};
 use holdfast_core::store::Fault;
-use holdfast_host::config::{Command, Config, ConfigError};
-use holdfast_host::logging::{FLUSH, LogOptions, Logging};
+use holdfast_host::start;
 use holdfast_host::start::supervisor::{Ended, Signals};
-use holdfast_host::{config, logging, start};
+use holdfast_pages::logging;
+use holdfast_pages::logging::{FLUSH, Logging};
 use holdfast_server::{Error, Member};
+use holdfast_settings::config;
+use holdfast_settings::config::{Command, Config, ConfigError};
+use holdfast_settings::log_options::LogOptions;
 
 /// Often one thread frees the memory that another one has allocated, and the sizes change with each
 /// batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes

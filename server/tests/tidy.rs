@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 23] = [
+const EDGES: [(&str, &str); 28] = [
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -26,23 +26,38 @@ const EDGES: [(&str, &str); 23] = [
     // Tests import the databases of recorded logs.
     ("net/takeover", "core etcdfile jepsen member net storage"),
     ("net/client", "core net tls"),
+    ("net/http", "core"),
     ("server/kubernetes", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
+    ("server/settings", "archive core http jepsen member net storage tls"),
+    // These three do not know each other, so they build side by side.
+    (
+        "server/recovery",
+        "archive bolt client core etcdfile http jepsen member net settings storage tls",
+    ),
+    ("server/takeover", "border client core etcdfile http member net settings storage tls"),
+    ("server/pages", "archive core http kubernetes member net settings storage tls"),
     (
         "server/host",
-        "archive bolt border client core etcdfile jepsen kubernetes member net storage tls",
+        "border client core http member net pages recovery settings storage takeover tls",
     ),
     (
         "server/cli",
-        "archive bolt border client core etcdfile host kubernetes member net storage tls",
+        "archive bolt border client core etcdfile host http kubernetes member net pages recovery settings storage tls",
     ),
-    ("server", "archive bolt border cli client core etcdfile host jepsen member net storage tls"),
+    (
+        "server",
+        "archive border cli client core etcdfile host jepsen member net pages settings storage tls",
+    ),
     ("sim", "archive border core etcdfile member model net report storage"),
-    ("sim/madsim", "core host member net sim storage tls"),
+    ("sim/madsim", "core host member net settings sim storage tls"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),
-    ("fuzz", "archive bolt border core etcdfile host kubernetes member model net sim storage tls"),
+    (
+        "fuzz",
+        "archive bolt border core etcdfile kubernetes member model net recovery sim storage tls",
+    ),
     ("fuzz/run", ""),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net storage"),

@@ -9,7 +9,7 @@
 //! a take-over from each member's [`report`]. `net/takeover/PEER.md` describes what Holdfast adds to
 //! etcd's messages.
 //!
-//! Leaves out HTTP (`server/host/src/border.rs`), snapshots (`server/member/src/takeover.rs`), and the
+//! Leaves out HTTP (`server/takeover/src/lib.rs`), snapshots (`server/member/src/takeover.rs`), and the
 //! rules by which etcd applies a command (`core/src/takeover/release.rs`).
 //!
 //! The crate is internal: any release may change it.

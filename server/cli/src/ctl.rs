@@ -30,8 +30,8 @@ use std::os::unix::ffi::OsStringExt;
 
 use holdfast_client::API_VERSION;
 use holdfast_client::exit::Exit;
-use holdfast_host::go_notation;
 use holdfast_net::wire::SERVER_VERSION;
+use holdfast_settings::go_notation;
 
 use command_line::{Action, Invocation, Parsed};
 use commands::{auth, check, cluster, kv, lease, lock, maintenance, member, mirror, txn, watch};

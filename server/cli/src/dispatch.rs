@@ -9,7 +9,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use holdfast_host::config::nearest;
+use holdfast_settings::config::nearest;
 
 use crate::proxy::command::Proxy;
 use crate::{ctl, etcdutl};

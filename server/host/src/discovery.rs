@@ -14,8 +14,8 @@ pub mod service;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
+use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
 
-use crate::config::{Config, Discovery, MemberUrl, ids, initial_members};
 use dns::Resolver;
 use members::Own;
 

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_member::edge::HelperThreads;
 use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeSeed, EdgeWorker};
@@ -26,6 +27,7 @@ use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Detached, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_pages::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::LocalSet;
 use tracing::info;
@@ -150,16 +152,6 @@ impl EdgeThreads {
         counts
     }
 
-    /// The same for the delays of clients.
-    pub(crate) async fn add_delays(&self, delays: Delays) -> Delays {
-        self.ask(Order::Delays).await.into_iter().fold(delays, Delays::with)
-    }
-
-    /// The load of each thread since the last call of this method.
-    pub(crate) async fn take_loads(&self) -> Vec<EdgeLoad> {
-        self.ask(Order::Load).await
-    }
-
     /// The answers of the threads that answer in time.
     async fn ask<T>(&self, order: fn(oneshot::Sender<T>) -> Order) -> Vec<T> {
         let mut answers = Vec::new();
@@ -183,6 +175,22 @@ impl EdgeThreads {
                 None => self.failure.bell.notified().await,
             }
         }
+    }
+}
+
+impl EdgeReports for EdgeThreads {
+    fn add_counts(&self, counts: SessionCounts) -> LocalBoxFuture<'_, SessionCounts> {
+        Box::pin(EdgeThreads::add_counts(self, counts))
+    }
+
+    fn add_delays(&self, delays: Delays) -> LocalBoxFuture<'_, Delays> {
+        Box::pin(
+            async move { self.ask(Order::Delays).await.into_iter().fold(delays, Delays::with) },
+        )
+    }
+
+    fn take_loads(&self) -> LocalBoxFuture<'_, Vec<EdgeLoad>> {
+        Box::pin(self.ask(Order::Load))
     }
 }
 

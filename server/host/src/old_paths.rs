@@ -1,30 +1,35 @@
-//! Earlier names of public methods, so that programs that use these names keep compiling.
+//! Earlier paths of public items, so that programs that use these paths keep compiling.
+//!
+//! Each re-export is hidden by itself. rustdoc would list modules of other crates although the glob
+//! import of this file is hidden.
 
-use holdfast_archive::history::{Object, Plan};
-use holdfast_archive::piece::Piece;
-use holdfast_core::id::Position;
-use holdfast_core::limits::Limits;
-use holdfast_member::restore::Progress;
-use holdfast_member::restore::replay::Until;
+#[doc(hidden)]
+pub use holdfast_pages::{metrics, traces};
+#[doc(hidden)]
+pub use holdfast_recovery::{datadir, restore};
+#[doc(hidden)]
+pub use holdfast_settings::{disk_backend, go_notation};
 
-use crate::restore::archived::{Archived, RestoredState};
+pub mod archive {
+    pub use holdfast_recovery::archive::*;
 
-impl Archived {
-    #[doc(hidden)]
-    pub fn segment(&self, log: &Object) -> Result<Piece, String> {
-        self.piece(log)
+    pub mod location {
+        pub use holdfast_recovery::archive::location::*;
+        pub use holdfast_settings::archive_url::{Kind, kind};
     }
 }
 
-impl RestoredState {
-    #[doc(hidden)]
-    pub fn go_on(
-        &mut self,
-        archived: &Archived,
-        plan: &Plan,
-        until: Until,
-        (limits, progress): (&Limits, &mut Progress<'_>),
-    ) -> Result<Position, String> {
-        self.apply_log(archived, plan, until, (limits, progress))
-    }
+pub mod config {
+    pub use holdfast_http::access::{Access, Allowed};
+    pub use holdfast_settings::config::*;
+}
+
+pub mod http {
+    pub use holdfast_http::body::Body;
+    pub use holdfast_pages::http::*;
+}
+
+pub mod logging {
+    pub use holdfast_pages::logging::*;
+    pub use holdfast_settings::log_options::*;
 }

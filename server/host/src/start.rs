@@ -31,16 +31,16 @@ use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_pages::logging::{self, FLUSH, Logging};
+use holdfast_settings::config::{AuthFlags, ClusterState, Config, MemberUrl, TokenFlag, ids};
 use holdfast_storage::disk::{Disk, DiskOp, DiskSpace};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use holdfast_tls::MemberTls;
 use tracing::{error, info, warn};
 
-use crate::config::{AuthFlags, ClusterState, Config, MemberUrl, TokenFlag, ids};
 use crate::discovery;
 use crate::edge_threads::{chosen, cores};
-use crate::logging::{self, FLUSH, Logging};
 use budget::Budget;
 use connection::PeerNetwork;
 use control::{Control, Failure};
@@ -50,7 +50,6 @@ use machine::{Directory, Machine, RealMachine};
 use newcomer::Past;
 use supervisor::Ended;
 
-mod archived_values;
 mod budget;
 mod connection;
 #[doc(hidden)]
@@ -69,7 +68,9 @@ mod refusals;
 #[doc(hidden)]
 pub mod serving;
 pub mod supervisor;
-pub mod takeover;
+
+#[doc(hidden)]
+pub use holdfast_recovery::import as takeover;
 
 /// The settings of a member that no flag has.
 #[derive(Clone, Copy, Debug)]
@@ -496,7 +497,7 @@ async fn member_identity(
     let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
     if config.initial_cluster_state == ClusterState::Existing
         && config.initial_flaw.is_none()
-        && let Some(found) = join::etcd::identity(config, network).await.map_err(refused)?
+        && let Some(found) = join::takeover::identity(config, network).await.map_err(refused)?
     {
         return Ok(found);
     }

@@ -4,7 +4,7 @@
 //! orders, and [`driver_loop`] carries them out. [`services`] decodes the calls of clients, and an
 //! [`edge`] answers them. [`peers`] connects to the other members.
 //!
-//! Leaves out flags, folders, signals, HTTP/1 and S3. They are in `holdfast-host`.
+//! Leaves out flags, folders, signals, HTTP/1 and S3. `holdfast-host` adds them.
 
 pub mod archive;
 pub mod auth;

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use holdfast_core::mvcc::compactor::AutoCompaction;
 use holdfast_core::store::Fault;
-use holdfast_host::config::{
+use holdfast_host::start::Hosting;
+use holdfast_settings::config::{
     ClusterState, Command, Config as Settings, InitialMember, Machine, MemberUrl,
 };
-use holdfast_host::start::Hosting;
 use holdfast_storage::wal::WalOptions;
 use holdfast_tls::{KeyFiles, TlsOptions};
 use tempfile::TempDir;
@@ -395,7 +395,7 @@ impl Config {
     }
 }
 
-/// The settings that `holdfast-host` has read from a command line, as in [`Config::from_flags`].
+/// The settings that `holdfast-settings` has read from a command line, as in [`Config::from_flags`].
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Config {
         Config {

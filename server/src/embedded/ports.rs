@@ -10,8 +10,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use holdfast_host::config::{Config as Settings, MemberUrl};
 use holdfast_net::runtime::tokio_runtime::bind;
+use holdfast_settings::config::{Config as Settings, MemberUrl};
 use tokio::net::TcpSocket;
 
 use crate::error::Error;

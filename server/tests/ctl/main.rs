@@ -33,8 +33,8 @@ use holdfast_client::client::Next;
 use holdfast_client::exit::Exit;
 use holdfast_client::link::Fault;
 use holdfast_client::target::Target;
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 use tonic::Status;
 
 use forms::{header, pair, shown};

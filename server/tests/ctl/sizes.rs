@@ -3,8 +3,8 @@
 use std::process::Command as Process;
 
 use holdfast_cli::proxy::command::{self, Parsed, Proxy};
-use holdfast_host::config::size::expanded;
-use holdfast_host::config::{Command, Config, Machine};
+use holdfast_settings::config::size::expanded;
+use holdfast_settings::config::{Command, Config, Machine};
 use proptest::test_runner::TestRunner;
 
 #[test]

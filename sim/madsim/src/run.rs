@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::api::status::Role;
-use holdfast_host::config::ids;
+use holdfast_settings::config::ids;
 use holdfast_sim::clients::workload::Client;
 use holdfast_sim::clients::workload::watch::WatchClient;
 use holdfast_sim::config::SeedConfig;

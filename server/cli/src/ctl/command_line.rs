@@ -228,7 +228,7 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
             None => {
                 let text = format!(
                     "unknown command {} for \"{NAME}\"",
-                    holdfast_host::go_notation::quote(&word)
+                    holdfast_settings::go_notation::quote(&word)
                 );
                 return Err(Exit::with_usage(text, format!("Run '{NAME} --help' for usage.")));
             }

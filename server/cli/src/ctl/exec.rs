@@ -59,9 +59,9 @@ pub fn not_started(program: &[u8], cause: &io::Error) -> String {
     let shown = String::from_utf8_lossy(program);
     match cause.kind() {
         io::ErrorKind::NotFound if !is_path => {
-            let program = holdfast_host::go_notation::quote_bytes(program);
+            let program = holdfast_settings::go_notation::quote_bytes(program);
             format!("exec: {program}: executable file not found in $PATH")
         }
-        _ => format!("fork/exec {shown}: {}", holdfast_host::go_notation::io_error(cause)),
+        _ => format!("fork/exec {shown}: {}", holdfast_settings::go_notation::io_error(cause)),
     }
 }

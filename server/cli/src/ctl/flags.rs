@@ -17,8 +17,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_host::config::size;
-use holdfast_host::go_notation;
+use holdfast_settings::config::size;
+use holdfast_settings::go_notation;
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

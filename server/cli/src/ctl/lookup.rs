@@ -9,7 +9,7 @@ use holdfast_client::exit::Exit;
 use holdfast_host::discovery::clients;
 use holdfast_host::discovery::clients::Endpoint;
 use holdfast_host::discovery::dns::Resolver;
-use holdfast_host::go_notation;
+use holdfast_settings::go_notation;
 
 use super::complain;
 

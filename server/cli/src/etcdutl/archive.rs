@@ -16,10 +16,10 @@ use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::hash::hash_kv;
 use holdfast_core::store::View;
 use holdfast_etcdfile::State;
-use holdfast_host::go_notation;
-use holdfast_host::restore::archived::{Archived, RestoredState};
 use holdfast_member::backup::state;
 use holdfast_member::restore::replay::Until;
+use holdfast_recovery::restore::archived::{Archived, RestoredState};
+use holdfast_settings::go_notation;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 

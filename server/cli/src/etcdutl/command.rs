@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use holdfast_host::config::size;
+use holdfast_settings::config::size;
 
 use super::print::Form;
 use super::{Failure, NAME};

@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use holdfast_host::restore::{self, Verdict};
+use holdfast_recovery::restore::{self, Verdict};
 
 use super::Failure;
 use super::command::Salvage;

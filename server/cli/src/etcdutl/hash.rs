@@ -14,7 +14,7 @@ use std::fs::File;
 use std::path::Path;
 
 use holdfast_etcdfile::{Database, Error, RecordKey};
-use holdfast_host::restore::open_snapshot;
+use holdfast_recovery::restore::open_snapshot;
 
 use super::Failure;
 use super::print::{Field, Form, print};

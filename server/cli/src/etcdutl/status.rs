@@ -10,10 +10,10 @@ use std::path::Path;
 
 use holdfast_bolt::{Bucket, Entry};
 use holdfast_etcdfile::{Database, State, check_sum};
-use holdfast_host::go_notation;
-use holdfast_host::restore::open_snapshot;
 use holdfast_member::restore::failed_check;
 use holdfast_net::wire::STORAGE_VERSION;
+use holdfast_recovery::restore::open_snapshot;
+use holdfast_settings::go_notation;
 use sha2::{Digest, Sha256};
 
 use super::Failure;

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use holdfast_host::datadir::check_has_member;
-use holdfast_host::logging::{Format, report_step};
+use holdfast_pages::logging::report_step;
+use holdfast_recovery::datadir::check_has_member;
+use holdfast_settings::log_options::Format;
 
 use super::Failure;
 use super::command::Migrate;

@@ -10,7 +10,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use holdfast_host::logging::{Format, Level, LogOptions, Output};
+use holdfast_settings::log_options::{Format, Level, LogOptions, Output};
 
 use crate::ctl::flags::{Flag, FlagError, Flags, Kind};
 

@@ -34,7 +34,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
-use holdfast_host::http::member_pages::{accept, bind};
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_member::config::STREAM_BYTES_MAX;
@@ -43,6 +42,7 @@ use holdfast_net::grpc::{GrpcOptions, Streams};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
+use holdfast_pages::http::member_pages::{accept, bind};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 use tokio::time::sleep;

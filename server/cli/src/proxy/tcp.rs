@@ -23,13 +23,13 @@ use std::time::Duration;
 
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
-use holdfast_host::http::member_pages::bind;
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_pages::http::member_pages::bind;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::lookup_host;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,6 +1,6 @@
 //! Derives the members of a new cluster from a domain's SRV records.
 //!
-//! [`initial_members`](crate::config::initial_members) has the rules of `--initial-cluster`.
+//! [`initial_members`](holdfast_settings::config::initial_members) has the rules of `--initial-cluster`.
 //!
 //! Laws:
 //!  1. A record describes this member if its host and port lead to an advertised peer URL. It gets
@@ -17,11 +17,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use holdfast_net::runtime::address::preferred_address;
+use holdfast_settings::config::MemberUrl;
 use tracing::{info, warn};
 
 use super::clients::named;
 use super::dns::Resolver;
-use crate::config::MemberUrl;
 
 /// A member as its flags describe it.
 #[derive(Clone, Copy, Debug)]

@@ -29,12 +29,11 @@ use holdfast_core::id::MemberId;
 use holdfast_member::identity::Hex;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
+use holdfast_settings::config::DiscoveryService;
 use pb::range_request::{SortOrder, SortTarget};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tracing::{info, warn};
-
-use crate::config::DiscoveryService;
 
 const ROOT: &str = "/_etcd/registry";
 
@@ -253,7 +252,7 @@ impl Registry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Command, Config, Discovery};
+    use holdfast_settings::config::{Command, Config, Discovery};
 
     #[test]
     fn the_client_gets_the_user_and_the_authority_of_the_flags() {

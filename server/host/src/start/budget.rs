@@ -29,12 +29,12 @@ use std::time::Duration;
 use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::limits::Limits;
 use holdfast_net::runtime::thread::PeriodicThread;
+use holdfast_pages::metrics::resident_bytes;
+use holdfast_settings::config::Config;
 use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};
 
 use super::memory;
-use crate::config::Config;
-use crate::metrics::resident_bytes;
 
 /// The least budget that is chosen if there is enough memory.
 const CHOSEN_MIN: usize = 512 << 20;

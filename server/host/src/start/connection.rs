@@ -18,10 +18,9 @@ use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::dial::race;
 use holdfast_net::runtime::socket::{file_of, host_of};
 use holdfast_net::tls::MaybeTls;
+use holdfast_settings::config::MemberUrl;
 use holdfast_tls::MemberTls;
 use tokio::io::{AsyncRead, AsyncReadExt};
-
-use crate::config::MemberUrl;
 
 /// Most accepted connections at a time.
 const ACCEPTED_MAX: usize = 64;

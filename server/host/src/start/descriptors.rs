@@ -10,10 +10,10 @@
 //! at the peer URLs, 8 scrapers and 128 clients may be connected.
 
 use holdfast_core::store::Fault;
+use holdfast_settings::config::Config;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
 
-use crate::config::Config;
 use crate::edge_threads::{chosen, cores};
 
 /// The standard streams, the event loop, signals, the directory's lock, io_uring, and a connection

@@ -19,9 +19,8 @@ use holdfast_member::edge::reported_size;
 use holdfast_member::identity::Hex;
 use holdfast_member::telemetry::notation::took;
 use holdfast_member::telemetry::observer::TurnTimes;
+use holdfast_settings::go_notation::size;
 use tracing::{debug, error, info, warn};
-
-use crate::go_notation::size;
 
 /// The member that writes the log.
 #[derive(Clone, Copy, Debug)]

@@ -13,7 +13,7 @@
 //! Worked example: b is started with `a=http://h:1,b=http://h:2` and `existing`. a answers that the
 //! cluster is c9, with a at h:1 and an unnamed member n77 at h:2. So b is n77 of c9.
 
-pub(super) mod etcd;
+pub(super) mod takeover;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,6 +29,9 @@ use holdfast_net::peer::{
 };
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_settings::config::{
+    Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids,
+};
 use holdfast_tls::MemberTls;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
@@ -37,7 +40,6 @@ use tracing::warn;
 use super::connection::{PeerListener, PeerNetwork, Unreached, receive};
 use super::late_names;
 use super::supervisor::on_own_event_loop;
-use crate::config::{Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids};
 
 /// The longest wait for each step of a peer's answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -321,7 +323,7 @@ mod tests {
     use holdfast_net::runtime::socket::Listener;
 
     use super::*;
-    use crate::config::Command;
+    use holdfast_settings::config::Command;
 
     fn config(name: &str, list: &str, urls: &str) -> Config {
         let args =

@@ -17,6 +17,13 @@ use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::identity::Hex;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_pages::metrics::{MemorySources, Metrics};
+use holdfast_pages::traces::exporter::Exporter;
+use holdfast_recovery::datadir::settling::Settling;
+use holdfast_recovery::datadir::volumes::Volumes;
+use holdfast_recovery::datadir::{DataDir, log, mark_unusable};
+use holdfast_recovery::import;
+use holdfast_settings::config::{Config, HttpFlags, TracingFlags};
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::seccomp;
@@ -29,13 +36,7 @@ use super::budget::Budget;
 use super::control::{Control, Failure};
 use super::observer::Log;
 use super::supervisor::{self, ProcessConfig};
-use super::{Hosting, LOOK_PERIOD, addresses, takeover};
-use crate::config::{Config, HttpFlags, TracingFlags};
-use crate::datadir::settling::Settling;
-use crate::datadir::volumes::Volumes;
-use crate::datadir::{DataDir, log, mark_unusable};
-use crate::metrics::{MemorySources, Metrics};
-use crate::traces::exporter::Exporter;
+use super::{Hosting, LOOK_PERIOD, addresses};
 
 /// How long an embedded member waits for the lock of its directory. A child process that another
 /// thread is starting holds copies of all descriptors for a moment, and with them the lock.
@@ -292,14 +293,14 @@ impl RealDirectory {
             warn!("{warning}");
         }
         // Data that cannot be taken over is refused before anything is changed.
-        takeover::find(config).map_err(refused)?;
+        import::find(config).map_err(refused)?;
         let options = FileOptions { no_fsync: config.unsafe_no_fsync };
         let disk = folders.open_within(options, patience).map_err(refused)?;
         let disk = Arc::new(disk.ok_or_else(|| Failure::InUse(refused("it is in use".into())))?);
         // The directory may have changed while this process has waited for it.
-        if let Some(etcd) = takeover::find(config).map_err(refused)? {
+        if let Some(etcd) = import::find(config).map_err(refused)? {
             let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
-            takeover::take_over(config, &disk, &etcd).map_err(refused)?;
+            import::take_over(config, &disk, &etcd).map_err(refused)?;
         }
         folders.conclude_takeover();
         Ok(RealDirectory { folders, had_state: Engine::exists(&*disk)?, disk })

@@ -124,16 +124,21 @@ fn read(root: &Path, path: impl Into<PathBuf>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scratch::Scratch;
+
+    fn write(folder: &tempfile::TempDir, name: &str, text: &str) {
+        let path = folder.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("is below the folder")).expect("makes");
+        std::fs::write(path, text).expect("writes");
+    }
 
     const GIB: u64 = 1 << 30;
 
     /// The result for a machine of 16 GiB with these additional files.
     fn with(name: &str, files: &[(&str, &str)]) -> Option<u64> {
-        let scratch = Scratch::new(&format!("memory-{name}"));
-        scratch.write("proc/meminfo", "MemFree: 1 kB\nMemTotal:       16777216 kB\n");
+        let scratch = tempfile::TempDir::with_prefix(format!("memory-{name}")).expect("a folder");
+        write(&scratch, "proc/meminfo", "MemFree: 1 kB\nMemTotal:       16777216 kB\n");
         for (file, text) in files {
-            scratch.write(file, text);
+            write(&scratch, file, text);
         }
         available(scratch.path())
     }
@@ -158,7 +163,7 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "nonsense"),
         ];
         assert_eq!(with("unlimited", &unlimited), Some(16 * GIB));
-        let nothing = Scratch::new("memory-nothing");
+        let nothing = tempfile::tempdir().expect("a folder");
         assert_eq!(available(nothing.path()), None, "the system does not say");
     }
 

@@ -24,12 +24,12 @@ use holdfast_core::time::Instant;
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::newcomer::{FirstFrame, Question, Received, empty_answer};
 use holdfast_net::runtime::Runtime;
+use holdfast_settings::config::{ClusterState, Config, MemberUrl, are_same_places};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tracing::{info, warn};
 
 use super::connection::{PeerNetwork, Unreached, receive};
 use super::join::{MemberIdentity, SOUGHT, founder};
-use crate::config::{ClusterState, Config, MemberUrl, are_same_places};
 
 /// The pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -14,12 +14,12 @@ use holdfast_member::driver::Driver;
 use holdfast_member::identity::Hex;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
+use holdfast_pages::http::client_ports::log_serving;
+use holdfast_pages::metrics::Metrics;
 use tracing::warn;
 
 use super::control::Control;
 use super::facts;
-use crate::http::client_ports::log_serving;
-use crate::metrics::Metrics;
 
 /// The observer of a member on a real machine.
 pub(super) struct Log {

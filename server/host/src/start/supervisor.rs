@@ -6,41 +6,35 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use holdfast_archive::archiver::Pace;
-use holdfast_core::id::ClusterId;
 use holdfast_core::store::Fault;
-use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
-use holdfast_member::edge::{HelperThreads, ThreadWake};
+use holdfast_member::edge::HelperThreads;
 use holdfast_member::member::{Disks, Member};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_pages::http::client_ports::ClientHttp;
+use holdfast_pages::http::console::{ArchiveTimes, Console, Overview};
+use holdfast_pages::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
+use holdfast_pages::http::peer_pages::PeerPort;
+use holdfast_pages::metrics::{Metrics, Sources};
+use holdfast_pages::monitor::Monitor;
+use holdfast_recovery::restore::archived::Archived;
+use holdfast_recovery::restore::archived_values::ArchivedValues;
+use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
+use holdfast_settings::disk_backend::DiskDriver;
 use holdfast_storage::disk::{FileDisk, OpenFolder};
+use holdfast_takeover::Border;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::LocalSet;
 use tracing::info;
 
-use super::archived_values::ArchivedValues;
 use super::control::{Control, Failure, Stop};
 use super::descriptors::Shares;
 use super::serving::{FurtherEdges, serve_until_stopped};
-use crate::archive::keys::PublicKeys;
-use crate::archive::location;
-use crate::archive::location::{ArchiveLocation, Kind};
-use crate::archive::uploader::ArchiveThread;
-use crate::border::Border;
-use crate::config::{ArchiveFlags, Config, HttpFlags};
-use crate::disk_backend::DiskDriver;
 use crate::edge_threads::EdgeThreads;
-use crate::http::client_ports::ClientHttp;
-use crate::http::console::{Console, Overview};
-use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
-use crate::http::peer_pages::PeerPort;
-use crate::metrics::{Metrics, Sources};
-use crate::monitor::Monitor;
 
 /// How a process ended.
 #[derive(Debug)]
@@ -189,7 +183,7 @@ pub(super) async fn run_until_stopped(
     let archive = config.archive.clone().map(|flags| {
         let (url, bell) = (flags.url.clone(), wake.clone());
         let wake = Arc::new(move || bell.notify_one());
-        let opened = open_archive(flags, config.member.boot.cluster, wake);
+        let opened = holdfast_recovery::archive::open(flags, config.member.boot.cluster, wake);
         opened.map_err(|cause| Fault::new("opening the archive", url, cause))
     });
     let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
@@ -200,24 +194,32 @@ pub(super) async fn run_until_stopped(
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
     if let Some(flags) = config.archive {
-        spawn_local(ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).run());
+        ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).start();
     }
     let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let border = Border::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
+    let takeover = Border::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
     let sessions = member.sessions.clone();
     let history =
         Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
-    let overview = Rc::new(Overview::new(&member, metrics.clone(), border.clone(), &disk));
-    let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), history));
+    let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), &disk));
+    let cluster = member.config.boot.cluster;
+    let times = flags.and_then(|flags| flags.archive.clone()).map(|flags| {
+        ArchiveTimes::new(move || Ok(Archived::of_cluster(&flags.url, cluster)?.catalog))
+    });
+    let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), history, times));
     let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
     let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
-    let cluster = member.config.boot.cluster;
 
-    member.peers.set_pages(Box::new(PeerPort { probe: probe.clone(), cluster, border, overview }));
+    member.peers.set_pages(Box::new(PeerPort {
+        probe: probe.clone(),
+        cluster,
+        takeover,
+        overview,
+    }));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()).behind(tls.as_deref()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
@@ -256,29 +258,6 @@ impl FurtherEdges for EdgeThreads {
     async fn failed(&self) -> Fault {
         EdgeThreads::failed(self).await
     }
-}
-
-/// Starts the thread that writes the archive of a cluster. A missing directory is made.
-///
-/// # Errors
-/// The keys cannot be used. The text says what to do.
-fn open_archive(
-    flags: ArchiveFlags,
-    cluster: ClusterId,
-    wake: ThreadWake,
-) -> Result<ArchiveConfig, String> {
-    let keys = flags.keys.as_deref().map(PublicKeys::read).transpose()?;
-    let open = move || {
-        if let Kind::Directory(path) = location::kind(&flags.url)? {
-            let refused = |error| format!("cannot make the directory {}: {error}", path.display());
-            crate::archive::directory::make_folder(path).map_err(refused)?;
-        }
-        Ok(ArchiveLocation::open(&flags.url)?.of(cluster))
-    };
-    let thread = ArchiveThread::start(open, keys, wake);
-    let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
-    let (depot, pace) = (Box::new(thread), Pace::default());
-    Ok(ArchiveConfig { depot, retention: flags.retention, pace })
 }
 
 /// The signals that ask this process to stop. A signal is kept if nobody waits for it.

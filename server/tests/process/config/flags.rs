@@ -1,6 +1,6 @@
 //! Tests of etcd's flags with the real binary: their effects, their variables and their refusals.
 //!
-//! Leaves out the table of all spellings and refusals (`server/host/src/config/tests.rs`). The size of a
+//! Leaves out the table of all spellings and refusals (`server/settings/src/config/tests.rs`). The size of a
 //! compaction's slices cannot be seen from outside: `core/tests/scripts/compaction/physical` tests
 //! it.
 

@@ -1,7 +1,7 @@
 //! Tests of a configuration file, a separate log directory, unix sockets and the log's formats,
 //! with the real binary.
 //!
-//! Leaves out the content of configuration files (`server/host/src/config/file/tests.rs`).
+//! Leaves out the content of configuration files (`server/settings/src/config/file/tests.rs`).
 
 use std::fs;
 use std::path::Path;

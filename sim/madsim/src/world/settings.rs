@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use holdfast_host::config::{Command, Config};
+use holdfast_settings::config::{Command, Config};
 use holdfast_sim::config::{RngPurpose, SeedConfig};
 
 use crate::certificates::Certificates;

@@ -11,8 +11,8 @@
 use holdfast_client::client::{Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Code;

@@ -8,8 +8,8 @@
 //! Worked example: `ver("a") = "1"` compares the version of `a` with 1.
 
 use holdfast_client::exit::Exit;
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 
 /// Parses a line.

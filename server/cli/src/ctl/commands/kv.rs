@@ -14,8 +14,8 @@ use bytes::Bytes;
 use holdfast_client::client::Failure;
 use holdfast_client::exit::Exit;
 use holdfast_client::{method, prefix_end};
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::codegen::tokio_stream;
 

@@ -8,8 +8,8 @@
 use holdfast_client::exit::Exit;
 use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::{keeper, method};
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 
 use crate::ctl::Session;
 use crate::ctl::client::Client;

@@ -12,9 +12,9 @@ pub(super) mod operand;
 use holdfast_client::client::text;
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
-use holdfast_host::config::MemberUrl;
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::config::MemberUrl;
+use holdfast_settings::go_notation;
 
 use crate::ctl::Session;
 use crate::ctl::client::Client;

@@ -27,11 +27,11 @@ use holdfast_client::client::{Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_client::watches::{COMPACTED, NO_LEADER, Watches};
-use holdfast_host::go_notation;
 use holdfast_member::identity;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::event::EventType;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
+use holdfast_settings::go_notation;
 use pb::request_op::Request;
 use tokio::time::{sleep, timeout};
 

@@ -22,7 +22,7 @@ use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::MemberId;
-use holdfast_host::config::MemberUrl;
+use holdfast_settings::config::MemberUrl;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 

@@ -1,5 +1,5 @@
 //! The command `top`: the busiest clients and prefixes, slow requests, lagging watches, delayed flows
-//! and leases. Each member reports its own clients (`server/host/src/monitor/report.rs`).
+//! and leases. Each member reports its own clients (`server/pages/src/monitor/report.rs`).
 //!
 //! Laws: (1) no text of a member can control the terminal; (2) a member that fails does not hide the
 //! others; (3) without a terminal, the command prints once.
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
-use holdfast_host::go_notation;
 use holdfast_member::telemetry::load::{LoadAnswer, LoadQuestion};
 use holdfast_net::proto::stub::Rpc;
+use holdfast_settings::go_notation;
 use serde_json::{Value, json};
 
 use crate::ctl::client::Client;

@@ -15,8 +15,8 @@ use std::io::BufRead;
 
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 use pb::request_op::Request;
 
 use super::{compare, kv};

@@ -16,9 +16,9 @@ use std::process::Stdio;
 
 use holdfast_client::exit::Exit;
 use holdfast_client::watches::{WatchMessage, Watches};
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::Event;
+use holdfast_settings::go_notation;
 use tokio::sync::mpsc;
 
 use crate::ctl::client::Client;

@@ -8,10 +8,10 @@
 
 use std::fmt::Display;
 
-use holdfast_host::go_notation;
 use holdfast_net::proto::authpb::permission::Type;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::KeyValue;
+use holdfast_settings::go_notation;
 use pb::response_op::Response;
 
 use super::Answer;

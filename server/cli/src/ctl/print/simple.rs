@@ -6,10 +6,10 @@
 //! Worked example: a put with `--prev-kv` prints `OK`, the key, and the previous value.
 
 use holdfast_client::prefix_end;
-use holdfast_host::go_notation;
 use holdfast_net::proto::authpb::Permission;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
+use holdfast_settings::go_notation;
 use pb::response_op::Response;
 
 use super::{Answer, Change, NewMember, Printer};

@@ -13,8 +13,8 @@
 //! └────────────────┴───────────┴───────────────┘
 //! ```
 
-use holdfast_host::go_notation;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_settings::go_notation;
 
 use super::Answer;
 use crate::ctl::commands::cluster::{Health, Status};

@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgAction;
 use holdfast_archive::name::Timeline;
-use holdfast_host::config::{Command, Config};
-use holdfast_host::restore::{Order, Source, restore};
-use holdfast_host::{logging, start};
+use holdfast_host::start;
+use holdfast_pages::logging;
+use holdfast_recovery::restore::{Order, Source, restore};
+use holdfast_settings::config::{Command, Config};
 use holdfast_storage::disk::rename_file;
 
 use crate::etcdutl::Failure;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::options::{RECEIVE_MAX, SEND_MAX, pings};
-use holdfast_host::config::MemberUrl;
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
+use holdfast_settings::config::MemberUrl;
 use holdfast_tls::files::certificates;
 use holdfast_tls::names::{Allowed, Names};
 use holdfast_tls::suites::Protocol;

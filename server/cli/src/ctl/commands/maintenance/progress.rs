@@ -9,7 +9,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use holdfast_host::go_notation::size;
+use holdfast_settings::go_notation::size;
 use tokio::time::Instant;
 
 use crate::ctl::complain;

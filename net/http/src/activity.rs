@@ -1,0 +1,86 @@
+//! Detects connections that are idle, or that have sent only a part of a request, so that they are
+//! closed.
+//!
+//! Worked example: a watch keeps its connection for days. A client that sends `GET /hea` and
+//! nothing more loses its connection after at most two head timeouts.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The activity on one connection.
+#[derive(Debug, Default)]
+pub struct Activity {
+    /// Whether bytes have arrived since the last request.
+    pub reads: Rc<Reads>,
+    /// Grows with each request and each piece of an answer.
+    steps: Cell<u64>,
+    /// The number of requests that are being answered, and of answers that can take any time.
+    busy: Cell<usize>,
+}
+
+impl Activity {
+    /// Records that the connection is in use.
+    pub fn advance(&self) {
+        self.steps.set(self.steps.get() + 1);
+    }
+
+    /// Returns when the connection has been without a whole request for too long. `period` waits for one
+    /// head timeout.
+    pub async fn watch<F: Future>(&self, period: impl Fn() -> F, idle_periods_max: u32) {
+        let mut idle = 0;
+        loop {
+            let (before, was_partial) = (self.steps.get(), self.reads.is_some());
+            period().await;
+            if self.steps.get() != before || self.busy.get() > 0 {
+                idle = 0;
+                continue;
+            }
+            idle += 1;
+            // The bytes that arrived before this period are still no whole request.
+            if was_partial || idle >= idle_periods_max {
+                return;
+            }
+        }
+    }
+}
+
+/// Whether bytes have arrived since it was last cleared.
+#[derive(Debug, Default)]
+pub struct Reads(Cell<bool>);
+
+impl Reads {
+    pub fn note(&self) {
+        self.0.set(true);
+    }
+
+    fn is_some(&self) -> bool {
+        self.0.get()
+    }
+
+    /// Clears the record, because the bytes so far were a whole request.
+    fn clear(&self) {
+        self.0.set(false);
+    }
+}
+
+/// Marks its connection as busy as long as it exists, because the client waits for an answer.
+#[derive(Debug)]
+pub struct Busy(Rc<Activity>);
+
+impl Busy {
+    /// Marks the connection as busy. The bytes that have arrived are a whole request.
+    pub fn new(activity: &Rc<Activity>) -> Busy {
+        activity.busy.set(activity.busy.get() + 1);
+        activity.advance();
+        activity.reads.clear();
+        Busy(activity.clone())
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.busy.set(self.0.busy.get() - 1);
+        self.0.advance();
+        self.0.reads.clear();
+    }
+}

@@ -1,0 +1,89 @@
+//! The body of a response: either complete bytes, or a stream.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::stream::LocalBoxStream;
+use futures_util::{Stream, StreamExt};
+use hyper::body::{Frame, SizeHint};
+
+use crate::activity::{Activity, Busy};
+
+/// The most bytes that hyper gets at a time, because it copies them.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// The body of a response.
+pub struct Body {
+    kind: Kind,
+    activity: Option<Rc<Activity>>,
+}
+
+enum Kind {
+    Whole(Bytes),
+    Talk(LocalBoxStream<'static, Bytes>, Option<Busy>),
+}
+
+impl Body {
+    /// A complete body.
+    pub fn whole(bytes: Bytes) -> Body {
+        Body { kind: Kind::Whole(bytes), activity: None }
+    }
+
+    /// A body whose pieces are sent as they arrive, such as one line for each answer of a call.
+    pub fn talk(talk: impl Stream<Item = Bytes> + 'static) -> Body {
+        Body { kind: Kind::Talk(talk.boxed_local(), None), activity: None }
+    }
+
+    /// The complete body, or the next line; `None` at the end.
+    pub async fn line(&mut self) -> Option<Bytes> {
+        match &mut self.kind {
+            Kind::Whole(bytes) => Some(std::mem::take(bytes)).filter(|bytes| !bytes.is_empty()),
+            Kind::Talk(talk, _) => talk.next().await,
+        }
+    }
+
+    /// Reports to `activity` while the body is sent, so that the connection does not count as idle.
+    pub fn noted(mut self, activity: &Rc<Activity>) -> Body {
+        if let Kind::Talk(_, busy) = &mut self.kind {
+            *busy = Some(Busy::new(activity));
+        }
+        self.activity = Some(activity.clone());
+        self
+    }
+}
+
+impl hyper::body::Body for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(activity) = &self.activity {
+            activity.advance();
+        }
+        let piece = match &mut self.kind {
+            Kind::Whole(bytes) => {
+                let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
+                Some(piece).filter(|piece| !piece.is_empty())
+            }
+            Kind::Talk(talk, _) => ready!(talk.poll_next_unpin(cx)),
+        };
+        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(&self.kind, Kind::Whole(bytes) if bytes.is_empty())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.kind {
+            Kind::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Kind::Talk(..) => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The parts of HTTP that the pages, the take-over, the archive and the tools share.
+//!
+//! Leaves out the pages themselves (`holdfast-pages`), and HTTP/2 (`holdfast-net`).
+
+pub mod access;
+pub mod activity;
+pub mod body;
+mod old_paths;
+pub mod reply;
+pub mod takeover;

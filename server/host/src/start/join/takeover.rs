@@ -1,0 +1,126 @@
+//! Finds out whether the cluster that a new member joins is one of etcd, or a mixed one.
+//!
+//! Laws:
+//!  1. A peer is asked with Holdfast's protocol first. A cluster that names its founders is not mixed.
+//!  2. A member joins such a cluster only as a learner. A voter would count for the majority before its
+//!     data were compared.
+//!
+//! Worked example: e1 does not answer Holdfast's question. It serves `/downgrade/enabled`, which Holdfast
+//! does only in a mixed cluster. Its page `/members` has a learner with this member's URL.
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use holdfast_border::members;
+use holdfast_core::id::ClusterId;
+use holdfast_core::takeover::Release;
+use holdfast_net::peer::MemberList;
+use holdfast_net::runtime::Runtime;
+use holdfast_settings::config::{Config, MemberUrl};
+use holdfast_takeover::{CLUSTER_ID, hex};
+use http::{Request, Response};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+
+use super::{
+    MemberIdentity, OPTIONAL_PATIENCE, PATIENCE, ask, find_own, refuse_started, unmatched_urls,
+};
+use crate::start::connection::PeerNetwork;
+use crate::start::late_names;
+
+const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// What a peer has shown of its cluster.
+enum Found {
+    Holdfast,
+    /// The members, and the page `/version`.
+    Mixed(MemberList, Value),
+}
+
+/// This member's identity in a cluster of etcd. `None` if no peer shows such a cluster.
+///
+/// # Errors
+/// The member cannot join that cluster.
+pub(in crate::start) async fn identity(
+    config: &Config,
+    network: &PeerNetwork<'_, impl Runtime>,
+) -> Result<Option<MemberIdentity>, String> {
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let mut asked: FuturesUnordered<_> =
+        others.flat_map(|it| &it.peer_urls).map(|url| examine(url, network)).collect();
+    let (roster, versions) = loop {
+        match asked.next().await {
+            Some(Some(Found::Mixed(roster, versions))) => break (roster, versions),
+            Some(Some(Found::Holdfast)) | None => return Ok(None),
+            Some(None) => {}
+        }
+    };
+    drop(asked);
+    // A young cluster has the version 3.0 until its leader has reached all members.
+    let cluster = versions["etcdcluster"]
+        .as_str()
+        .and_then(Release::parse)
+        .filter(|it| *it != Release(3, 0, 0));
+    let mut releases =
+        cluster.into_iter().chain(versions["etcdserver"].as_str().and_then(Release::parse));
+    if let Some(release) = releases.find(|release| !matches!(release, Release(3, 6 | 7, _))) {
+        return Err(format!(
+            "the cluster runs etcd {release}, and Holdfast joins only 3.6 and 3.7: upgrade etcd first, or \
+             move its stopped data directory (docs/BACKUP.md)"
+        ));
+    }
+    let unmatched = unmatched_urls(config, &roster);
+    let own =
+        late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
+    refuse_started(own)?;
+    let learners = roster.members.iter().filter(|member| member.is_learner).count();
+    if !own.is_learner {
+        return Err(format!(
+            "Holdfast joins a cluster of etcd only as a learner: run `member remove {:x}`, and add the \
+             member again with `member add --learner`",
+            own.id.0
+        ));
+    } else if learners as u64 > config.limits.learners_max {
+        return Err(format!(
+            "the cluster has {learners} learners: give this member the --max-learners of the others"
+        ));
+    }
+    let (member, MemberList { cluster, members, genesis }) = (own.id, roster.clone());
+    Ok(Some(MemberIdentity { member, cluster, genesis, members }))
+}
+
+async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Option<Found> {
+    if ask(url, network, OPTIONAL_PATIENCE).await.is_some_and(|roster| !roster.genesis.is_empty()) {
+        return Some(Found::Holdfast);
+    }
+    let versions: Value =
+        serde_json::from_slice(get(url, "/version", network).await?.body()).ok()?;
+    if Release::parse(versions["etcdserver"].as_str()?)? >= Release::OLDEST {
+        // The peer reads linearizably for this page. So its list has every member that was added.
+        get(url, "/downgrade/enabled", network).await?;
+    }
+    let page = get(url, "/members", network).await?;
+    let (cluster, members) =
+        (ClusterId(hex(page.headers(), CLUSTER_ID)?), members::parse(page.body()).ok()?);
+    Some(Found::Mixed(MemberList { cluster, members, genesis: Vec::new() }, versions))
+}
+
+/// A page at a peer URL, if the peer serves it.
+async fn get(
+    url: &MemberUrl,
+    path: &str,
+    network: &PeerNetwork<'_, impl Runtime>,
+) -> Option<Response<Bytes>> {
+    let stream = network.dial(url.as_str(), PATIENCE).await.ok()?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
+    let request =
+        Request::get(path).header("host", "localhost").body(Empty::<Bytes>::new()).ok()?;
+    let page = async move {
+        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
+        let body = Limited::new(body, PAGE_BYTES_MAX).collect().await.ok()?.to_bytes();
+        head.status.is_success().then(|| Response::from_parts(head, body))
+    };
+    network.within(PATIENCE, futures_util::future::join(page, connection)).await?.0
+}

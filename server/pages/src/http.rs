@@ -1,0 +1,551 @@
+//! Serves HTTP requests: health, readiness, version, metrics, variables, profiles and the JSON
+//! gateway.
+//!
+//! The caller passes on a whole connection of HTTP/1 with its first bytes, or one request of HTTP/2.
+//! The answers come from a [`Probe`], so this module knows nothing of a member's internals.
+//! Requests below `/v3/` go to [`crate::http::json_gateway`].
+//!
+//! Only the page of metrics can be compressed.
+//!
+//! Laws:
+//!  1. Paths, methods, status codes, bodies and content types are etcd's; other paths are 404,
+//!     except for those of the console.
+//!  2. The head of a request has at most [`HEAD_BYTES_MAX`]. A connection without a whole request
+//!     is closed after the time in its [`HttpOptions`].
+//!  3. Metrics URLs serve only metrics and health. They check no host, as in etcd.
+//!  4. Calls of the gateway wait until the member is ready. All other paths answer from the start.
+//!
+//! Worked example: on a learner, `GET /readyz?verbose` has the status 503, and one of its lines is
+//! `[-]non_learner failed: not supported for learner`. `GET /readyz?exclude=non_learner` can still
+//! have the status 200 and the text `ok`.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::Future;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use holdfast_core::api::response::AlarmKind;
+use holdfast_http::access::{self, Access, Transport, is_call};
+use holdfast_http::activity::{Activity, Busy};
+use holdfast_http::body::Body;
+use holdfast_http::reply::{PLAIN, Reply, error, plain, typed};
+use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::wire::SERVER_VERSION;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1::{self, Parts};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+
+use crate::metrics::Check;
+use json_gateway::socket::Socket;
+use json_gateway::{Gateway, socket};
+
+#[doc(hidden)]
+pub mod console;
+mod health;
+#[doc(hidden)]
+pub mod http2;
+#[doc(hidden)]
+pub mod io;
+mod path;
+#[doc(hidden)]
+pub mod profile;
+mod query;
+mod vars;
+
+use http2::RequestBody;
+pub use io::HangUp;
+use io::HyperConnection;
+use query::Query;
+
+/// The state of a member that the answers need.
+#[expect(async_fn_in_trait, reason = "everything runs on one thread")]
+pub trait Probe {
+    /// Reads one key, whatever the permissions are. The read is linearizable (it waits for a read
+    /// index) unless `serializable`. It fails when the request timeout has passed.
+    ///
+    /// # Errors
+    /// The text of the error.
+    async fn range(&self, serializable: bool) -> Result<(), String>;
+
+    /// Returns when the member serves the calls of clients.
+    async fn until_ready(&self) {}
+
+    /// Whether a leader is known.
+    fn has_leader(&self) -> bool;
+
+    /// Whether this member has no vote.
+    fn is_learner(&self) -> bool;
+
+    /// The alarms of all members.
+    fn alarms(&self) -> Vec<AlarmKind>;
+
+    /// Whether damage to its files keeps this member from serving all its data.
+    fn lacks_data(&self) -> bool {
+        false
+    }
+
+    /// Whether the cluster goes on without this member, because its disk is full.
+    #[doc(hidden)]
+    fn is_spared(&self) -> bool {
+        false
+    }
+
+    /// Whether users and permissions are enforced.
+    fn is_auth_enabled(&self) -> bool;
+
+    /// The versions of the cluster and of its storage.
+    fn versions(&self) -> Versions;
+
+    /// The page of metrics for connections to this kind of listener.
+    async fn metrics(&self, surface: Surface) -> String;
+
+    /// Counts the result of a health check. A failed check has a reason, which is logged.
+    fn checked(&self, check: Check, failure: Option<&str>);
+
+    /// The member's console.
+    #[doc(hidden)]
+    fn console(&self) -> Option<Rc<console::Console>> {
+        None
+    }
+}
+
+/// The versions that `/version` shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Versions {
+    /// The cluster's version, such as `3.7.0`, once it is decided.
+    pub cluster: Option<String>,
+    /// The storage's version, such as `3.7.0`, once it is known.
+    pub storage: Option<String>,
+}
+
+/// The kind of listener that has accepted a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Surface {
+    /// `--listen-client-urls`.
+    Client,
+    /// `--listen-metrics-urls`.
+    Metrics,
+}
+
+/// A connection that was accepted.
+#[derive(Clone, Debug, Default)]
+pub struct AcceptedConnection {
+    /// The bytes that were already read from it.
+    pub first_bytes: Bytes,
+    /// Whether it uses TLS.
+    pub is_secure: bool,
+    /// Whether its client's certificate has a common name, which is a user name for gRPC
+    /// (`--client-cert-auth`).
+    pub is_named: bool,
+}
+
+impl From<Bytes> for AcceptedConnection {
+    fn from(first_bytes: Bytes) -> AcceptedConnection {
+        AcceptedConnection { first_bytes, ..AcceptedConnection::default() }
+    }
+}
+
+/// Whether a connection serves `ctl console`. Only ports for gRPC do, because a port of
+/// `--listen-client-http-urls` may be open to clients that must not read keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Relaying {
+    #[default]
+    No,
+    BesidePages,
+    /// The first request is known to be of `ctl console`, and the connection ends after it.
+    Once,
+}
+
+/// What a connection says about its client. Each request has it as an extension.
+#[derive(Clone, Debug, Default)]
+struct Visitor {
+    remote: Option<SocketAddr>,
+    transport: Transport,
+    /// The user that the client's certificate names.
+    certified_user: Option<Arc<str>>,
+    relaying: Relaying,
+}
+
+impl Visitor {
+    fn transport<B>(request: &Request<B>) -> Transport {
+        request.extensions().get::<Visitor>().map(|it| it.transport).unwrap_or_default()
+    }
+}
+
+/// A pause.
+pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
+
+/// How connections are served.
+pub struct HttpOptions {
+    /// The kind of listener, which determines the paths.
+    pub surface: Surface,
+    /// The allowed hosts and origins of [`Surface::Client`].
+    pub access: Access,
+    /// Serves the paths below `/v3/` of [`Surface::Client`]. `None` if there are no such paths.
+    pub gateway: Option<Rc<Gateway>>,
+    /// Whether [`Surface::Client`] has profiles.
+    pub profiles: bool,
+    /// A connection is closed if the head of a request is still incomplete after two of these
+    /// periods.
+    pub head_timeout: Duration,
+    /// A connection is closed after this many head timeouts without a request. It is also closed if
+    /// its client reads nothing of an answer for as long.
+    pub idle_head_timeouts: u32,
+    /// Makes a pause of this length.
+    pub sleep: Box<dyn Fn(Duration) -> Sleep>,
+}
+
+impl HttpOptions {
+    /// The usual limits: 10 s for a head, and five minutes without a request, since scrapers come
+    /// once a minute.
+    pub fn new(surface: Surface, sleep: impl Fn(Duration) -> Sleep + 'static) -> HttpOptions {
+        HttpOptions {
+            surface,
+            access: Access::default(),
+            gateway: None,
+            profiles: false,
+            head_timeout: Duration::from_secs(10),
+            idle_head_timeouts: 30,
+            sleep: Box::new(sleep),
+        }
+    }
+}
+
+/// The largest head of a request; hyper answers 431 to a larger one.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// The most header fields of a request; hyper answers 431 to more.
+const HEADERS_MAX: usize = 100;
+
+/// Serves one connection until its end.
+pub async fn serve<T, P>(io: T, visitor: AcceptedConnection, probe: Rc<P>, options: Rc<HttpOptions>)
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    P: Probe + 'static,
+{
+    let transport = Transport::of(visitor.is_secure, visitor.is_named);
+    let known = Visitor { transport, ..Visitor::default() };
+    serve_visitor(io, (visitor, known), probe, options).await;
+}
+
+async fn serve_visitor<T, P>(
+    io: T,
+    (accepted, visitor): (AcceptedConnection, Visitor),
+    probe: Rc<P>,
+    options: Rc<HttpOptions>,
+) where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    P: Probe + 'static,
+{
+    let activity = Rc::new(Activity::default());
+    let AcceptedConnection { first_bytes, is_secure, is_named } = accepted;
+    let patience = {
+        let options = options.clone();
+        move || (options.sleep)(options.head_timeout * options.idle_head_timeouts)
+    };
+    let io = HyperConnection::new(io, &first_bytes, activity.reads.clone(), Box::new(patience));
+    let (line, relaying) = (io.hang_up(), visitor.relaying);
+    let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
+    let service = {
+        let (activity, options, upgraded) = (activity.clone(), options.clone(), upgraded.clone());
+        service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(visitor.clone());
+            let (probe, options) = (probe.clone(), options.clone());
+            let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
+            async move {
+                let _busy = Busy::new(&activity);
+                let (request, client) = (request.map(RequestBody::from), (is_secure, is_named));
+                let response = handle(request, &*probe, &options, client, (line, &upgraded)).await;
+                Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
+            }
+        })
+    };
+    let connection = http1::Builder::new()
+        .half_close(true)
+        .keep_alive(relaying != Relaying::Once)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        .serve_connection(io, service)
+        .without_shutdown();
+    let ended = tokio::select! {
+        biased;
+        ended = connection => ended,
+        () = activity.watch(|| (options.sleep)(options.head_timeout), options.idle_head_timeouts) => return,
+    };
+    // An error of the connection concerns only its client.
+    let Ok(Parts { io, read_buf, .. }) = ended else { return };
+    let mut io = TokioIo::new(io);
+    match upgraded.take() {
+        Some(socket) => socket.run(io, read_buf).await,
+        None => drop(io.shutdown().await),
+    }
+}
+
+/// Serves one request of an HTTP/2 connection with TLS.
+async fn serve_page(
+    page: PageRequest,
+    transport: Transport,
+    probe: Rc<impl Probe>,
+    options: Rc<HttpOptions>,
+) {
+    let is_named = page.certified_user.as_ref().is_some_and(|name| !name.is_empty());
+    let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
+    let visitor = Visitor {
+        remote: page.remote,
+        transport,
+        certified_user: page.certified_user.clone(),
+        relaying: Relaying::No,
+    };
+    let handler = async |mut request: Request<RequestBody>, line| {
+        request.extensions_mut().insert(visitor);
+        // HTTP/2 forbids the fields that ask for a WebSocket.
+        handle(request, &*probe, &options, (true, is_named), (line, &Cell::default())).await
+    };
+    http2::serve(page, patience, handler).await;
+}
+
+/// Checks a request, and answers it. `client` tells whether the client uses TLS, and whether its
+/// certificate names a user.
+async fn handle(
+    mut request: Request<RequestBody>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    client: (bool, bool),
+    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+) -> Reply {
+    // `ctl console` is a client like one of gRPC, to which `--host-whitelist` does not apply.
+    if request.uri().path().starts_with(console::RELAYED)
+        && request.extensions().get::<Visitor>().is_some_and(|it| it.relaying != Relaying::No)
+        && let Some(console) = probe.console()
+    {
+        return Box::pin(console.answer_relayed(request, line)).await;
+    }
+    let elsewhere = path::normalize(&mut request, options.gateway.is_some());
+    let gone = await_start(request.uri().path(), probe, options, &line).await;
+    match gone.or_else(|| refusal(&request, probe, options, client)) {
+        Some(refusal) => refusal,
+        None => answer(request, elsewhere, probe, options, (line, upgraded)).await,
+    }
+}
+
+/// Lets a request wait if its answer needs a member that is ready (law 4). Returns an error if the
+/// client stops sending meanwhile, so that a client that has gone does not keep a place.
+async fn await_start(
+    path: &str,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    line: &HangUp,
+) -> Option<Reply> {
+    if is_call(path) && options.gateway.is_some() {
+        tokio::select! {
+            biased;
+            () = probe.until_ready() => {}
+            () = line.wait() => return Some(error(StatusCode::SERVICE_UNAVAILABLE, UNREADY)),
+        }
+    } else if path == "/version" && probe.versions().cluster.is_none() {
+        tokio::select! {
+            biased;
+            () = probe.until_ready() => {}
+            () = (options.sleep)(VERSION_PATIENCE) => {}
+        }
+    }
+    None
+}
+
+const UNREADY: &str = "this member does not serve clients yet";
+
+/// How long `/version` waits for a starting member to learn the cluster's version. Some clients ask
+/// only once, and cannot work without it.
+const VERSION_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Refuses a request that has no host or several ones (RFC 9112, 3.2), or whose host is not
+/// allowed. Also refuses a request to the gateway whose client expects to be the user in its
+/// certificate.
+fn refusal<B>(
+    request: &Request<B>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    (is_secure, is_named): (bool, bool),
+) -> Option<Reply> {
+    // If there were two hosts, a proxy in front of this server could check the other one.
+    match request.headers().get_all(header::HOST).iter().count() {
+        0 if request.version() == Version::HTTP_11 => {
+            return Some(error(StatusCode::BAD_REQUEST, "missing required Host header"));
+        }
+        0 | 1 => {}
+        _ => return Some(error(StatusCode::BAD_REQUEST, "too many Host headers")),
+    }
+    if options.surface == Surface::Metrics {
+        return None;
+    }
+    if !is_secure {
+        // With TLS, no check is needed: after DNS rebinding, the browser itself refuses the
+        // certificate, which is for another name.
+        return options.access.refusal(request);
+    }
+    let is_call = is_call(request.uri().path());
+    let is_refused = is_named && is_call && options.gateway.is_some() && probe.is_auth_enabled();
+    is_refused.then(|| error(StatusCode::BAD_REQUEST, NAMED))
+}
+
+/// etcd's message.
+const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+/// Answers a request, and tells browsers which pages may read the answer. `elsewhere` is the
+/// answer to a path that is not served as it is.
+async fn answer(
+    request: Request<RequestBody>,
+    elsewhere: Option<Reply>,
+    probe: &impl Probe,
+    options: &HttpOptions,
+    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+) -> Response<Body> {
+    // The console serves no other origin, whatever `--cors` says.
+    if options.surface == Surface::Client && elsewhere.is_none() && console::takes(&request) {
+        match probe.console().filter(|console| console.serves_browsers()) {
+            Some(console) => return Box::pin(console.answer(request, line)).await,
+            None if request.uri().path() == console::ROOT => {
+                return error(StatusCode::NOT_FOUND, console::OFF);
+            }
+            None => {}
+        }
+    }
+    if let Some(refusal) = options.access.foreign_request(&request, Visitor::transport(&request)) {
+        return refusal;
+    }
+    if options.surface == Surface::Metrics {
+        return match elsewhere {
+            Some(reply) => reply,
+            None => respond(&request, probe, Surface::Metrics).await,
+        };
+    }
+    let fields = request.headers().clone();
+    let mut response = if request.method() == Method::OPTIONS {
+        Response::new(Body::whole(Bytes::new()))
+    } else if let Some(reply) = elsewhere {
+        reply
+    } else {
+        match &options.gateway {
+            Some(gateway) if is_call(request.uri().path()) => {
+                if socket::is_wanted(&fields) {
+                    return upgrade(request, gateway, upgraded);
+                }
+                gateway.clone().answer_any(request, line).await
+            }
+            _ if options.profiles && request.uri().path().starts_with(profile::ROOT) => {
+                profile::answer(request, line, &*options.sleep).await
+            }
+            _ => respond(&request, probe, Surface::Client).await,
+        }
+    };
+    options.access.allow(&fields, response.headers_mut());
+    response
+}
+
+/// Accepts a WebSocket. The connection becomes one when the client has the response.
+fn upgrade<B>(
+    request: Request<B>,
+    gateway: &Rc<Gateway>,
+    upgraded: &Cell<Option<Socket>>,
+) -> Reply {
+    match Socket::accept(gateway.clone(), request) {
+        Ok((response, socket)) => {
+            upgraded.set(Some(socket));
+            response
+        }
+        Err(why) => {
+            let mut refusal = error(StatusCode::BAD_REQUEST, &why);
+            let version = HeaderValue::from_static("13");
+            refusal.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, version);
+            refusal
+        }
+    }
+}
+
+async fn respond<P: Probe, B>(request: &Request<B>, probe: &P, surface: Surface) -> Reply {
+    let client = surface == Surface::Client;
+    match request.uri().path() {
+        "/metrics" => metrics(probe, request.headers(), surface).await,
+        "/version" if client => only_get(request).unwrap_or_else(|| version(probe)),
+        "/debug/vars" if client => only_get(request).unwrap_or_else(vars::page),
+        path => match health::Endpoint::of(path) {
+            None => error(StatusCode::NOT_FOUND, "404 page not found"),
+            Some(endpoint) => match only_get(request) {
+                Some(refusal) => refusal,
+                None => endpoint.answer(probe, &Query::parse(request.uri().query())).await,
+            },
+        },
+    }
+}
+
+/// The page of metrics, compressed with gzip if the client accepts that, as Prometheus does.
+async fn metrics(probe: &impl Probe, fields: &HeaderMap, surface: Surface) -> Reply {
+    let page = probe.metrics(surface).await;
+    let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+    if !takes_gzip(fields) {
+        return typed(StatusCode::OK, kind, page);
+    }
+    // Another thread compresses the page, because this one drives the log.
+    let packed = tokio::task::spawn_blocking(move || {
+        let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
+        packer.write_all(page.as_bytes()).and_then(|()| packer.finish())
+    });
+    let packed = packed.await.expect("it does not panic").expect("memory takes everything");
+    let mut reply = typed(StatusCode::OK, kind, String::new());
+    *reply.body_mut() = Body::whole(packed.into());
+    reply.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    reply
+}
+
+fn takes_gzip(fields: &HeaderMap) -> bool {
+    let values = fields.get_all(header::ACCEPT_ENCODING).iter();
+    let mut encodings = values.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
+    encodings.any(|encoding| {
+        let (name, quality) = encoding.split_once(';').unwrap_or((encoding, ""));
+        let quality = quality.trim().strip_prefix("q=").map_or(Ok(1.0), str::parse::<f32>);
+        name.trim().eq_ignore_ascii_case("gzip") && quality.is_ok_and(|quality| quality > 0.0)
+    })
+}
+
+fn version(probe: &impl Probe) -> Reply {
+    let Versions { cluster, storage } = probe.versions();
+    let body = format!(
+        "{{\"etcdserver\":{},\"etcdcluster\":{},\"storage\":{}}}",
+        json(SERVER_VERSION),
+        json(cluster.as_deref().unwrap_or("not_decided")),
+        json(storage.as_deref().unwrap_or("unknown")),
+    );
+    typed(StatusCode::OK, "application/json", body)
+}
+
+/// Refuses every method but GET.
+fn only_get<B>(request: &Request<B>) -> Option<Reply> {
+    if request.method() == Method::GET {
+        return None;
+    }
+    let mut refusal = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+    Some(refusal)
+}
+
+fn json(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+pub mod client_ports;
+pub mod json_gateway;
+pub mod member_pages;
+pub mod peer_pages;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,149 @@
+//! Runs a call with many answers, each of which becomes a line of the response.
+//!
+//! Watch and LeaseKeepAlive also have many requests. The call makes progress only while the
+//! response's body is polled, so it ends with the response. Law: at most one line waits to be sent,
+//! and until then no further answer is read.
+//!
+//! Worked example: a watch is answered with `{"result":{"header":{…},"created":true}}`, and then
+//! with a line for each batch of events. If the member stops, the last line is
+//! `{"error":{"code":14,"message":"etcdserver: server stopped"}}`.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use holdfast_net::gateway::Route;
+use tokio::sync::mpsc::{Receiver, Sender};
+use tonic::Status;
+
+use super::call::{Answers, Call, Open, Requests};
+use super::convert::{error_json, read, write};
+use super::objects::{Object, Objects};
+use super::room::MemoryBudget;
+use crate::http::HangUp;
+
+/// A line, or the status of the failed call.
+type Line = Result<Bytes, Status>;
+
+/// A running call with many answers.
+pub struct StreamingCall {
+    run: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    lines: Receiver<Line>,
+    first: Option<Bytes>,
+}
+
+impl Stream for StreamingCall {
+    type Item = Bytes;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        self.poll_line(cx)
+    }
+}
+
+impl StreamingCall {
+    /// `run` makes the call and sends its lines to `lines`.
+    pub fn new(run: Pin<Box<dyn Future<Output = ()>>>, lines: Receiver<Line>) -> StreamingCall {
+        StreamingCall { run: Some(run), lines, first: None }
+    }
+
+    /// Waits for the first line or the end of the call.
+    ///
+    /// # Errors
+    /// The call has failed before its first line.
+    pub async fn first(&mut self) -> Result<(), Status> {
+        self.first = std::future::poll_fn(|cx| self.poll(cx)).await.transpose()?;
+        Ok(())
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Line>> {
+        if let Some(run) = &mut self.run
+            && run.as_mut().poll(cx).is_ready()
+        {
+            self.run = None;
+        }
+        self.lines.poll_recv(cx)
+    }
+
+    /// The next line of the body.
+    pub fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(first));
+        }
+        let line = std::task::ready!(self.poll(cx));
+        Poll::Ready(line.map(|line| line.unwrap_or_else(|status| last_line(&status).into())))
+    }
+}
+
+/// The line that reports a failed call within a body.
+pub fn last_line(status: &Status) -> String {
+    format!("{{\"error\":{}}}\n", error_json(status))
+}
+
+/// Runs a call until it ends or its client has gone.
+pub async fn converse(
+    route: &'static Route,
+    call: Call,
+    objects: Objects,
+    (line, room, lines): (HangUp, MemoryBudget, Sender<Line>),
+) {
+    let converse = async {
+        let Open { transport, requests, answers } = call.open().await?;
+        let ask = async {
+            ask(route, objects, requests).await?;
+            line.wait().await;
+            Err(Status::cancelled("context canceled"))
+        };
+        tokio::select! {
+            biased;
+            ended = listen(route, answers, &room, &lines) => ended,
+            ended = ask => ended,
+            never = transport => match never {},
+        }
+    };
+    if let Err(status) = converse.await {
+        // The client may have gone.
+        drop(lines.send(Err(status)).await);
+    }
+}
+
+/// Passes requests on until there are no more.
+async fn ask(
+    route: &'static Route,
+    mut objects: Objects,
+    mut requests: Requests,
+) -> Result<(), Status> {
+    let has_many = route.method.is_client_stream();
+    let mut is_first = true;
+    while has_many || is_first {
+        let (message, _room) = match objects.next(has_many).await? {
+            Some(Object { json, room }) => (read(route, json).await?, room),
+            None if has_many => break,
+            None => (Bytes::new(), None),
+        };
+        is_first = false;
+        if requests.send(message).await.is_err() {
+            // The call is over. Its last answer has the reason.
+            return std::future::pending().await;
+        }
+    }
+    requests.finish();
+    Ok(())
+}
+
+/// Passes answers on until the call has ended.
+async fn listen(
+    route: &'static Route,
+    mut answers: Answers,
+    room: &MemoryBudget,
+    lines: &Sender<Line>,
+) -> Result<(), Status> {
+    while let Some(answer) = answers.next(room).await? {
+        let json = write(route, answer).await?;
+        if lines.send(Ok(json)).await.is_err() {
+            return Ok(());
+        }
+    }
+    Ok(())
+}

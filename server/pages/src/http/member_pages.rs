@@ -1,0 +1,348 @@
+//! Answers HTTP requests about a member: health checks, which really read a key, and the page of
+//! metrics.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::request::{KeyRange, Range};
+use holdfast_core::api::response::{AlarmKind, Member};
+use holdfast_core::api::status::Role;
+use holdfast_core::machine;
+use holdfast_core::store::{Fault, View};
+use holdfast_member::auth::Credential;
+use holdfast_member::reception::{ConnectionLimit, Gate, Readiness, serve_only_pages};
+use holdfast_member::services::Sessions;
+use holdfast_net::grpc::Sleep;
+use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::socket::{Listener, Socket};
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_net::tls::MaybeTls;
+use holdfast_net::wire::STORAGE_VERSION;
+use holdfast_settings::config::HttpFlags;
+use holdfast_tls::Credentials;
+use holdfast_tls::accept::{Speaks, accept as handshake, common_name};
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use crate::edge_reports::EdgeReports;
+use crate::http::console::Console;
+use crate::http::json_gateway::Gateway;
+use crate::http::{
+    self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
+};
+use crate::metrics::{Check, Metrics, StoreFacts, largest};
+
+/// The access of health checks and metrics to a member.
+pub struct MemberProbe {
+    sessions: Rc<RefCell<Sessions>>,
+    threads: Rc<dyn EdgeReports>,
+    metrics: Rc<Metrics>,
+    /// When to search for the largest prefixes again.
+    parts_due: Cell<Option<Instant>>,
+    ready: Readiness,
+    console: Option<Rc<Console>>,
+}
+
+/// The period of this search. Each takes some milliseconds on another thread.
+const PARTS_PERIOD: Duration = Duration::from_secs(30);
+
+impl MemberProbe {
+    /// A probe of the member behind `sessions`. `threads` serve some of its clients.
+    pub fn new(
+        sessions: Rc<RefCell<Sessions>>,
+        threads: Rc<impl EdgeReports + 'static>,
+        metrics: Rc<Metrics>,
+    ) -> MemberProbe {
+        let ready = Readiness::at_once();
+        MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready, console: None }
+    }
+
+    /// The same probe for a member that serves calls only when `ready` says so.
+    pub fn with_readiness(self, ready: Readiness) -> MemberProbe {
+        MemberProbe { ready, ..self }
+    }
+
+    /// The same probe for a member that may serve a console.
+    pub fn with_console(self, console: Option<Rc<Console>>) -> MemberProbe {
+        MemberProbe { console, ..self }
+    }
+
+    /// The members in this member's state, in the order of their ids.
+    pub(super) fn members(&self) -> Vec<Member> {
+        machine::members(self.sessions.borrow().view().snapshot())
+    }
+
+    /// Why the member does not serve calls yet.
+    fn why_unready(&self) -> &'static str {
+        if self.lacks_data() {
+            "it waits for the repair of its files"
+        } else if self.has_leader() {
+            "it is catching up with the leader"
+        } else {
+            "it has no leader"
+        }
+    }
+
+    /// Does the slow work for a page on another thread: writes most of the page, and searches for
+    /// the largest prefixes if the last search is old. Of several scrapers only one starts the
+    /// search.
+    async fn work_elsewhere(&self) -> String {
+        let now = Instant::now();
+        let due = self.parts_due.get().is_none_or(|due| due <= now);
+        if due {
+            self.parts_due.set(Some(now + PARTS_PERIOD));
+        }
+        let snapshot = due.then(|| self.sessions.borrow().view().snapshot().clone());
+        let rest = self.metrics.rest();
+        let work = tokio::task::spawn_blocking(move || {
+            let mut page = String::new();
+            rest.render(&mut page);
+            (page, snapshot.map(|snapshot| largest(&snapshot)))
+        });
+        // The work is cancelled if the process ends. Then nobody reads the page.
+        let (page, parts) = work.await.unwrap_or_default();
+        if let Some(parts) = parts {
+            self.metrics.set_parts(parts);
+        }
+        page
+    }
+}
+
+impl Probe for MemberProbe {
+    async fn range(&self, serializable: bool) -> Result<(), String> {
+        if let Some(finding) =
+            self.sessions.borrow().view().status().fence.filter(|_| !serializable)
+        {
+            return Err(format!("this member is fenced: {}", finding.message()));
+        }
+        if !serializable && !self.ready.is_ready() {
+            return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
+        }
+        // A count needs no value. So a liveness probe does not end a member that repairs this key.
+        let keys = KeyRange::single(Bytes::from_static(b"a"));
+        let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
+        let answer = self.sessions.borrow_mut().query_as(Credential::System, query);
+        let answered: Answered = answer.await.unwrap_or(Err(Rejection::Stopped));
+        answered.map(drop).map_err(|rejection| rejection.to_string())
+    }
+
+    async fn until_ready(&self) {
+        self.ready.wait().await;
+    }
+
+    fn has_leader(&self) -> bool {
+        self.sessions.borrow().view().status().leader.is_some()
+    }
+
+    fn is_learner(&self) -> bool {
+        self.sessions.borrow().view().status().role == Role::Learner
+    }
+
+    fn alarms(&self) -> Vec<AlarmKind> {
+        let sessions = self.sessions.borrow();
+        let alarms = machine::alarms(sessions.view().snapshot());
+        alarms.into_iter().map(|alarm| alarm.kind).collect()
+    }
+
+    fn lacks_data(&self) -> bool {
+        self.metrics.lacks_data()
+    }
+
+    fn is_spared(&self) -> bool {
+        self.metrics.is_spared()
+    }
+
+    fn is_auth_enabled(&self) -> bool {
+        machine::auth_state(self.sessions.borrow().view().snapshot()).enabled
+    }
+
+    fn versions(&self) -> Versions {
+        let sessions = self.sessions.borrow();
+        let cluster = machine::cluster_version(sessions.view().snapshot());
+        let cluster = cluster.map(|version| version.to_string());
+        Versions { cluster, storage: Some(STORAGE_VERSION.into()) }
+    }
+
+    async fn metrics(&self, surface: Surface) -> String {
+        let counts = self.sessions.borrow().counts();
+        let counts = self.threads.add_counts(counts).await;
+        let delays = self.sessions.borrow().delays();
+        self.metrics.set_delays(self.threads.add_delays(delays).await);
+        let mut page = self.work_elsewhere().await;
+        let sessions = self.sessions.borrow();
+        let snapshot = sessions.view().snapshot();
+        let mark = snapshot.mark();
+        let size_bytes = machine::stored_bytes(snapshot);
+        let all = KeyRange::from_wire(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+        self.metrics.set_store(StoreFacts {
+            revision: mark.revision,
+            compacted: mark.compacted,
+            keys: snapshot.count(&all),
+            size_bytes,
+            size_in_use_bytes: size_bytes,
+            quota_bytes: sessions.view().quota(),
+            auth_revision: machine::auth_state(snapshot).revision,
+            index_bytes: snapshot.index_bytes(),
+            unsaved_bytes: snapshot.unsaved_bytes(),
+        });
+        if let Some(version) = machine::cluster_version(snapshot) {
+            self.metrics.set_cluster_version(&format!("{}.{}", version.major, version.minor));
+        }
+        self.metrics.set_alarms(machine::alarms(snapshot));
+        self.metrics.set_edges(counts.edge, counts.heat);
+        self.metrics.render(&mut page);
+        // Anybody can read the page on a client port. While authentication is on, names of keys and
+        // users only appear on the ports for metrics.
+        if surface == Surface::Metrics || !machine::auth_state(snapshot).enabled {
+            self.metrics.render_usage(&mut page);
+        }
+        page
+    }
+
+    fn console(&self) -> Option<Rc<Console>> {
+        self.console.clone()
+    }
+
+    fn checked(&self, check: Check, failure: Option<&str>) {
+        self.metrics.checked(check, failure.is_none());
+        if let Some(reason) = failure {
+            warn!(reason, "serving a health check: unhealthy");
+        }
+    }
+}
+
+/// Serves HTTP for one kind of listener.
+pub struct HttpGate {
+    probe: Rc<MemberProbe>,
+    options: Rc<HttpOptions>,
+    /// Whether the common names of certificates are names of users (`--client-cert-auth`).
+    names_users: bool,
+    /// Whether each connection with TLS has a client certificate.
+    demands_certificate: bool,
+}
+
+impl HttpGate {
+    /// Serves connections to `--listen-metrics-urls`.
+    pub fn for_metrics(probe: Rc<MemberProbe>) -> HttpGate {
+        let options = HttpOptions::new(Surface::Metrics, sleep);
+        HttpGate {
+            probe,
+            options: Rc::new(options),
+            names_users: false,
+            demands_certificate: false,
+        }
+    }
+
+    /// Serves client connections.
+    pub fn for_clients(
+        probe: Rc<MemberProbe>,
+        (flags, gateway): (&HttpFlags, Option<Rc<Gateway>>),
+        names_users: bool,
+    ) -> HttpGate {
+        let options = HttpOptions::new(Surface::Client, sleep);
+        let (access, profiles) = (flags.access.clone(), flags.profiles);
+        let options = HttpOptions { access, gateway, profiles, ..options };
+        HttpGate { probe, options: Rc::new(options), names_users, demands_certificate: names_users }
+    }
+
+    /// The same gate behind listeners whose TLS has these credentials.
+    pub fn behind(self, tls: Option<&Credentials>) -> HttpGate {
+        let demands_certificate = tls.is_some_and(|tls| tls.options().demands_certificate());
+        HttpGate { demands_certificate, ..self }
+    }
+
+    /// Serves a connection of HTTP/1.
+    pub(super) fn serve_http1(
+        &self,
+        io: MaybeTls<Socket>,
+        first: Bytes,
+        relaying: Relaying,
+    ) -> Sleep {
+        let (socket, name) = match &io {
+            MaybeTls::Tls(stream) => (stream.inner(), common_name(stream.session())),
+            MaybeTls::Plain(socket) => (socket, None),
+        };
+        let certified_user = name.filter(|_| self.names_users).map(Arc::from);
+        let (is_secure, is_named) = (matches!(io, MaybeTls::Tls(_)), certified_user.is_some());
+        let accepted = AcceptedConnection { first_bytes: first, is_secure, is_named };
+        let transport = Transport::of(is_secure, self.demands_certificate);
+        let visitor = Visitor { remote: socket.peer(), transport, certified_user, relaying };
+        Box::pin(http::serve_visitor(
+            io,
+            (accepted, visitor),
+            self.probe.clone(),
+            self.options.clone(),
+        ))
+    }
+}
+
+impl Gate<Socket> for HttpGate {
+    fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
+        self.serve_http1(io, first, Relaying::No)
+    }
+
+    fn answer(&self, request: PageRequest) -> Sleep {
+        let transport = Transport::of(true, self.demands_certificate);
+        Box::pin(http::serve_page(request, transport, self.probe.clone(), self.options.clone()))
+    }
+}
+
+fn sleep(duration: Duration) -> Sleep {
+    Box::pin(tokio::time::sleep(duration))
+}
+
+/// Listens on an address for a flag.
+///
+/// # Errors
+/// The process cannot listen there.
+pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Listener, Fault> {
+    let cause =
+        |error| Fault::new(format!("listening, as {flag} wants"), address.to_string(), error);
+    runtime.listen(address).await.map_err(cause)
+}
+
+/// Serves all connections to a listener for HTTP alone. `places` limits their number. With
+/// credentials, each connection begins with a TLS handshake.
+pub fn accept(
+    runtime: TokioRuntime,
+    listener: (Listener, Option<Arc<Credentials>>),
+    gate: Rc<impl Gate<Socket> + 'static>,
+    places: Arc<Semaphore>,
+) {
+    accept_within(runtime, listener, gate, ConnectionLimit::new("http", places, None));
+}
+
+/// Like [`accept`], with the limit of a member.
+pub fn accept_within(
+    runtime: TokioRuntime,
+    (mut listener, tls): (Listener, Option<Arc<Credentials>>),
+    gate: Rc<impl Gate<Socket> + 'static>,
+    mut limit: ConnectionLimit,
+) {
+    runtime.clone().spawn(async move {
+        loop {
+            let (mut stream, place) = limit.accept(&runtime, &mut listener).await;
+            let (gate, tls) = (gate.clone(), tls.clone());
+            runtime.spawn(async move {
+                let stream = match &tls {
+                    None => MaybeTls::Plain(stream),
+                    Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
+                        Some(session) if session.speaks == Some(Speaks::Http2) => {
+                            return serve_only_pages(&runtime, (session, stream), gate).await;
+                        }
+                        Some(session) => MaybeTls::Tls(session.on(stream)),
+                        None => return,
+                    },
+                };
+                gate.serve(stream, Bytes::new()).await;
+                drop(place);
+            });
+        }
+    });
+}

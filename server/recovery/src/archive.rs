@@ -1,0 +1,47 @@
+//! Stores the objects of the archive in a directory or in a bucket of S3, and reads them back.
+//!
+//! [`holdfast_member::archive`] decides what to write.
+
+use holdfast_archive::archiver::Pace;
+use holdfast_core::id::ClusterId;
+use holdfast_member::archive::ArchiveConfig;
+use holdfast_member::edge::ThreadWake;
+use holdfast_settings::archive_url::{Kind, kind};
+use holdfast_settings::config::ArchiveFlags;
+
+use keys::PublicKeys;
+use location::ArchiveLocation;
+use uploader::ArchiveThread;
+
+pub(crate) mod bucket;
+pub(crate) mod directory;
+pub mod keys;
+pub mod location;
+pub(crate) mod s3_transport;
+pub mod uploader;
+
+#[doc(hidden)]
+pub use s3_transport::fuzz::fuzz_s3;
+
+/// Starts the thread that writes the archive of a cluster. A missing directory is made.
+///
+/// # Errors
+/// The keys cannot be used. The text says what to do.
+pub fn open(
+    flags: ArchiveFlags,
+    cluster: ClusterId,
+    wake: ThreadWake,
+) -> Result<ArchiveConfig, String> {
+    let keys = flags.keys.as_deref().map(PublicKeys::read).transpose()?;
+    let open = move || {
+        if let Kind::Directory(path) = kind(&flags.url)? {
+            let refused = |error| format!("cannot make the directory {}: {error}", path.display());
+            directory::make_folder(path).map_err(refused)?;
+        }
+        Ok(ArchiveLocation::open(&flags.url)?.of(cluster))
+    };
+    let thread = ArchiveThread::start(open, keys, wake);
+    let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
+    let (depot, pace) = (Box::new(thread), Pace::default());
+    Ok(ArchiveConfig { depot, retention: flags.retention, pace })
+}

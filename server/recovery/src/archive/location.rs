@@ -1,0 +1,288 @@
+//! Reads and writes an archive's objects in a directory, or in a bucket of S3 or of a compatible
+//! store.
+//!
+//! ```text
+//! URL/CLUSTER/base/...   snapshots; CLUSTER is the cluster's id, 16 hexadecimal digits
+//! URL/CLUSTER/log/...    pieces of the log
+//! URL/CLUSTER/member/... empty objects, named after the members of the timeline's cluster
+//! URL/CLUSTER/2/...      the same of the second timeline
+//! ```
+//!
+//! So several clusters may use one URL. [`holdfast_archive::name`] defines the names. An encrypted
+//! object has `.age` after its name.
+//!
+//! The environment variables of AWS's own tools configure the access to S3: `AWS_ACCESS_KEY_ID`,
+//! `AWS_ENDPOINT_URL` and the others.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use holdfast_archive::catalog::Listing;
+use holdfast_archive::history::Object;
+use holdfast_archive::name::{BASES, LOGS, Name, Owner, Timeline};
+use holdfast_archive::time::Time;
+use holdfast_core::id::{ClusterId, Index};
+use holdfast_settings::archive_url::{Kind, kind};
+use object_store::buffered::BufWriter;
+use object_store::path::Path as ObjectPath;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+
+use super::bucket::{self, Bucket, STALL, Settings};
+use super::directory::Directory;
+use super::keys::ENDING;
+
+mod survey;
+
+/// The objects of a listing, as the store sends them.
+type Listed = futures_util::stream::BoxStream<'static, object_store::Result<ObjectMeta>>;
+
+/// The directory or bucket of `--experimental-archive-url`.
+#[derive(Clone)]
+pub struct ArchiveLocation {
+    store: Arc<dyn ObjectStore>,
+    folder: ObjectPath,
+    /// The URL, for messages.
+    url: Arc<str>,
+}
+
+/// An object that a listing has found.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// Its name, size and date.
+    pub object: Object,
+    path: ObjectPath,
+}
+
+impl Found {
+    /// Whether a key is needed to read it.
+    pub fn is_encrypted(&self) -> bool {
+        self.path.as_ref().ends_with(ENDING)
+    }
+}
+
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.fmt(f)
+    }
+}
+
+/// The content of a cluster's folder.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// Snapshots and pieces of the log.
+    pub found: Vec<Found>,
+    /// The members of the clusters that write the timelines.
+    pub owners: Vec<Owner>,
+}
+
+impl Contents {
+    /// The content without the objects' paths.
+    pub fn listing(&self) -> Listing {
+        let objects = self.found.iter().map(|found| found.object).collect();
+        Listing { objects, owners: self.owners.clone() }
+    }
+}
+
+impl ArchiveLocation {
+    /// Opens a URL for reading and writing. Sends nothing over the network yet.
+    ///
+    /// # Errors
+    /// The URL is wrong, or there is no such directory.
+    pub fn open(url: &str) -> Result<ArchiveLocation, String> {
+        let (store, folder): (Arc<dyn ObjectStore>, _) = match kind(url)? {
+            Kind::Directory(path) => {
+                let refused = |error| format!("cannot use {}: {error}", path.display());
+                (Arc::new(Directory::open(path).map_err(refused)?), "")
+            }
+            Kind::Bucket(bucket, folder) => {
+                if folder.len() > KEY_BYTES_MAX {
+                    return Err(format!("cannot use {url}: the name of the folder is too long"));
+                }
+                let store = Bucket::open(bucket, &Settings::new(std::env::vars_os()), STALL);
+                (Arc::new(store.map_err(|why| format!("cannot use {url}: {why}"))?), folder)
+            }
+        };
+        Ok(ArchiveLocation { store, folder: ObjectPath::from(folder), url: url.into() })
+    }
+
+    /// The clusters that have an archive at this URL. The URL may also name the folder of one
+    /// cluster.
+    ///
+    /// # Errors
+    /// The directory or bucket cannot be read.
+    pub async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, String> {
+        let listed = self.store.list_with_delimiter(Some(&self.folder)).await;
+        let listed = listed.map_err(|error| self.failed(&error))?;
+        let cluster = |path: &ObjectPath| {
+            let name = path.filename().filter(|name| name.len() == 16)?;
+            u64::from_str_radix(name, 16).ok().map(ClusterId)
+        };
+        if let Some(own) = cluster(&self.folder).or_else(|| self.cluster_of_directory()) {
+            let is_of_cluster = |path: &ObjectPath| {
+                path.filename().is_some_and(|name| name == BASES || name.parse::<u32>().is_ok())
+            };
+            if listed.common_prefixes.iter().any(is_of_cluster) {
+                return Ok(vec![(own, Folder { place: self.clone(), path: self.folder.clone() })]);
+            }
+        }
+        let found = listed.common_prefixes.iter();
+        let found = found.filter_map(|path| Some((cluster(path)?, self.folder_at(path.clone()))));
+        Ok(found.collect())
+    }
+
+    fn cluster_of_directory(&self) -> Option<ClusterId> {
+        let Ok(Kind::Directory(path)) = kind(&self.url) else { return None };
+        let name = path.file_name()?.to_str().filter(|name| name.len() == 16)?;
+        u64::from_str_radix(name, 16).ok().map(ClusterId)
+    }
+
+    /// The folder of a cluster's archive.
+    pub fn of(&self, cluster: ClusterId) -> Folder {
+        self.folder_at(self.folder.clone().join(format!("{:016x}", cluster.0)))
+    }
+
+    fn folder_at(&self, path: ObjectPath) -> Folder {
+        Folder { place: self.clone(), path }
+    }
+
+    fn failed(&self, error: &object_store::Error) -> String {
+        match kind(&self.url) {
+            Ok(Kind::Bucket(..)) => format!("{}: {}", self.url, bucket::cause(error)),
+            _ => format!("{}: {error}", self.url),
+        }
+    }
+}
+
+/// The archive of one cluster.
+#[derive(Clone)]
+pub struct Folder {
+    place: ArchiveLocation,
+    path: ObjectPath,
+}
+
+impl Folder {
+    /// Lists all objects, or only the pieces of one timeline's log that end after an entry.
+    ///
+    /// # Errors
+    /// The directory or bucket cannot be read.
+    pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
+        let store = &self.place.store;
+        let listed = match after {
+            None => store.list(Some(&self.path)),
+            Some((timeline, index)) => {
+                let folder = self.at(&format!("{}{LOGS}", timeline.folder()));
+                store.list_with_offset(Some(&folder), &self.at(&Name::after(timeline, index)))
+            }
+        };
+        let mut contents = Contents::default();
+        self.collect(listed, &mut contents).await?;
+        Ok(contents)
+    }
+
+    async fn collect(&self, mut listed: Listed, contents: &mut Contents) -> Result<(), String> {
+        while let Some(meta) = listed.next().await {
+            let meta = meta.map_err(|error| self.place.failed(&error))?;
+            let name = self.name_of(&meta.location);
+            contents.owners.extend(Owner::parse(name));
+            contents.found.extend(found(name, &meta));
+        }
+        Ok(())
+    }
+
+    /// The part of a path after the cluster's folder.
+    fn name_of<'p>(&self, path: &'p ObjectPath) -> &'p str {
+        path.as_ref().strip_prefix(self.path.as_ref()).unwrap_or_default().trim_start_matches('/')
+    }
+
+    fn at(&self, name: &str) -> ObjectPath {
+        name.split('/').fold(self.path.clone(), |path, part| path.join(part))
+    }
+
+    fn object(&self, name: &Name, is_encrypted: bool) -> ObjectPath {
+        self.at(&format!("{name}{}", if is_encrypted { ENDING } else { "" }))
+    }
+
+    /// Writes an empty object for each of these names.
+    ///
+    /// # Errors
+    /// An object was not written.
+    pub async fn sign(&self, owners: &[Owner]) -> Result<(), String> {
+        for owner in owners {
+            let written =
+                self.place.store.put(&self.at(&owner.to_string()), Bytes::new().into()).await;
+            written.map_err(|error| self.place.failed(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Writes an object with one request.
+    ///
+    /// # Errors
+    /// It was not written, or it is not known whether it was.
+    pub async fn put(&self, name: &Name, content: Bytes, is_encrypted: bool) -> Result<(), String> {
+        let written = self.place.store.put(&self.object(name, is_encrypted), content.into()).await;
+        written.map(drop).map_err(|error| self.place.failed(&error))
+    }
+
+    /// Begins to write an object of any size. The object exists after the writer's shutdown.
+    pub fn write(&self, name: &Name, is_encrypted: bool) -> BufWriter {
+        let path = self.object(name, is_encrypted);
+        BufWriter::with_capacity(self.place.store.clone(), path, PART_BYTES).with_max_concurrency(2)
+    }
+
+    /// Removes objects. An object that does not exist is not an error.
+    ///
+    /// # Errors
+    /// An object was not removed.
+    pub async fn remove(&self, names: &[Name]) -> Result<(), String> {
+        let paths: Vec<_> = names
+            .iter()
+            .flat_map(|name| [false, true].map(|is_encrypted| Ok(self.object(name, is_encrypted))))
+            .collect();
+        let mut removed = self.place.store.delete_stream(futures_util::stream::iter(paths).boxed());
+        let mut result = Ok(());
+        while let Some(one) = removed.next().await {
+            match one {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => result = Err(self.place.failed(&error)),
+            }
+        }
+        result
+    }
+
+    /// Whether it is in a directory of this machine.
+    pub fn is_directory(&self) -> bool {
+        matches!(kind(&self.place.url), Ok(Kind::Directory(_)))
+    }
+
+    /// The content of an object, as a stream.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub async fn read(
+        &self,
+        found: &Found,
+    ) -> Result<impl futures_util::Stream<Item = Result<Bytes, String>> + Unpin + use<>, String>
+    {
+        let failed = format!("{}: {found}", self.place.url);
+        let content = self.place.store.get(&found.path).await;
+        let content = content.map_err(|error| format!("{failed}: {error}"))?;
+        Ok(content.into_stream().map_err(move |error| format!("{failed}: {error}")))
+    }
+}
+
+/// The object of this name. `None` if it does not belong to an archive.
+fn found(name: &str, meta: &ObjectMeta) -> Option<Found> {
+    let name = Name::parse(name.strip_suffix(ENDING).unwrap_or(name))?;
+    let written = u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0);
+    let object = Object { name, bytes: meta.size, written: Time(written) };
+    Some(Found { object, path: meta.location.clone() })
+}
+
+/// The longest key that S3 allows.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Large objects are written in parts of this size. S3 allows 10,000 parts for an object.
+const PART_BYTES: usize = 16 << 20;

@@ -1,0 +1,442 @@
+//! Prepares and opens the member's data directory, and keeps other processes out of it.
+//!
+//! Holdfast's files live in `<data-dir>/member`, and in some cases in `<data-dir>/holdfast`
+//! ([`layout`]). The rest of `<data-dir>` is left alone, so that other programs may keep files
+//! there, too: RKE2 has its `config` in it. The driver's recovery checks the content of the files
+//! and the member that they belong to. [`crate::import`] deals with data of etcd.
+//!
+//! Laws:
+//!  1. Every refusal names the directory and says what to do.
+//!  2. A start waits while another process uses the directory, as etcd does. A killed process may
+//!     still be ending when the next one is started.
+//!  3. A folder is changed only under its lock. Earlier releases take the same lock.
+//!  4. What a member notes about its files goes into the folder that it has opened, whatever its path
+//!     names by then.
+//!
+//! Worked example: a fresh `default.etcd` is made with permissions 0700 and gets `member/lock`.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_core::store::Fault;
+use holdfast_member::telemetry::notation::took;
+use holdfast_storage::disk::{FileDisk, FileOptions, OpenFolder, make_folder, write_file};
+use tracing::{info, warn};
+
+use layout::{FENCE, Layout, SUPERBLOCK, State};
+
+pub(crate) mod layout;
+pub mod log;
+mod lost;
+pub(crate) mod origin;
+pub mod settling;
+mod steps;
+pub mod volumes;
+
+/// Checks that a directory holds a member of Holdfast. Changes nothing.
+#[doc(hidden)]
+pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
+    let (layout, place) = (Layout::of(data_dir), data_dir.display());
+    if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
+        return Ok(());
+    }
+    Err(match layout.has_data_of_etcd()? {
+        true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
+        false => format!("{place} holds no data of a member: check --data-dir"),
+    })
+}
+
+/// A data directory that this process can use.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DataDir {
+    layout: Layout,
+    wal_dir: Option<PathBuf>,
+    /// Whether a member runs in the directory. A restore leaves nothing outside of `member`.
+    is_served: bool,
+    /// Warnings for the log, one line each.
+    pub warnings: Vec<String>,
+}
+
+impl DataDir {
+    /// Makes `--data-dir` if it is missing, and checks it.
+    ///
+    /// # Errors
+    /// The path is no directory, or cannot be read or written.
+    pub fn prepare(path: &Path) -> Result<DataDir, String> {
+        let mut warnings = Vec::new();
+        match fs::metadata(path) {
+            Ok(meta) if !meta.is_dir() => {
+                return Err(format!(
+                    "--data-dir {} is not a directory: move it aside or choose another",
+                    path.display()
+                ));
+            }
+            Ok(meta) => {
+                let mode = meta.permissions().mode() & 0o777;
+                if mode & 0o077 != 0 {
+                    warnings.push(format!(
+                        "others may look into --data-dir {} (mode {mode:04o}): chmod 0700 it",
+                        path.display()
+                    ));
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(unusable("look at", path, &error)),
+        }
+        make_folder(path).map_err(|error| unusable("make", path, &error))?;
+        check_writable(path)?;
+        Ok(DataDir { layout: Layout::of(path), wal_dir: None, is_served: false, warnings })
+    }
+
+    /// The same directory, with its log in another one (`--wal-dir`) if that is set.
+    pub fn with_log(self, wal_dir: Option<&Path>) -> DataDir {
+        DataDir { wal_dir: wal_dir.map(Path::to_path_buf), ..self }
+    }
+
+    /// The same directory, for a member that will run in it.
+    pub fn served(self) -> DataDir {
+        DataDir { is_served: true, ..self }
+    }
+
+    /// The folder of Holdfast's files. [`DataDir::open`] may move them.
+    pub fn holdfast(&self) -> PathBuf {
+        self.layout.folder(self.state().unwrap_or(State::InMember)).to_path_buf()
+    }
+
+    /// The directory's name in messages.
+    pub fn place(&self) -> String {
+        self.layout.data_dir.display().to_string()
+    }
+
+    /// Marks the data in the directory as unusable, with the reason. This is for a member that has
+    /// lost its data and has begun again without it. Its peers refuse it. But if it founded its
+    /// cluster alone, it would serve clients after each start until they do.
+    ///
+    /// # Errors
+    /// The system cannot write the mark.
+    pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
+        mark_unusable(&self.holdfast(), why)
+    }
+
+    /// Whether [`DataDir::give_up_files`] is possible. It is not while `member` has files of etcd,
+    /// because the next start would take those over again.
+    pub fn can_give_up_files(&self) -> bool {
+        self.state() == Ok(State::InMember)
+    }
+
+    /// Decides for good that the member's files are not used again. The next opening moves them
+    /// aside. `disk` is the one that the caller has locked.
+    pub fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
+        disk.directory().within(|member| lost::decision(member).run())?;
+        match lost::room::make_room(&(disk as _)) {
+            Ok(0) => {}
+            Ok(bytes) => warn!(
+                bytes,
+                "the disk is too small for two copies of this member: removed the files of the former \
+                 log that the former checkpoint includes"
+            ),
+            Err(error) => warn!(%error, "the former log could not be shortened"),
+        }
+        warn!(
+            "the former files of this member move to {}: delete them when you do not need them \
+             any more",
+            self.layout.member.join(lost::FOLDERS[0]).display()
+        );
+        Ok(())
+    }
+
+    /// Opens and locks the disk in the directory. Waits while another process uses it, and logs
+    /// that. Migrates the layout of an earlier release, and completes a reset or a restore.
+    ///
+    /// # Errors
+    /// The data are marked as unusable, it is not clear which data count, or the system refuses.
+    pub fn open(&self, options: FileOptions) -> Result<FileDisk, String> {
+        Ok(self.open_within(options, Duration::MAX)?.expect("the wait has no end"))
+    }
+
+    /// As [`DataDir::open`]. `None` if the directory is still in use after `patience`.
+    pub fn open_within(
+        &self,
+        options: FileOptions,
+        patience: Duration,
+    ) -> Result<Option<FileDisk>, String> {
+        let start = Instant::now();
+        let mut logged_at = None;
+        loop {
+            let error = match self.try_open(options) {
+                Ok(disk) => return Ok(Some(disk)),
+                Err(Obstacle::Busy(_)) if start.elapsed() >= patience => return Ok(None),
+                Err(Obstacle::Busy(error)) => error,
+                Err(Obstacle::Refused(why)) if why.starts_with("--wal-dir") => return Err(why),
+                Err(Obstacle::Refused(why)) => {
+                    return Err(format!("--data-dir {}: {why}", self.place()));
+                }
+            };
+            if logged_at.is_none_or(|logged_at: Instant| logged_at.elapsed() >= TELL_AGAIN) {
+                logged_at = Some(Instant::now());
+                let waited = took(start.elapsed());
+                warn!(data_dir = self.place(), %error, %waited, "waiting for the data directory");
+            }
+            std::thread::sleep(LOOK_AGAIN);
+        }
+    }
+
+    /// Notes that a takeover is complete, if there was one. Logs what deleting `member` means while
+    /// it has etcd's files.
+    pub fn conclude_takeover(&self) {
+        if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
+            let done = self.layout.side.join(origin::DONE);
+            if let Some(Err(error)) = (!done.exists()).then(|| write_file(&done, b"")) {
+                warn!(%error, "it could not be noted that the takeover is complete");
+            }
+            let (member, side) = (self.layout.member.display(), self.layout.side.display());
+            info!(
+                "{member} is not used any more: Holdfast has taken the data over into {side}. To \
+                 reset this member, move both aside, and also the files of --wal-dir if that is set"
+            );
+        }
+    }
+
+    /// Removes all files of a restore that has failed. A mount point or a link stays.
+    pub(crate) fn discard(&self) -> Result<(), String> {
+        for folder in self.wal_dir.iter().chain([&self.layout.member]) {
+            let files = layout::names(folder)?.into_iter().map(steps::Step::Remove);
+            steps::run(&files.collect::<Vec<_>>())?;
+            let _ = fs::remove_dir(folder);
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> Result<State, String> {
+        self.layout.state(self.wal_dir.as_deref())
+    }
+
+    fn try_open(&self, options: FileOptions) -> Result<FileDisk, Obstacle> {
+        let state = self.arrange()?;
+        let folder = self.layout.folder(state);
+        let disk = FileDisk::open_with(folder, options).map_err(|error| match error.kind() {
+            io::ErrorKind::ResourceBusy => Obstacle::Busy(error.to_string()),
+            _ => Obstacle::Refused(self.unopened(folder, &error)),
+        })?;
+        // The disk takes its own lock, so another process may have come in between.
+        if self.state()? != state {
+            return Err(Obstacle::Busy("another process has changed the directory".to_owned()));
+        }
+        refuse_disowned(folder)?;
+        Ok(disk)
+    }
+
+    /// The refusal for a disk in `folder` that does not open. It names the flag of the directory
+    /// in which the error's path lies.
+    fn unopened(&self, folder: &Path, error: &io::Error) -> String {
+        let is_in_log = error.to_string().contains(&*folder.join("wal").to_string_lossy());
+        match &self.wal_dir {
+            Some(wal_dir) if is_in_log => log::unusable(wal_dir, error),
+            _ => unusable("open", &self.layout.data_dir, error),
+        }
+    }
+
+    /// Brings the data and the log to their places. Returns the state after that.
+    fn arrange(&self) -> Result<State, Obstacle> {
+        let layout = &self.layout;
+        // With `--wal-dir`, a later start sees by the side folder's note that only `member` was
+        // deleted. Without the note, the disk of the data directory may not be mounted.
+        let needs_side = layout::exists(&layout.side)?
+            || layout.has_data_of_etcd()?
+            || (self.is_served && self.wal_dir.is_some());
+        let side_lock = needs_side.then(|| lock(&layout.side)).transpose()?;
+        let state = if needs_side { self.arrange_side()? } else { self.state()? };
+        let folder = layout.folder(state);
+        let _lock = match side_lock {
+            _ if state == State::InMember => (Some(lock(folder)?), side_lock),
+            Some(_) => (None, side_lock),
+            None => return Err(Obstacle::Busy("another process has made data".to_owned())),
+        };
+        if state == State::InMember {
+            steps::run(&steps::fence_member(layout))?;
+            let opened = OpenFolder::open(folder).map_err(|error| self.unopened(folder, &error))?;
+            opened.within(|folder| steps::run(&lost::moving(folder)?))?;
+            self.mark_restored()?;
+        }
+        let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
+        if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
+            log::succeed(folder, wal_dir)?;
+        }
+        log::settle(folder, wal_dir)?;
+        log::check_id(folder)?;
+        // The member starts on a full disk, too. The next start tries again.
+        if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
+            warn!(error, "the id of the log directory could not be written");
+        }
+        if needs_side {
+            self.write_notes(state);
+        }
+        Ok(state)
+    }
+
+    /// Marks the `member` that a restore is about to fill. Removes the mark before a member runs
+    /// there, which is after the side folder's data was set aside.
+    fn mark_restored(&self) -> Result<(), String> {
+        let mark = self.layout.member.join(layout::RESTORED);
+        if self.is_served {
+            steps::Step::Remove(mark).run()
+        } else if layout::exists(&self.layout.member.join(SUPERBLOCK))? {
+            Ok(())
+        } else {
+            steps::Step::Write(mark, String::new()).run()
+        }
+    }
+
+    /// Moves the side folder's data where it belongs. Returns the state after that.
+    fn arrange_side(&self) -> Result<State, String> {
+        let (layout, mut state) = (&self.layout, self.state()?);
+        if matches!(state, State::Beside | State::ToMigrate) {
+            refuse_disowned(&layout.side)?;
+            steps::run(&steps::log_extraction(layout)?)?;
+        }
+        if state == State::ToMigrate {
+            self.migrate()?;
+            state = self.state()?;
+        }
+        if matches!(state, State::Migrated | State::Replaced) {
+            steps::run(&steps::retirement(layout)?)?;
+            let (member, side) = (layout.member.display(), layout.side.display());
+            match state {
+                State::Migrated => info!("moved the data from {side} to {member}"),
+                _ => warn!(
+                    "{member} was replaced by a restored one. The former data is in {side}/{}: \
+                     delete it when you do not need it any more",
+                    steps::REPLACED
+                ),
+            }
+            state = self.state()?;
+        }
+        Ok(state)
+    }
+
+    /// Writes the notes that later starts need. The member starts on a full disk, too, so a failure
+    /// is only logged, and the next start tries again.
+    fn write_notes(&self, state: State) {
+        let mut written = steps::run(&steps::fence_side(&self.layout));
+        if state == State::Beside {
+            let tagging = origin::tagging(&self.layout, self.wal_dir.as_deref());
+            written = written.and(tagging.and_then(|tagging| steps::run(&tagging)));
+        }
+        if let Err(error) = written {
+            warn!(error, "a note in the data directory could not be written");
+        }
+    }
+
+    /// Copies the side folder's data to `member`. If that is impossible, the member goes on with
+    /// the data where it is.
+    fn migrate(&self) -> Result<(), String> {
+        let layout = &self.layout;
+        let (member, side) = (layout.member.display(), layout.side.display());
+        log::settle(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
+        // `member` takes its id from the log, so a wrong log must be noticed before the move.
+        log::check_id(&layout.side)?;
+        let error = if layout.side_is_apart() {
+            format!("{side} is on a file system of its own: mount or link that as {member}")
+        } else {
+            match steps::migration(layout).and_then(|copy| steps::run(&copy)) {
+                Ok(()) => return steps::commit(layout).run(),
+                Err(error) => {
+                    // The incomplete copy may have filled the disk. The next start removes it, too.
+                    let _ = steps::clearing(layout).and_then(|clear| steps::run(&clear));
+                    error
+                }
+            }
+        };
+        warn!(error, "the data stays in {side}, so deleting {member} does not reset this member");
+        Ok(())
+    }
+}
+
+/// Why a directory cannot be opened now.
+enum Obstacle {
+    /// Another process uses it.
+    Busy(String),
+    /// Waiting does not help.
+    Refused(String),
+}
+
+impl From<String> for Obstacle {
+    fn from(why: String) -> Obstacle {
+        Obstacle::Refused(why)
+    }
+}
+
+/// Makes a folder if it is missing, and takes the lock that [`FileDisk`] takes there.
+fn lock(folder: &Path) -> Result<File, Obstacle> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).mode(0o600);
+    let made = if folder.is_dir() { Ok(()) } else { make_folder(folder) };
+    exclusive(made.and_then(|()| options.open(folder.join("lock"))), folder)
+}
+
+/// Locks a file that stands for a folder.
+fn exclusive(file: io::Result<File>, folder: &Path) -> Result<File, Obstacle> {
+    let place = folder.display();
+    let refused = |error| format!("cannot lock {place}: {error}: let this user write to it");
+    let file = file.map_err(refused)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Obstacle::Busy(format!(
+            "the directory {place} is in use by another process: stop it, or use another directory"
+        ))),
+        Err(TryLockError::Error(error)) => Err(refused(error).into()),
+    }
+}
+
+/// As [`DataDir::mark_unusable`], for the folder of Holdfast's files.
+pub fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
+    write_file(&folder.join(DISOWNED), why.to_string().as_bytes())
+}
+
+/// Refuses data that is marked as unusable. The folder must be locked, because the process before
+/// may write the mark when it ends.
+pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), String> {
+    let note = folder.join(DISOWNED);
+    match fs::read_to_string(&note) {
+        Ok(why) if why != FENCE => {
+            Err(format!("the data may not be used again, says {}: {why}", note.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The file that [`DataDir::mark_unusable`] writes.
+const DISOWNED: &str = "disowned";
+
+/// The pause between two attempts to lock the directory.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// The pause between two log lines about the wait.
+const TELL_AGAIN: Duration = Duration::from_secs(10);
+
+/// Checks the directory by writing a file. Permission bits are not enough, because the file system
+/// may be mounted read-only.
+fn check_writable(path: &Path) -> Result<(), String> {
+    fs::read_dir(path).map_err(|error| unusable("read", path, &error))?;
+    let probe = path.join(format!(".touch-{}", std::process::id()));
+    let made = OpenOptions::new().write(true).create(true).truncate(true).open(&probe);
+    made.and_then(|_| fs::remove_file(&probe)).map_err(|error| unusable("write to", path, &error))
+}
+
+fn unusable(what: &str, path: &Path, error: &io::Error) -> String {
+    format!(
+        "cannot {what} --data-dir {}: {error}: \
+         give this user read and write access to it or choose another",
+        path.display()
+    )
+}
+
+#[cfg(test)]
+mod crash_tests;
+pub mod etcd_dir;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! Takes over the data of a stopped etcd if `--data-dir` names its directory.
+//!
+//! Ids, names, URLs, revisions, leases and users stay. Holdfast's files are made beside those of
+//! etcd, in `<data-dir>/holdfast`. They move to `<data-dir>/member` at the first start after etcd's
+//! files were deleted ([`crate::datadir`]).
+//!
+//! ```text
+//! holdfast/taken-over    the last entry in etcd's database at that time, in decimal digits
+//! ```
+//!
+//! Leaves out how the data is read and applied ([`crate::restore`]).
+//!
+//! Laws:
+//!  1. etcd's files are never changed.
+//!  2. The superblock is made last. Without it, the next start begins again, unless the member has
+//!     run since.
+//!  3. Only the data of a member without others is taken over, because members of etcd and Holdfast
+//!     do not understand each other. If there are several members, the refusal contains the
+//!     commands that move them. Members that etcd has restored but never run all have the same
+//!     data, so each of them is taken over.
+//!  4. If an etcd has changed its data afterwards, the start is refused.
+//!
+//! Worked example: `etcd --data-dir /var/lib/etcd` is stopped. `holdfast --data-dir /var/lib/etcd`
+//! reads `/var/lib/etcd/member`, makes `/var/lib/etcd/holdfast` and serves. Its next start reads
+//! only that.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_core::api::response::Member;
+use holdfast_core::entry::HardState;
+use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
+use holdfast_core::machine;
+use holdfast_core::store::View;
+use holdfast_etcdfile::wal::CHANGE;
+use holdfast_member::identity::Hex;
+use holdfast_member::restore::{NewState, database, end};
+use holdfast_member::telemetry::notation::took;
+use holdfast_settings::config::Config;
+use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
+use holdfast_storage::engine::{Engine, EngineIdentity};
+use tracing::{info, warn};
+
+use crate::datadir::etcd_dir::EtcdDir;
+use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::log::is_marked;
+use crate::datadir::origin::{self, DONE, NOTE};
+use crate::datadir::volumes::Volumes;
+use crate::restore::log::{MembersAfter, Replay};
+
+mod several;
+
+/// The pause between two log lines about the progress.
+const TELL_AGAIN: Duration = Duration::from_secs(5);
+
+/// Looks for data of etcd to take over. Changes nothing.
+///
+/// # Errors
+/// There is data that cannot be taken over. The text says what to do.
+pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
+    let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
+    if !is_due(&layout, wal_dir)? {
+        return Ok(None);
+    }
+    let Some(etcd) = origin::open(&layout, wal_dir)? else { return Ok(None) };
+    // If the log changes the members, they are checked after the log is applied.
+    let may_change = etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE);
+    if !may_change && !config.force_new_cluster {
+        refuse_others(config, &etcd, &members_of(&etcd))?;
+    }
+    Ok(Some(etcd))
+}
+
+/// Makes the member's files from etcd's data, unless another process has done so meanwhile.
+///
+/// # Errors
+/// The data is damaged, the disk fails, or the log adds other members.
+pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), String> {
+    if Engine::exists(&**disk).map_err(|fault| fault.to_string())? {
+        return Ok(());
+    }
+    let (start, place) = (Instant::now(), config.data_dir.display());
+    let (data_dir, entries) = (place.to_string(), etcd.log.count());
+    info!(data_dir, entries_behind_database = entries, "taking over the data of etcd");
+    let note = Layout::of(&config.data_dir).side.join(NOTE);
+    write_file(
+        &disk.directory().fixed_path().join(NOTE),
+        etcd.installed_index.to_string().as_bytes(),
+    )
+    .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
+    remove_unfinished(&**disk)?;
+    let made = make(config, disk, etcd);
+    if made.is_err() {
+        // The rest takes space. The next start removes it in any case.
+        let _ = remove_unfinished(&**disk);
+    }
+    let Made { revision, records } = made?;
+    etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
+    info!(
+        revision,
+        records,
+        took = %took(start.elapsed()),
+        "took over the data of etcd; {place}/member is not used any more"
+    );
+    Ok(())
+}
+
+/// The result of a takeover.
+struct Made {
+    revision: i64,
+    records: u64,
+}
+
+fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, String> {
+    let whose = etcd.log.metadata();
+    let identity =
+        EngineIdentity { cluster: ClusterId(whose.cluster), member: MemberId(whose.member) };
+    let (index, term) = etcd.log.last();
+    let term = term.max(etcd.log.hard_state().term).max(1);
+    let at = Position { index: Index(index), term: Term(term) };
+    let hard_state = HardState { term: at.term, vote: None, commit: at.index };
+    let mut store = Volumes::begin_import(disk.clone(), identity, at, hard_state)?;
+    let members = members_of(etcd);
+    let removed = &etcd.state.members_removed;
+    let target = NewState { at, members: &members, removed, bump: None };
+    let mut told = Instant::now();
+    let mut progress = |done: u64, total: u64| {
+        if told.elapsed() >= TELL_AGAIN {
+            told = Instant::now();
+            let percent = done.saturating_mul(100) / total.max(1);
+            info!(percent, bytes = done, "taking over the data of etcd");
+        }
+    };
+    let records =
+        database::import(&etcd.database, &etcd.state, &target, &mut store, &mut progress)?;
+    let fate = if config.force_new_cluster { MembersAfter::Alone } else { MembersAfter::Same };
+    Replay { config, at, fate }.run(etcd, &mut store)?;
+    if fate == MembersAfter::Same {
+        refuse_others(config, etcd, &machine::members(&store))?;
+    }
+    let revision = store.mark().revision.0;
+    end(store)?;
+    Ok(Made { revision, records })
+}
+
+fn members_of(etcd: &EtcdDir) -> Vec<Member> {
+    let members = etcd.state.members.iter().map(|member| Member {
+        id: MemberId(member.id),
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.clone(),
+        client_urls: member.client_urls.clone(),
+        is_learner: member.is_learner,
+    });
+    let mut members: Vec<Member> = members.collect();
+    members.sort_by_key(|member| member.id);
+    members
+}
+
+/// Refuses a member that has others, or was removed from its cluster (law 3).
+fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), String> {
+    let own = MemberId(etcd.log.metadata().member);
+    if members.len() > 1 && !origin::is_unused(etcd) {
+        return Err(several::advice(&config.data_dir, members, etcd.log.last()));
+    }
+    match members.iter().any(|member| member.id == own) {
+        true => Ok(()),
+        false => Err(format!(
+            "the member {} was removed from its cluster. Remove {} to start a new member, or add \
+             --force-new-cluster to go on with its data",
+            Hex::from(own),
+            config.data_dir.display()
+        )),
+    }
+}
+
+/// Whether the directory may have data of etcd that Holdfast has not taken over.
+fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
+    let Layout { member, side, .. } = layout;
+    Ok(match layout.state(wal_dir)? {
+        State::Beside if side.join(SUPERBLOCK).exists() => false,
+        // Unless a takeover was interrupted, a log belongs to a member that has lost its superblock.
+        State::Beside => {
+            let is_interrupted = side.join(NOTE).exists() && !side.join(DONE).exists();
+            is_interrupted || !has_file(&side.join("wal"), &["seg"])?
+        }
+        State::Replaced => layout.has_data_of_etcd()?,
+        // A log of etcd without its database must be refused, unless it was taken over before.
+        State::InMember => {
+            !member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
+        }
+        State::ToMigrate | State::Migrated => false,
+    })
+}
+
+fn is_segment(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "seg")
+}
+
+/// Removes the files of an interrupted takeover. The log's folder may contain etcd's files, too.
+fn remove_unfinished(disk: &dyn Disk) -> Result<(), String> {
+    let failed = |error| format!("cannot remove what an interrupted start has left: {error}");
+    let mut files = disk.list("wal").map_err(failed)?;
+    files.retain(|(file, _)| is_segment(Path::new(file.name())) || file.name() == "reserve");
+    files.extend(disk.list("data").map_err(failed)?);
+    for (file, _) in files {
+        disk.perform(DiskOp::Remove { file }).map_err(failed)?;
+    }
+    Ok(())
+}

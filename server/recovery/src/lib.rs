@@ -1,0 +1,13 @@
+//! The files of a member on a real machine, and the ways to get its data back.
+//!
+//! [`datadir`] opens a data directory. [`restore`] makes one from a backup, and checks, salvages and
+//! repairs a damaged one. [`import`] fills one with the data of a stopped etcd. `archive` stores the
+//! objects of the archive.
+
+pub mod archive;
+pub mod datadir;
+pub mod import;
+mod old_paths;
+pub mod restore;
+#[cfg(test)]
+mod scratch;

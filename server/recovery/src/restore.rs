@@ -1,0 +1,190 @@
+//! Makes a new member's data directory from a snapshot, an archive, or the data of a stopped member
+//! of etcd or Holdfast.
+//!
+//! The new member has all keys, revisions, leases, users and roles. Cluster and members are new.
+//!
+//! [`restore`] opens the source (`source.rs`), makes the files of a new member, imports the data
+//! into them (`import.rs`), and makes the state durable. [`holdfast_member::restore`] has the parts
+//! that the simulator runs, too.
+//!
+//! [`crate::import`] uses the same parts for a member that stays in its old cluster. So do the
+//! tools for a damaged member: `check.rs`, `salvage.rs`, and `repair.rs` for repairs from the archive.
+//!
+//! Laws:
+//!  1. The members of a new cluster that restore the same snapshot begin with the same state, at
+//!     the same place of the log. A member that joins later cannot begin at the start of the log,
+//!     so it gets a snapshot.
+//!  2. An interrupted restore leaves a directory that no member starts from: the log is made first,
+//!     and the superblock last.
+//!
+//! Leaves out the command line (`etcdutl` in `holdfast-cli`).
+//!
+//! Worked example: three members restore `a.db`, each with its `--name` and the same
+//! `--initial-cluster`. Each log begins after entry 1 of term 1, and the members elect a leader in
+//! term 2.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use holdfast_archive::history::Target;
+use holdfast_archive::name::Timeline;
+use holdfast_archive::time::Time;
+use holdfast_core::api::response::Member;
+use holdfast_core::entry::HardState;
+use holdfast_core::id::{Position, Revision};
+use holdfast_core::store::View;
+use holdfast_member::restore::{NewState, Progress, end};
+use holdfast_settings::config::{Config, ids};
+use holdfast_storage::disk::FileOptions;
+use holdfast_storage::engine::EngineIdentity;
+
+use crate::datadir::DataDir;
+use crate::datadir::layout::Layout;
+use crate::datadir::volumes::Volumes;
+use import::{Imported, Importer};
+use source::OpenSource;
+
+pub mod archived;
+pub mod archived_values;
+mod check;
+mod import;
+pub mod log;
+pub mod repair;
+mod salvage;
+mod source;
+mod stopped;
+
+#[doc(hidden)]
+pub use check::{Verdict, check_member};
+#[doc(hidden)]
+pub use salvage::{Salvaged, salvage_member};
+#[doc(hidden)]
+pub use source::open_snapshot;
+
+/// All restored data counts as this entry. The new log begins after it.
+const RESTORED_AT: Position = Position::new(1, 1);
+
+/// The source of a restore.
+#[derive(Clone, Copy, Debug)]
+pub enum Source<'a> {
+    /// A snapshot, or the data directory of a stopped etcd or Holdfast.
+    Path(&'a Path),
+    /// An archive.
+    Archive {
+        /// The archive's URL.
+        url: &'a str,
+        /// A file with secret keys, if the archive is encrypted.
+        keys: Option<&'a Path>,
+        /// The wanted moment.
+        target: Target,
+        /// The timeline to restore from. `None`: the newest one that has the moment.
+        timeline: Option<Timeline>,
+    },
+}
+
+/// The task of a restore.
+#[derive(Clone, Copy, Debug)]
+pub struct Order<'a> {
+    /// Where the data comes from.
+    pub from: Source<'a>,
+    /// The new member's configuration: `--data-dir`, `--wal-dir`, `--name`, the flags for the
+    /// initial cluster, and limits.
+    pub config: &'a Config,
+    /// Accept a file without a checksum, or with a wrong one. Of a Holdfast whose log cannot be
+    /// read, accept the checkpoint alone.
+    pub skip_hash_check: bool,
+    /// Raise the newest revision by this number, and compact the store there. Watchers then learn
+    /// that they have to start over.
+    ///
+    /// Without it, a restore from an archive raises the revision above all revisions that clients
+    /// can have seen. If resource versions went back, Kubernetes would take new data for data that
+    /// it knows.
+    pub bump_revision: Option<u64>,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// The members of the new cluster.
+    pub members: Vec<Member>,
+    /// The newest revision.
+    pub revision: Revision,
+    /// The number of records of keys.
+    pub records: u64,
+    /// The timeline that was restored. `None` if the source is no archive.
+    pub timeline: Option<Timeline>,
+    /// The number that was added to the revision.
+    pub raised: u64,
+    /// The time of the last restored entry. `None` if the source does not record it.
+    pub time: Option<Time>,
+    /// Whether the change after the wanted time has no time of its own, and so may be older.
+    pub is_next_undated: bool,
+}
+
+/// Makes the data directory.
+///
+/// # Errors
+/// The directory is not empty, the snapshot is damaged, or the disk fails. The text says what to
+/// do.
+pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, String> {
+    let source = OpenSource::open(order)?;
+    let data_dir = &order.config.data_dir;
+    let taken = |flag, path: &Path| {
+        Err(format!("{flag} \"{}\" not empty or could not be read", path.display()))
+    };
+    if !Layout::of(data_dir).is_free() {
+        return taken("data-dir", data_dir);
+    }
+    if let Some(wal_dir) = order.config.wal_dir.as_ref().filter(|path| !is_free(path)) {
+        return taken("wal-dir", wal_dir);
+    }
+    let is_new = !data_dir.exists();
+    let directory = DataDir::prepare(data_dir)?.with_log(order.config.wal_dir.as_deref());
+    let made = make(order, &source, &directory, progress);
+    if made.is_err() {
+        // The folders were empty before, so only files of this call are lost. If the removal fails,
+        // too, the caller still gets the first error.
+        let _ = directory.discard();
+        if is_new {
+            let _ = fs::remove_dir(data_dir);
+        }
+    }
+    made
+}
+
+/// Fills an empty data directory (law 2).
+fn make(
+    order: &Order<'_>,
+    source: &OpenSource,
+    directory: &DataDir,
+    progress: &mut Progress<'_>,
+) -> Result<Restored, String> {
+    let (config, at) = (order.config, RESTORED_AT);
+    let disk = Arc::new(directory.open(FileOptions { no_fsync: false })?);
+    let (member, cluster) = ids::of(config);
+    let members = ids::initial_members(config);
+    let hard_state = HardState { term: at.term, vote: None, commit: at.index };
+    let mut store =
+        Volumes::begin_import(disk, EngineIdentity { cluster, member }, at, hard_state)?;
+    let new_state = NewState { at, members: &members, removed: &[], bump: order.bump_revision };
+    let importer = Importer { config, new_state, store: &mut store, progress };
+    let Imported { records, timeline, raised, time, is_next_undated } = match source {
+        OpenSource::Snapshot(file, None) => importer.snapshot(file)?,
+        OpenSource::Snapshot(file, Some(path)) => importer.unchecked_snapshot(file, path)?,
+        OpenSource::Etcd(etcd) => importer.etcd(etcd)?,
+        OpenSource::Holdfast(stopped) => importer.holdfast(stopped)?,
+        OpenSource::Archive(moment) => importer.archive(moment, directory)?,
+    };
+    let revision = store.mark().revision;
+    end(store)?;
+    Ok(Restored { members, revision, records, timeline, raised, time, is_next_undated })
+}
+
+/// Whether a directory is empty or missing.
+fn is_free(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}

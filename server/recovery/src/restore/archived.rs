@@ -1,0 +1,381 @@
+//! Reads the objects of an archive that a restore needs.
+//!
+//! A snapshot is copied into a file without a name, so a killed process leaves nothing behind.
+//! Pieces of the log are small, and are read into memory one after the other.
+
+use std::cell::RefCell;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use holdfast_archive::catalog::Catalog;
+use holdfast_archive::history::dates::Located;
+use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
+use holdfast_archive::name::{Content, Timeline};
+use holdfast_archive::piece::Piece;
+use holdfast_archive::time::Time;
+use holdfast_core::entry::HardState;
+use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
+use holdfast_core::limits::Limits;
+use holdfast_etcdfile::State;
+use holdfast_member::restore::replay::{Logs, ReplayError, Until};
+use holdfast_member::restore::{NewState, Progress, check, take_base};
+use holdfast_storage::disk::FileOptions;
+use holdfast_storage::engine::{EngineIdentity, Import};
+use tokio::runtime::Runtime;
+
+use super::RESTORED_AT;
+use crate::archive::keys::SecretKeys;
+use crate::archive::location::{ArchiveLocation, Folder, Found};
+use crate::datadir::DataDir;
+use crate::datadir::volumes::Volumes;
+
+/// The opened archive of one cluster.
+pub struct Archived {
+    runtime: Runtime,
+    keys: Option<SecretKeys>,
+    folder: Folder,
+    /// The cluster that wrote the archive.
+    pub cluster: ClusterId,
+    /// The archive's timelines.
+    pub catalog: Catalog,
+    found: RefCell<Vec<Found>>,
+}
+
+impl Archived {
+    /// Lists the archive at a URL. `keys` is a file with secret keys.
+    ///
+    /// # Errors
+    /// There is no archive, or there are archives of several clusters. The text says what to do.
+    pub fn open(url: &str, keys: Option<&Path>) -> Result<Archived, String> {
+        let keys = keys.map(SecretKeys::read).transpose()?;
+        let (runtime, place) = (event_loop()?, ArchiveLocation::open(url)?);
+        let mut clusters = runtime.block_on(place.clusters())?;
+        let Some((cluster, folder)) = clusters.pop() else {
+            return Err(format!(
+                "no archive found at {url}: use the value of --experimental-archive-url"
+            ));
+        };
+        if !clusters.is_empty() {
+            clusters.push((cluster, folder));
+            let urls = clusters
+                .iter()
+                .map(|(id, _)| format!("{}/{:016x}", url.trim_end_matches('/'), id.0));
+            let urls: Vec<String> = urls.collect();
+            return Err(format!(
+                "{url} has the archives of several clusters: use {}",
+                urls.join(" or ")
+            ));
+        }
+        Archived::list(runtime, keys, cluster, folder)
+    }
+
+    /// Lists the archive that `cluster` writes to a URL. Encrypted objects cannot be read from it.
+    pub fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
+        Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
+    }
+
+    fn list(
+        runtime: Runtime,
+        keys: Option<SecretKeys>,
+        cluster: ClusterId,
+        folder: Folder,
+    ) -> Result<Archived, String> {
+        let contents = runtime.block_on(folder.list(None))?;
+        let catalog = Catalog::new(contents.listing());
+        let found = RefCell::new(contents.found);
+        Ok(Archived { runtime, keys, folder, cluster, catalog, found })
+    }
+
+    /// The objects that restore a moment.
+    ///
+    /// # Errors
+    /// The archive cannot restore the moment. The text says which moments it has.
+    pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
+        let newest = self.catalog.newest_at(holdfast_member::archive::wall_clock());
+        let chosen = timeline.or(newest.filter(|_| target == Target::Newest));
+        let plan = self.catalog.plan(target, chosen).map_err(|why| self.refusal(&why))?;
+        let found = plan.base.name.timeline;
+        let hidden = self.catalog.hidden_by(found, target).filter(|_| timeline.is_none());
+        let Some(Timeline(hidden)) = hidden else { return Ok(plan) };
+        Err(self.refusal(&format!(
+            "timeline {found} began without the data of timeline {hidden}, as when a member starts \
+             empty: choose --timeline {hidden} or --timeline {found}",
+            found = found.0
+        )))
+    }
+
+    /// Says why a moment cannot be restored, and which moments the archive has.
+    pub(super) fn refusal(&self, why: &str) -> String {
+        let describe = |timeline: Timeline, stretch: &Stretch| {
+            let Stretch { first, last } = stretch;
+            let (from, to) = (first.revision.0, last.revision.0);
+            let times = format!("from {} to {}", first.time, last.time);
+            format!("revisions {from} to {to}, {times}, in timeline {}", timeline.0)
+        };
+        let parts = self.catalog.timelines().flat_map(|(timeline, history)| {
+            history.stretches().into_iter().map(move |stretch| describe(timeline, &stretch))
+        });
+        let parts: Vec<String> = parts.collect();
+        match parts.is_empty() {
+            true => format!("the archive cannot restore that: {why}"),
+            false => format!("the archive cannot restore that: {why}. It has {}", parts.join("; ")),
+        }
+    }
+
+    /// Finds the entry that a time stands for, in the timeline of `plan`.
+    ///
+    /// # Errors
+    /// A piece cannot be read, or the archive does not know the state at that time.
+    pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
+        let history = self.catalog.history(plan.base.name.timeline).expect("it has made the plan");
+        let located =
+            history.locate(time, holdfast_member::archive::wall_clock(), &|log| self.piece(log));
+        located.map_err(|why| format!("the archive cannot restore that: {why}"))
+    }
+
+    /// The number that is added to the restored revision, so that the result is above all revisions
+    /// that clients can have seen. All members of a new cluster compute the same number, even if
+    /// the archive grows meanwhile.
+    pub fn raise(&self, restored: Revision) -> u64 {
+        let lost = self.catalog.newest_revision().0 - restored.0;
+        // The archive may lack the last revisions. So the result is above its newest revision by at
+        // least half of the reserve.
+        let lost = u64::try_from(lost).unwrap_or(0) + REVISIONS_TO_SPARE / 2;
+        (lost / REVISIONS_TO_SPARE + 1) * REVISIONS_TO_SPARE
+    }
+
+    /// Checks that all members of a new cluster restore the same state, and compute the same
+    /// [`Archived::raise`].
+    ///
+    /// # Errors
+    /// There is no snapshot before the wanted revision. The snapshot of that revision may have later
+    /// changes of leases, and another member may have found an earlier snapshot.
+    ///
+    /// Or the archive has a newer timeline. Members that were restored before it existed have raised
+    /// the revision by another number.
+    pub fn check_alike(
+        &self,
+        plan: &Plan,
+        target: Target,
+        bump_revision: Option<u64>,
+    ) -> Result<(), String> {
+        if let Target::Revision(revision) = target
+            && plan.base.name.end().revision >= revision
+        {
+            let (snapshot, revision) = (plan.base.name, revision.0);
+            return Err(format!(
+                "the archive has no snapshot before revision {revision}, so the members might restore \
+                 different leases: choose --to-revision {} or a later one. If there is none, restore the file \
+                 {snapshot} of the archive for each member",
+                revision + 1
+            ));
+        }
+        let is_newer = |(timeline, history): (Timeline, &History)| {
+            timeline > plan.base.name.timeline && history.last().is_some()
+        };
+        let newer = self.catalog.timelines().find(|one| is_newer(*one));
+        let Some((newer, _)) = newer.filter(|_| bump_revision.is_none()) else { return Ok(()) };
+        let revision = match target {
+            Target::Revision(revision) => revision,
+            _ => plan.logs.last().unwrap_or(&plan.base).name.end().revision,
+        };
+        Err(format!(
+            "the archive also has timeline {}, so the members might raise the revision by different numbers: add \
+             --bump-revision {} --mark-compacted for each member. If some of them run already, use the number that \
+             their restore has printed",
+            newer.0,
+            self.raise(revision)
+        ))
+    }
+
+    /// Restores the state of a snapshot into a new folder.
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or the disk fails.
+    pub fn restore(
+        &self,
+        base: &Object,
+        folder: &Path,
+        progress: &mut Progress<'_>,
+    ) -> Result<RestoredState, String> {
+        let directory = DataDir::prepare(folder)?;
+        let disk = Arc::new(directory.open(FileOptions { no_fsync: true })?);
+        let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
+        let hard_state =
+            HardState { term: RESTORED_AT.term, vote: None, commit: RESTORED_AT.index };
+        let mut store = Volumes::begin_import(disk, identity, RESTORED_AT, hard_state)?;
+        let file = self.base(base, folder, progress)?;
+        check(&file, Path::new(&base.name.to_string()))?;
+        let new_state = NewState { at: RESTORED_AT, members: &[], removed: &[], bump: None };
+        let (_, state) = take_base(&file, &new_state, &mut store, progress)?;
+        Ok(RestoredState { store, state })
+    }
+
+    /// Copies a snapshot to a file in `folder`. The file has no name, and disappears when it is
+    /// closed.
+    ///
+    /// # Errors
+    /// It cannot be read, decrypted or written.
+    pub fn base(
+        &self,
+        base: &Object,
+        folder: &Path,
+        progress: &mut Progress<'_>,
+    ) -> Result<File, String> {
+        let mut content = self.content(base)?;
+        let path = folder.join("snapshot.tmp");
+        let place = path.display();
+        let refused = |error: io::Error| format!("cannot write {place}: {error}");
+        let file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = file.map_err(refused)?;
+        fs::remove_file(&path).map_err(refused)?;
+        let mut writer = BufWriter::with_capacity(1 << 20, &file);
+        let (mut part, mut done) = (vec![0; 1 << 20], 0);
+        loop {
+            let length =
+                content.read(&mut part).map_err(|error| format!("{}: {error}", base.name))?;
+            if length == 0 {
+                break;
+            }
+            writer.write_all(&part[..length]).map_err(refused)?;
+            done += length as u64;
+            progress(done.min(base.bytes), base.bytes);
+        }
+        writer.flush().map_err(refused)?;
+        drop(writer);
+        Ok(file)
+    }
+
+    /// Reads a piece of the log. If a running member has replaced it meanwhile, reads the longer
+    /// piece.
+    ///
+    /// # Errors
+    /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
+    pub fn piece(&self, log: &Object) -> Result<Piece, String> {
+        let read = self.read_piece(log);
+        if read.is_ok() {
+            return read;
+        }
+        let Content::Log { first, end } = log.name.content else { return read };
+        let after = (log.name.timeline, Index(end.at.index.0 - 1));
+        let found = self.runtime.block_on(self.folder.list(Some(after)))?.found;
+        let replaces = |found: &&Found| {
+            let name = found.object.name;
+            matches!(name.content, Content::Log { first: other, .. } if other <= first)
+                && name != log.name
+                && name.end().at >= end.at
+        };
+        let longer = found.iter().find(replaces).map(|found| found.object);
+        self.found.borrow_mut().extend(found);
+        longer.map_or(read, |longer| self.read_piece(&longer))
+    }
+
+    fn read_piece(&self, log: &Object) -> Result<Piece, String> {
+        let failed = |why: String| format!("{}: {why}", log.name);
+        let mut bytes =
+            Vec::with_capacity(usize::try_from(log.bytes).unwrap_or(0).min(PIECE_BYTES));
+        self.content(log)?.read_to_end(&mut bytes).map_err(|error| failed(error.to_string()))?;
+        let piece = Piece::decode(&Bytes::from(bytes)).map_err(failed)?;
+        if piece.cluster != self.cluster {
+            return Err(failed(format!("it is of another cluster, {:x}", piece.cluster.0)));
+        }
+        if !piece.is(&log.name) {
+            return Err(failed("its entries do not match its name".to_owned()));
+        }
+        Ok(piece)
+    }
+
+    fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, String> {
+        let found = self.found.borrow();
+        let found = found.iter().find(|found| found.object == *object).cloned();
+        let found = found.expect("the history is made of what was found");
+        let stream = self.runtime.block_on(self.folder.read(&found))?;
+        let content = Download { runtime: &self.runtime, stream, part: Bytes::new() };
+        if !found.is_encrypted() {
+            return Ok(Box::new(content));
+        }
+        let keys = self.keys.as_ref().ok_or_else(|| {
+            format!(
+                "{} is encrypted: name the file with the secret key with --archive-keys",
+                object.name
+            )
+        })?;
+        let opened = keys.open(content);
+        Ok(Box::new(opened.map_err(|error| format!("{}: {error}", object.name))?))
+    }
+}
+
+fn event_loop() -> Result<Runtime, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start an event loop: {error}"))
+}
+
+/// The number that etcd's documentation recommends to users of Kubernetes for `--bump-revision`.
+const REVISIONS_TO_SPARE: u64 = 1_000_000_000;
+
+/// A restored state. No member starts from it: its data is copied or compared.
+pub struct RestoredState {
+    /// The state.
+    pub store: Import,
+    /// The snapshot's content besides the keys.
+    state: State,
+}
+
+impl RestoredState {
+    /// Applies the log after the snapshot. Returns the last entry that was applied.
+    ///
+    /// # Errors
+    /// A piece is damaged, there is a gap, the log ends before `until`, or the disk fails.
+    pub fn apply_log(
+        &mut self,
+        archived: &Archived,
+        plan: &Plan,
+        until: Until,
+        (limits, progress): (&Limits, &mut Progress<'_>),
+    ) -> Result<Position, String> {
+        let replayed = self.replay(archived, plan, (until, true), (limits, progress));
+        replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
+    }
+
+    /// Like [`RestoredState::apply_log`], with the results of [`Logs::replay`].
+    pub(super) fn replay(
+        &mut self,
+        archived: &Archived,
+        plan: &Plan,
+        (until, is_strict): (Until, bool),
+        (limits, progress): (&Limits, &mut Progress<'_>),
+    ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
+        let logs = Logs { segment: &|log| archived.piece(log), plan, until };
+        logs.replay((limits, RESTORED_AT, is_strict), &self.state, &mut self.store, progress)
+    }
+}
+
+/// Most memory that is reserved for a piece of the log before it is read. A larger piece gets more
+/// while it is read.
+const PIECE_BYTES: usize = 8 << 20;
+
+/// Reads a stream on a thread that may block.
+struct Download<'r, S> {
+    runtime: &'r Runtime,
+    stream: S,
+    part: Bytes,
+}
+
+impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Read for Download<'_, S> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty() {
+            match self.runtime.block_on(self.stream.next()) {
+                Some(part) => self.part = part.map_err(io::Error::other)?,
+                None => return Ok(0),
+            }
+        }
+        let length = into.len().min(self.part.len());
+        into[..length].copy_from_slice(&self.part.split_to(length));
+        Ok(length)
+    }
+}

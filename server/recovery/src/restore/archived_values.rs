@@ -1,0 +1,118 @@
+//! Repairs the damaged values of a running member from its archive, if no peer has done so.
+//!
+//! A task looks at the published state twice a second. It restores the archive on a thread of its own
+//! ([`crate::restore::repair`]), and patches the state with the records. The storage engine then
+//! rewrites the damaged files, as after a repair from a peer.
+//!
+//! Law: after each failure the task waits twice as long, up to [`PAUSE_MAX`]. It logs each new reason.
+//!
+//! Worked example: a read of a lone member finds a damaged block. A second later the block still has no
+//! patch, and the restore begins. The waiting read gets its value if the restore is fast enough.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::limits::Limits;
+use holdfast_core::store::View;
+use holdfast_member::member::Member;
+use holdfast_member::services::Sessions;
+use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+use holdfast_settings::config::ArchiveFlags;
+use holdfast_storage::disk::{Disk, OpenFolder};
+use holdfast_storage::snapshot::Snapshot;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::restore::repair::{Patient, remove_leftovers, restore_own_state};
+
+/// The time between two looks, and the time that peers have before the archive is asked.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The longest pause after a failure.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The repair of one member's values.
+pub struct ArchivedValues {
+    sessions: Rc<RefCell<Sessions>>,
+    disk: Arc<dyn Disk>,
+    flags: ArchiveFlags,
+    data_dir: Arc<OpenFolder>,
+    limits: Limits,
+}
+
+impl ArchivedValues {
+    pub fn new(
+        member: &Member<TokioRuntime>,
+        disk: Arc<dyn Disk>,
+        data_dir: Arc<OpenFolder>,
+        flags: ArchiveFlags,
+    ) -> ArchivedValues {
+        let (sessions, limits) = (member.sessions.clone(), member.config.boot.limits.clone());
+        ArchivedValues { sessions, disk, flags, data_dir, limits }
+    }
+
+    /// Starts the task, which runs until the member's event loop ends.
+    pub fn start(self) {
+        tokio::task::spawn_local(self.run());
+    }
+
+    async fn run(self) {
+        remove_leftovers(&self.data_dir.fixed_path());
+        let (mut pause, mut reason) = (LOOK, String::new());
+        loop {
+            while !self.state().lacks_values() {
+                pause = LOOK;
+                reason.clear();
+                sleep(LOOK).await;
+            }
+            sleep(pause).await;
+            if !self.state().lacks_values() {
+                continue;
+            }
+            if let Err(why) = self.repair().await {
+                if why != reason {
+                    warn!(why, "the archive cannot repair the damaged values yet");
+                }
+                (pause, reason) = ((pause * 2).min(PAUSE_MAX), why);
+            }
+        }
+    }
+
+    async fn repair(&self) -> Result<(), String> {
+        let disk = Arc::downgrade(&self.disk);
+        let applied = self.state().mark().applied.index;
+        let patient = Patient { disk, applied, limits: self.limits.clone() };
+        let (flags, data_dir) = (self.flags.clone(), self.data_dir.clone());
+        let copy = on_thread(move || restore_own_state(&patient, &flags, data_dir)).await?;
+        let (state, timeline) = (self.state(), copy.timeline.0);
+        let blocks = on_thread(move || {
+            // The whole value moves to the thread, so that its folder stays while the store is read.
+            let copy = copy;
+            let supply = || state.supply_values(&copy.store, copy.compacted);
+            // The first call reads other files, and may find further damage there.
+            Ok(supply()? + if state.lacks_values() { supply().unwrap_or(0) } else { 0 })
+        });
+        let blocks = blocks.await?;
+        info!(timeline, blocks, "the archive has given the damaged values");
+        Ok(())
+    }
+
+    fn state(&self) -> Snapshot {
+        self.sessions.borrow().view().snapshot().clone()
+    }
+}
+
+/// Does `work` on a thread that nobody joins, because a stop must not wait for a restore.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let (answer, answered) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("archive-repair".into());
+    // Sending fails if the member has stopped.
+    let started = thread.spawn(move || drop(answer.send(work())));
+    started.map_err(|error| format!("cannot start a thread: {error}"))?;
+    answered.await.unwrap_or_else(|_| Err("the thread of the repair has panicked".into()))
+}

@@ -1,0 +1,137 @@
+//! Opens the source of a restore, and checks what can be checked before any file is made.
+//!
+//! Worked example: a directory is named. It has no superblock of Holdfast, but `member/snap/db`. So
+//! the source is the data of a stopped etcd.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use holdfast_archive::history::{Plan, Target};
+use holdfast_archive::name::Timeline;
+use holdfast_etcdfile::database_bytes;
+use holdfast_member::restore::check;
+use holdfast_member::restore::replay::Until;
+use holdfast_settings::go_notation;
+
+use super::archived::Archived;
+use super::stopped::{Stopped, data_dir_of};
+use super::{Order, Source};
+use crate::datadir::etcd_dir::EtcdDir;
+
+/// The checksum of a longer snapshot is verified while the snapshot is imported.
+const CHECKED_FIRST_BYTES: u64 = 8 << 20;
+
+/// A source that is ready to be read.
+pub(super) enum OpenSource {
+    /// A snapshot, with its path if its checksum must still be verified.
+    Snapshot(File, Option<PathBuf>),
+    /// The data of a stopped etcd, with the entries that its database may lack.
+    Etcd(Box<EtcdDir>),
+    /// The state of a stopped Holdfast.
+    Holdfast(Stopped),
+    Archive(Box<ArchiveMoment>),
+}
+
+impl OpenSource {
+    pub(super) fn open(order: &Order<'_>) -> Result<OpenSource, String> {
+        match order.from {
+            Source::Path(path) => OpenSource::open_path(path, order.skip_hash_check),
+            Source::Archive { url, keys, target, timeline } => {
+                let archived = Archived::open(url, keys)?;
+                let moment = ArchiveMoment::find(archived, target, timeline, order)?;
+                Ok(OpenSource::Archive(Box::new(moment)))
+            }
+        }
+    }
+
+    fn open_path(path: &Path, skip_hash_check: bool) -> Result<OpenSource, String> {
+        if let Some(stopped) = Stopped::open(path, skip_hash_check)? {
+            return Ok(OpenSource::Holdfast(stopped));
+        }
+        if path.is_dir() {
+            let no_data = || format!("{} has no data of etcd or Holdfast", path.display());
+            let etcd = EtcdDir::open(data_dir_of(path).unwrap_or(path), None)?;
+            return Ok(OpenSource::Etcd(Box::new(etcd.ok_or_else(no_data)?)));
+        }
+        let file = open_file(path)?;
+        let bytes = file.metadata().map_or(0, |file| file.len());
+        let is_checked_later = bytes > CHECKED_FIRST_BYTES && database_bytes(bytes) < bytes;
+        let unchecked = (!skip_hash_check).then(|| path.to_owned());
+        if is_checked_later {
+            return Ok(OpenSource::Snapshot(file, unchecked));
+        }
+        unchecked.map_or(Ok(()), |path| check(&file, &path))?;
+        Ok(OpenSource::Snapshot(file, None))
+    }
+}
+
+/// A moment in an archive, and the objects that restore it.
+pub(super) struct ArchiveMoment {
+    pub archived: Archived,
+    pub plan: Plan,
+    pub until: Until,
+    /// See [`super::Restored::is_next_undated`].
+    pub is_next_undated: bool,
+    /// Whether pieces of another history are an error. Otherwise they cause a warning.
+    pub is_strict: bool,
+}
+
+impl ArchiveMoment {
+    fn find(
+        archived: Archived,
+        target: Target,
+        timeline: Option<Timeline>,
+        order: &Order<'_>,
+    ) -> Result<ArchiveMoment, String> {
+        let plan = archived.plan(target, timeline)?;
+        if order.config.initial_cluster.len() > 1 {
+            require_revision(target, &plan)?;
+            archived.check_alike(&plan, target, order.bump_revision)?;
+        }
+        let (plan, until, is_next_undated) = match target {
+            Target::Newest => (plan, Until::End, false),
+            Target::Revision(revision) => (plan, Until::Revision(revision), false),
+            Target::Time(time) => {
+                let found = archived.locate(&plan, time)?;
+                (found.plan, Until::Entry(found.last.index), found.is_next_undated)
+            }
+        };
+        Ok(ArchiveMoment {
+            archived,
+            plan,
+            until,
+            is_next_undated,
+            is_strict: !order.skip_hash_check,
+        })
+    }
+}
+
+/// Refuses a target that can mean different states for members that are restored one after the
+/// other.
+fn require_revision(target: Target, plan: &Plan) -> Result<(), String> {
+    match target {
+        Target::Revision(_) => Ok(()),
+        Target::Newest | Target::Time(_) => Err(format!(
+            "the members of a cluster must restore the same revision, and an archive may grow \
+             meanwhile: name one with --to-revision; {}",
+            plan.revision_advice()
+        )),
+    }
+}
+
+/// Opens a snapshot, or makes a temporary one from the directory of a stopped Holdfast.
+pub fn open_snapshot(path: &Path) -> Result<File, String> {
+    match Stopped::open(path, false)? {
+        Some(stopped) => stopped.snapshot_file(),
+        None if path.is_dir() => Err(format!(
+            "{} has no data of Holdfast: name a snapshot, or etcd's member/snap/db",
+            path.display()
+        )),
+        None => open_file(path),
+    }
+}
+
+fn open_file(path: &Path) -> Result<File, String> {
+    let refused = |error| format!("open {}: {}", path.display(), go_notation::io_error(&error));
+    File::open(path).map_err(refused)
+}

@@ -1,0 +1,212 @@
+//! Makes HTTP requests to the peer URLs of one member, with the headers that etcd demands.
+//!
+//! Laws: (1) a request is never repeated, because a proposal would be applied twice; (2) all requests
+//! go to one URL, until the link finds that it does not work.
+//!
+//! Worked example: two renewals follow each other within a second, and share one connection.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::LocalBoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use holdfast_border::raftpb::MESSAGE_BYTES_MAX;
+use holdfast_core::id::MemberId;
+use holdfast_core::takeover::Release;
+use holdfast_net::runtime::address::{address_of, place_of};
+use holdfast_net::runtime::socket::file_of;
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Either, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::Border;
+
+pub const CLUSTER_ID: &str = "x-etcd-cluster-id";
+pub(super) const RELEASE: &str = "x-server-version";
+pub(super) const FROM: &str = "x-server-from";
+pub(super) const TO: &str = "x-raft-to";
+pub(super) const PEER_URLS: &str = "x-peerurls";
+/// The header by which members of Holdfast recognise each other.
+pub(super) const HOLDFAST: &str = "x-holdfast";
+
+/// etcd gives up a connection after this time without a byte.
+pub(super) const SILENCE: Duration = Duration::from_secs(5);
+
+/// A connection is used again only well before etcd closes it.
+const REUSE: Duration = Duration::from_secs(2);
+
+/// The body of a request.
+pub(crate) type Body =
+    Either<Full<Bytes>, StreamBody<LocalBoxStream<'static, io::Result<Frame<Bytes>>>>>;
+
+pub(super) fn whole(bytes: impl Into<Bytes>) -> Body {
+    Either::Left(Full::new(bytes.into()))
+}
+
+pub(super) fn streamed(pieces: impl Stream<Item = io::Result<Bytes>> + 'static) -> Body {
+    Either::Right(StreamBody::new(pieces.map_ok(Frame::data).boxed_local()))
+}
+
+/// An id in a header.
+pub fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
+    u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
+}
+
+/// The release in the headers of an etcd, if Holdfast knows its rules.
+pub(super) fn release(headers: &HeaderMap) -> Result<Release, String> {
+    match headers.get(RELEASE).and_then(|value| Release::parse(value.to_str().ok()?)) {
+        Some(release @ Release(3, 6 | 7, _)) => Ok(release),
+        Some(other) => {
+            Err(format!("the peer runs etcd {other}, and Holdfast works only beside 3.6 and 3.7"))
+        }
+        None => Err("the peer names no release".into()),
+    }
+}
+
+/// Gives up `work` after a time.
+pub(super) async fn within<T>(
+    patience: Duration,
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    timeout(patience, work).await.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")))
+}
+
+/// Reads a body of at most this many bytes.
+pub(super) async fn collect(body: Incoming, bytes_max: usize) -> Result<Bytes, String> {
+    Ok(Limited::new(body, bytes_max).collect().await.map_err(|error| error.to_string())?.to_bytes())
+}
+
+/// The next bytes of a body. `None` at its end.
+pub(super) async fn next_piece(
+    body: &mut Incoming,
+    patience: Duration,
+) -> Result<Option<Bytes>, String> {
+    let frame = within(patience, async {
+        body.frame().await.transpose().map_err(|error| error.to_string())
+    });
+    Ok(frame.await?.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+/// The body of a successful answer.
+pub(super) fn success(answer: Response<Bytes>) -> Result<Bytes, String> {
+    match (answer.status(), answer.into_body()) {
+        (StatusCode::OK | StatusCode::NO_CONTENT, body) => Ok(body),
+        (status, body) => {
+            Err(format!("{status}: {}", body[..body.len().min(200)].trim_ascii().escape_ascii()))
+        }
+    }
+}
+
+/// An open connection. Dropping it closes it.
+pub(super) struct Connection {
+    sender: SendRequest<Body>,
+    host: String,
+    _task: JoinSet<()>,
+}
+
+/// The client for one peer.
+#[derive(Default)]
+pub(super) struct Client {
+    pub peer: MemberId,
+    /// The URLs in the state, and those that the peer has named.
+    pub listed: RefCell<Vec<String>>,
+    pub told: RefCell<Vec<String>>,
+    /// Whether requests lack the cluster's id. A member without a state takes a request with that id
+    /// for one of an etcd, and warns.
+    pub omits_cluster: Cell<bool>,
+    failures: Cell<usize>,
+    idle: RefCell<Vec<(Instant, Connection)>>,
+}
+
+impl Client {
+    pub fn new(peer: MemberId) -> Client {
+        Client { peer, ..Client::default() }
+    }
+
+    /// Lets later requests go to the next URL.
+    pub fn move_on(&self) {
+        self.failures.set(self.failures.get() + 1);
+        self.idle.take();
+    }
+
+    /// The body of a page that the peer has at hand.
+    pub async fn get(&self, border: &Border, path: &str) -> Result<Bytes, String> {
+        success(within(SILENCE, self.call(border, Method::GET, path, whole(""))).await?)
+    }
+
+    /// Makes a request, and reads the whole answer. The caller limits the time.
+    pub async fn call(
+        &self,
+        border: &Border,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<Response<Bytes>, String> {
+        let (answer, connection) = self.open(border, method, path, body).await?;
+        let (head, body) = answer.into_parts();
+        let body = collect(body, MESSAGE_BYTES_MAX).await?;
+        if !head.headers.contains_key("connection") {
+            self.idle.borrow_mut().push((Instant::now(), connection));
+        }
+        Ok(Response::from_parts(head, body))
+    }
+
+    /// Makes a request, and waits for the head of the answer.
+    pub async fn open(
+        &self,
+        border: &Border,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<(Response<Incoming>, Connection), String> {
+        self.idle
+            .borrow_mut()
+            .retain(|(since, one)| since.elapsed() < REUSE && !one.sender.is_closed());
+        let idle = self.idle.borrow_mut().pop();
+        let mut connection = match idle {
+            Some((_, connection)) => connection,
+            None => self.connect(border).await?,
+        };
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", &connection.host)
+            .header(CLUSTER_ID, format!("{:x}", border.config.boot.cluster.0))
+            .header(FROM, format!("{:x}", border.own().0))
+            .header(TO, format!("{:x}", self.peer.0))
+            .header(RELEASE, border.release().to_string())
+            .header("x-min-cluster-version", "3.0.0")
+            .header(PEER_URLS, border.config.peer_urls.join(","))
+            .header(HOLDFAST, "1")
+            .body(body);
+        let mut request = request.map_err(|error| error.to_string())?;
+        if self.omits_cluster.get() {
+            request.headers_mut().remove(CLUSTER_ID);
+        }
+        connection.sender.ready().await.map_err(|error| error.to_string())?;
+        let answer = connection.sender.send_request(request).await;
+        Ok((answer.map_err(|error| error.to_string())?, connection))
+    }
+
+    async fn connect(&self, border: &Border) -> Result<Connection, String> {
+        let urls = [&self.listed.borrow()[..], &self.told.borrow()[..]].concat();
+        let place = self.failures.get();
+        let url = urls.get(place % urls.len().max(1)).ok_or("it has no peer URL")?;
+        let peers = border.peers.upgrade().ok_or("this member stops")?;
+        let stream = peers.connect(&border.runtime, self.peer, &place_of(url)).await;
+        let stream = stream.ok_or_else(|| format!("no connection to {url}"))?;
+
+        let (sender, driven) =
+            handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let mut task = JoinSet::new();
+        task.spawn_local(async { drop(driven.await) });
+        let host = if file_of(address_of(url)).is_some() { "localhost" } else { address_of(url) };
+        Ok(Connection { sender, host: host.to_owned(), _task: task })
+    }
+}

@@ -1,0 +1,134 @@
+//! Compares etcd's hash of all keys and their history.
+//!
+//! Laws:
+//!  1. Two hashes are compared only if both sides are compacted at the same revision.
+//!  2. Without a living key, etcd's hash depends on the progress of its compaction. Such a hash proves no
+//!     difference, and is never told to etcd's own checks.
+//!  3. For a large store, etcd is only asked for the hash of its last compaction but one. It has that hash
+//!     in memory, or refuses the revision, and reads no data.
+//!
+//! Worked example: the hashes were equal at revision 900, and differ at 1,000. The member reports that
+//! at once. Seven more hashes then show that revision 941 is the first that differs.
+
+use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::id::Revision;
+use holdfast_core::message::HashOutcome;
+use holdfast_core::mvcc::Budget;
+use holdfast_core::mvcc::hash::{HashKv, KvHash};
+use holdfast_core::store::View;
+use holdfast_member::auth::Credential;
+use holdfast_storage::snapshot::Snapshot;
+
+use super::Pair;
+use crate::calls::{self, has_key_since};
+
+/// The equal hashes that are kept for etcd's own checks.
+const VERIFIED_MAX: usize = 16;
+
+/// The compacted revision at the last round.
+#[derive(Default)]
+pub(super) struct Compactions(Revision);
+
+impl Compactions {
+    /// Law 3.
+    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
+        let state = pair.state_behind_etcd().await?;
+        let earlier = std::mem::replace(&mut self.0, state.mark().compacted);
+        if earlier >= self.0 || !has_key_since(&state, earlier) {
+            return Ok(());
+        }
+        let own =
+            pair.border.query(Credential::System, Query::HashKv { revision: earlier.0 }).await;
+        match (own.map(|answer| answer.body), calls::hash(pair.border, pair.link, earlier).await?.0)
+        {
+            (Ok(AnswerBody::HashKv(own)), HashOutcome::Hash(theirs)) if own == theirs => {
+                pair.keys_are_equal(earlier)
+            }
+            (Ok(AnswerBody::HashKv(own)), HashOutcome::Hash(theirs))
+                if own.compacted == theirs.compacted =>
+            {
+                pair.differs(earlier, "the hashes of its compaction differ");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Pair<'_> {
+    /// Compares fresh hashes.
+    pub(super) async fn compare_hashes(&self) -> Result<(), String> {
+        let state = self.state_behind_etcd().await?;
+        let (revision, compacted) = (state.mark().revision, state.mark().compacted);
+        // At the revision of a compaction, etcd answers a hash of the data from before that compaction.
+        let asked = if revision == compacted { Revision(0) } else { revision };
+        let (theirs, _) = calls::hash(self.border, self.link, asked).await?;
+        match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
+            (None, false) if compacted.0 > 0 => Err(
+                "etcd's hash is not reliable for a store without older keys: write a key, or wait"
+                    .into(),
+            ),
+            (None, _) => {
+                self.differs(revision, "the hashes of the keys differ");
+                self.find_first(&state).await
+            }
+            (Some(equal), has_keys) => {
+                let mut verified = self.border.verified.borrow_mut();
+                if has_keys {
+                    verified.push_front(equal);
+                    verified.truncate(VERIFIED_MAX);
+                }
+                self.keys_are_equal(revision);
+                Ok(())
+            }
+        }
+    }
+
+    /// etcd's hash, if this member's is equal.
+    async fn confirmed(
+        &self,
+        state: &Snapshot,
+        revision: Revision,
+        theirs: HashOutcome,
+    ) -> Result<Option<KvHash>, String> {
+        let theirs = match theirs {
+            HashOutcome::Hash(it)
+                if (it.revision, it.compacted) == (revision, state.mark().compacted) =>
+            {
+                it
+            }
+            _ => {
+                return Err(
+                    "a compaction came between the two hashes: wait for the next comparison".into(),
+                );
+            }
+        };
+        let state = state.clone();
+        let own = self.border.apart(move |is_wanted| {
+            let mut hash = HashKv::new(&state, revision.0).map_err(|why| why.to_string())?;
+            let unreadable = |why| format!("this member cannot read its data: {why:?}");
+            while is_wanted()
+                && !hash.step(&state, &mut Budget::new(4096, 4 << 20)).map_err(unreadable)?
+            {
+            }
+            Ok::<_, String>(hash.finish())
+        });
+        Ok((own.await? == theirs).then_some(theirs))
+    }
+
+    /// Bisects the revisions since the last equal hash.
+    async fn find_first(&self, state: &Snapshot) -> Result<(), String> {
+        let (mut equal, mut different) = (state.mark().compacted.0.max(0), state.mark().revision.0);
+        equal = equal.max(self.border.report(|report| report.equal_revision));
+        while equal + 1 < different {
+            let middle = Revision(equal.midpoint(different));
+            let (theirs, _) = calls::hash(self.border, self.link, middle).await?;
+            match self.confirmed(state, middle, theirs).await? {
+                Some(_) => equal = middle.0,
+                None => different = middle.0,
+            }
+        }
+        self.differs(Revision(different), "the hashes of the keys differ from here on");
+        Ok(())
+    }
+}
