@@ -26,6 +26,7 @@ use holdfast_core::message::{
 };
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::store::View;
+use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;
 use http::{Method, StatusCode};
@@ -34,7 +35,7 @@ use serde_json::{Value, json};
 use tokio::task::spawn_local;
 
 use super::Border;
-use super::client::{SILENCE, success, whole, within};
+use super::client::{SILENCE, success, within};
 use super::link::Link;
 
 /// The numbers of the questions that are under way to one etcd.

@@ -6,22 +6,18 @@
 //! Worked example: two renewals follow each other within a second, and share one connection.
 
 use std::cell::{Cell, RefCell};
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::LocalBoxStream;
-use futures_util::{Stream, StreamExt, TryStreamExt};
 use holdfast_border::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_core::id::MemberId;
 use holdfast_core::takeover::Release;
+use holdfast_http::client::{self as http1, Outgoing, collect, whole};
 use holdfast_net::runtime::address::{address_of, place_of};
 use holdfast_net::runtime::socket::file_of;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Either, Full, Limited, StreamBody};
-use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -40,18 +36,6 @@ pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
 /// A connection is used again only well before etcd closes it.
 const REUSE: Duration = Duration::from_secs(2);
-
-/// The body of a request.
-pub(crate) type Body =
-    Either<Full<Bytes>, StreamBody<LocalBoxStream<'static, io::Result<Frame<Bytes>>>>>;
-
-pub(super) fn whole(bytes: impl Into<Bytes>) -> Body {
-    Either::Left(Full::new(bytes.into()))
-}
-
-pub(super) fn streamed(pieces: impl Stream<Item = io::Result<Bytes>> + 'static) -> Body {
-    Either::Right(StreamBody::new(pieces.map_ok(Frame::data).boxed_local()))
-}
 
 /// An id in a header.
 pub fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
@@ -77,11 +61,6 @@ pub(super) async fn within<T>(
     timeout(patience, work).await.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")))
 }
 
-/// Reads a body of at most this many bytes.
-pub(super) async fn collect(body: Incoming, bytes_max: usize) -> Result<Bytes, String> {
-    Ok(Limited::new(body, bytes_max).collect().await.map_err(|error| error.to_string())?.to_bytes())
-}
-
 /// The next bytes of a body. `None` at its end.
 pub(super) async fn next_piece(
     body: &mut Incoming,
@@ -105,9 +84,8 @@ pub(super) fn success(answer: Response<Bytes>) -> Result<Bytes, String> {
 
 /// An open connection. Dropping it closes it.
 pub(super) struct Connection {
-    sender: SendRequest<Body>,
+    http: http1::Client,
     host: String,
-    _task: JoinSet<()>,
 }
 
 /// The client for one peer.
@@ -146,7 +124,7 @@ impl Client {
         border: &Border,
         method: Method,
         path: &str,
-        body: Body,
+        body: Outgoing,
     ) -> Result<Response<Bytes>, String> {
         let (answer, connection) = self.open(border, method, path, body).await?;
         let (head, body) = answer.into_parts();
@@ -163,11 +141,11 @@ impl Client {
         border: &Border,
         method: Method,
         path: &str,
-        body: Body,
+        body: Outgoing,
     ) -> Result<(Response<Incoming>, Connection), String> {
         self.idle
             .borrow_mut()
-            .retain(|(since, one)| since.elapsed() < REUSE && !one.sender.is_closed());
+            .retain(|(since, one)| since.elapsed() < REUSE && !one.http.is_closed());
         let idle = self.idle.borrow_mut().pop();
         let mut connection = match idle {
             Some((_, connection)) => connection,
@@ -189,8 +167,8 @@ impl Client {
         if self.omits_cluster.get() {
             request.headers_mut().remove(CLUSTER_ID);
         }
-        connection.sender.ready().await.map_err(|error| error.to_string())?;
-        let answer = connection.sender.send_request(request).await;
+        connection.http.ready().await.map_err(|error| error.to_string())?;
+        let answer = connection.http.send(request).await;
         Ok((answer.map_err(|error| error.to_string())?, connection))
     }
 
@@ -202,11 +180,9 @@ impl Client {
         let stream = peers.connect(&border.runtime, self.peer, &place_of(url)).await;
         let stream = stream.ok_or_else(|| format!("no connection to {url}"))?;
 
-        let (sender, driven) =
-            handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-        let mut task = JoinSet::new();
-        task.spawn_local(async { drop(driven.await) });
+        let http = http1::Client::open(Box::new(stream), JoinSet::spawn_local).await;
+        let http = http.map_err(|error| error.to_string())?;
         let host = if file_of(address_of(url)).is_some() { "localhost" } else { address_of(url) };
-        Ok(Connection { sender, host: host.to_owned(), _task: task })
+        Ok(Connection { http, host: host.to_owned() })
     }
 }

@@ -47,6 +47,7 @@ use holdfast_core::machine;
 use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::takeover::{Mixed, Release};
+use holdfast_http::client::whole;
 use holdfast_http::takeover::{EtcdProtocol, EtcdVisit};
 use holdfast_member::auth::Credential;
 use holdfast_member::config::MemberConfig;
@@ -307,7 +308,7 @@ impl EtcdProtocol for Border {
             client.listed.replace(urls.to_vec());
             client.omits_cluster.set(true);
             for _ in urls {
-                match client.call(self, http::Method::GET, path, client::whole("")).await {
+                match client.call(self, http::Method::GET, path, whole("")).await {
                     Ok(answer) => return Ok(client::success(answer).ok()),
                     Err(why) => failure = why,
                 }

@@ -21,6 +21,7 @@ use holdfast_border::stream::{Kind, Reader};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::MemberId;
 use holdfast_core::takeover::Release;
+use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::peers::log_activity;
 use http::{Method, StatusCode};
@@ -33,7 +34,7 @@ use tokio::time::sleep;
 
 use super::Border;
 use super::calls::OpenCalls;
-use super::client::{self, CLUSTER_ID, Client, HOLDFAST, SILENCE, whole, within};
+use super::client::{self, CLUSTER_ID, Client, HOLDFAST, SILENCE, within};
 use super::outbox::Outbox;
 
 /// The pause before the next attempt to reach a peer.

@@ -32,6 +32,7 @@ use holdfast_core::id::{LeaseId, MemberId};
 use holdfast_core::machine;
 use holdfast_core::takeover::{self, Mixed};
 use holdfast_http::body::Body;
+use holdfast_http::client::collect;
 use holdfast_http::takeover::EtcdVisit;
 use holdfast_member::auth::{Credential, Token};
 use holdfast_net::proto::etcdserverpb as pb;
@@ -143,8 +144,7 @@ impl<'a> Visit<'a> {
 
     async fn page(&self, request: Request<Incoming>, members: impl Fn() -> String) -> Page {
         let ((head, body), border) = (request.into_parts(), &self.border);
-        let small =
-            async |body| within(SILENCE, client::collect(body, 64 << 10)).await.map_err(bad);
+        let small = async |body| within(SILENCE, collect(body, 64 << 10)).await.map_err(bad);
         let text = match (head.method.as_str(), head.uri.path()) {
             (method, path) if path.starts_with("/raft") => {
                 return self.raft((method, path), &head.headers, body).await;
@@ -205,7 +205,7 @@ impl<'a> Visit<'a> {
                 return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".into()));
             }
             ("POST", "/raft", _) => {
-                let bytes = within(SILENCE * 6, client::collect(body, MESSAGE_BYTES_MAX)).await;
+                let bytes = within(SILENCE * 6, collect(body, MESSAGE_BYTES_MAX)).await;
                 border.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
             }
             ("POST", "/raft/snapshot", _) => {

@@ -34,6 +34,7 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::store::View;
 use holdfast_core::takeover::Release;
 use holdfast_etcdfile::ReadAt;
+use holdfast_http::client::streamed;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::identity::{self, Hex};
 use holdfast_member::takeover::{Imported, Shipment};
@@ -102,7 +103,7 @@ pub(super) async fn send(border: Rc<Border>, shipment: Shipment) {
         make(shipment, &maker).map_err(|why| maker.blocking_send(Err(io::Error::other(why))))
     });
     let body = iter(pieces.recv().await).chain(poll_fn(move |context| pieces.poll_recv(context)));
-    let call = link.client.call(&border, Method::POST, "/raft/snapshot", client::streamed(body));
+    let call = link.client.call(&border, Method::POST, "/raft/snapshot", streamed(body));
     let sent = within(SENDING, call).await.and_then(client::success);
     match &sent {
         Ok(_) => {

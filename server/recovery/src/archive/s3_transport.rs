@@ -17,6 +17,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
+use holdfast_http::client as http1;
 use holdfast_net::runtime::dial;
 use holdfast_net::runtime::tokio_runtime::prepared;
 use holdfast_net::tls::{MaybeTls, TlsStream};
@@ -28,8 +29,6 @@ use http::header::{AUTHORIZATION, CONTENT_RANGE, HOST, PROXY_AUTHORIZATION};
 use http::{HeaderValue, Response, Uri};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
@@ -162,13 +161,11 @@ impl Network {
             HttpError::new(HttpErrorKind::Connect, io::Error::other(why))
         })?;
         address(&mut request, proxy).map_err(|error| refused(error.to_string()))?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(interrupted)?;
-        let mut task = JoinSet::new();
-        task.spawn(connection);
-        let answer = meter.while_sending(sender.send_request(request)).await;
+        let mut connection =
+            http1::Client::open(Box::new(stream), JoinSet::spawn).await.map_err(interrupted)?;
+        let answer = meter.while_sending(connection.send(request.map(http1::boxed))).await;
         let answer = answer.map_err(stalled)?.map_err(interrupted)?;
-        Ok(answer.map(|incoming| Body { incoming, meter, _connection: task }))
+        Ok(answer.map(|incoming| Body { incoming, meter, _connection: connection }))
     }
 
     async fn open(
@@ -231,7 +228,7 @@ impl Network {
 struct Body {
     incoming: Incoming,
     meter: Meter,
-    _connection: JoinSet<hyper::Result<()>>,
+    _connection: http1::Client,
 }
 
 impl Body {

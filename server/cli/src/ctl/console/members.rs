@@ -17,14 +17,13 @@ use bytes::Bytes;
 use holdfast_client::exit::Exit;
 use holdfast_client::options::Caller;
 use holdfast_client::secure::Route;
+use holdfast_http::client as http1;
 use holdfast_pages::http::console::local::Question;
 use holdfast_pages::http::console::{MARK, RELAYED};
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -128,15 +127,15 @@ impl Members {
         let mut request = Request::post(format!("{RELAYED}{}", question.name))
             .header(header::HOST, route.authority())
             .header(MARK, "1")
-            .body(Full::new(question.body.clone()))
+            .body(http1::whole(question.body.clone()))
             .map_err(io::Error::other)?;
         let login = question.login.clone().or_else(|| self.login.borrow().clone());
         request.headers_mut().extend(login.map(|login| (header::AUTHORIZATION, login)));
-        let stream = TokioIo::new(route.connect().await?);
-        let (mut sender, connection) = handshake(stream).await.map_err(|error| broken(&error))?;
-        // The connection ends with the answer's body, or when that is dropped.
-        tokio::spawn(connection);
-        sender.send_request(request).await.map_err(|error| broken(&error))
+        let opened = http1::Client::open(Box::new(route.connect().await?), JoinSet::spawn).await;
+        let mut connection = opened.map_err(|error| broken(&error))?;
+        let answer = connection.send(request).await;
+        connection.finish().detach_all();
+        answer.map_err(|error| broken(&error))
     }
 }
 
@@ -151,8 +150,7 @@ fn broken(error: &hyper::Error) -> io::Error {
 /// Why an endpoint has refused a question: the message in its JSON, or else the first line of its text.
 async fn reason(answer: Response<Incoming>) -> String {
     let status = answer.status();
-    let body = Limited::new(answer.into_body(), REFUSAL_BYTES_MAX).collect().await;
-    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = http1::collect(answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
     let (json, text) =
         (serde_json::from_slice::<Value>(&body).ok(), String::from_utf8_lossy(&body));
     let message = json.as_ref().and_then(|json| json["message"].as_str()).or(text.lines().next());

@@ -14,14 +14,12 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_border::members;
 use holdfast_core::id::ClusterId;
 use holdfast_core::takeover::Release;
+use holdfast_http::client::{fetch, whole};
 use holdfast_net::peer::MemberList;
 use holdfast_net::runtime::Runtime;
 use holdfast_settings::config::{Config, MemberUrl};
 use holdfast_takeover::{CLUSTER_ID, hex};
 use http::{Request, Response};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
 use super::{
@@ -114,13 +112,7 @@ async fn get(
     network: &PeerNetwork<'_, impl Runtime>,
 ) -> Option<Response<Bytes>> {
     let stream = network.dial(url.as_str(), PATIENCE).await.ok()?;
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
-    let request =
-        Request::get(path).header("host", "localhost").body(Empty::<Bytes>::new()).ok()?;
-    let page = async move {
-        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
-        let body = Limited::new(body, PAGE_BYTES_MAX).collect().await.ok()?.to_bytes();
-        head.status.is_success().then(|| Response::from_parts(head, body))
-    };
-    network.within(PATIENCE, futures_util::future::join(page, connection)).await?.0
+    let request = Request::get(path).header("host", "localhost").body(whole("")).ok()?;
+    let page = network.within(PATIENCE, fetch(Box::new(stream), request, PAGE_BYTES_MAX)).await?;
+    page.filter(|page| page.status().is_success())
 }
