@@ -16,6 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
 use prost::Message;
@@ -351,38 +352,40 @@ impl Client {
     }
 
     /// Repeats a call until a member answers, as far as [`Next`] allows it. Messages are bytes
-    /// here, so this function is compiled only once.
-    async fn exchange(
+    /// here, and the future is boxed, so this function is compiled only once.
+    fn exchange(
         &self,
         path: &'static str,
         is_repeatable: bool,
         request: Bytes,
-    ) -> Result<Bytes, Failure> {
-        let (bytes, max) = (request.len(), self.options.send_max);
-        if bytes > max {
-            let text = format!("trying to send message larger than max ({bytes} vs. {max})");
-            return Err(Status::resource_exhausted(text).into());
-        }
-        let has_others = self.targets.len() > 1;
-        let mut attempt = 1;
-        loop {
-            let (link, token) = self.link().await?;
-            let fault = match link.ask(path, metadata(&token), request.clone()).await {
-                Ok(answer) => return Ok(answer),
-                Err(fault) => fault,
-            };
-            let next = Next::after(&fault, is_repeatable, has_others);
-            match next {
-                _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
-                Next::GiveUp => return Err(fault.status.into()),
-                Next::LogIn if !self.can_renew_identity(fault.status.message()) => {
-                    return Err(fault.status.into());
-                }
-                Next::LogIn | Next::MoveOn => self.note(&fault, &link).await,
+    ) -> BoxFuture<'_, Result<Bytes, Failure>> {
+        Box::pin(async move {
+            let (bytes, max) = (request.len(), self.options.send_max);
+            if bytes > max {
+                let text = format!("trying to send message larger than max ({bytes} vs. {max})");
+                return Err(Status::resource_exhausted(text).into());
             }
-            attempt += 1;
-            sleep(BETWEEN_ATTEMPTS).await;
-        }
+            let has_others = self.targets.len() > 1;
+            let mut attempt = 1;
+            loop {
+                let (link, token) = self.link().await?;
+                let fault = match link.ask(path, metadata(&token), request.clone()).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(fault) => fault,
+                };
+                let next = Next::after(&fault, is_repeatable, has_others);
+                match next {
+                    _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
+                    Next::GiveUp => return Err(fault.status.into()),
+                    Next::LogIn if !self.can_renew_identity(fault.status.message()) => {
+                        return Err(fault.status.into());
+                    }
+                    Next::LogIn | Next::MoveOn => self.note(&fault, &link).await,
+                }
+                attempt += 1;
+                sleep(BETWEEN_ATTEMPTS).await;
+            }
+        })
     }
 
     /// The connection in use, or a new one, and the caller's token.
@@ -418,45 +421,47 @@ impl Client {
     /// Also returns the index of the endpoint. Fails only if all members are local and gone.
     ///
     /// Each endpoint is tried again by itself, so a silent one does not delay the others.
-    async fn dial(&self, first: usize) -> Result<(Link, usize), Failure> {
-        let attempt = |at: usize, pause: Option<Duration>| {
-            let (target, options) = (self.targets[at].clone(), self.options.clone());
-            async move {
-                if let Some(pause) = pause {
-                    sleep(pause).await;
-                }
-                let opened = timeout(options.dial_limit(), open(&target, &options)).await;
-                (opened.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())), at)
-            }
-        };
-        let count = self.targets.len();
-        let mut untried = (0..count).map(|step| (first + step) % count);
-        let mut attempts = JoinSet::new();
-        let mut explain_at = Some(Instant::now() + UNEXPLAINED_MAX);
-        loop {
-            if explain_at.take_if(|at| *at <= Instant::now()).is_some() {
-                self.explain();
-            }
-            if let Some(at) = untried.next() {
-                // An endpoint counts as silent until its first attempt ends.
-                self.note_unreached(at, &ErrorKind::TimedOut.into());
-                attempts.spawn(attempt(at, None));
-            }
-            match timeout(PATIENCE, attempts.join_next()).await {
-                Ok(Some(Ok((Ok(link), at)))) => {
-                    if let Some(unreached) = &self.unreached {
-                        unreached.clear();
+    fn dial(&self, first: usize) -> BoxFuture<'_, Result<(Link, usize), Failure>> {
+        Box::pin(async move {
+            let attempt = |at: usize, pause: Option<Duration>| {
+                let (target, options) = (self.targets[at].clone(), self.options.clone());
+                async move {
+                    if let Some(pause) = pause {
+                        sleep(pause).await;
                     }
-                    return Ok((link, at));
+                    let opened = timeout(options.dial_limit(), open(&target, &options)).await;
+                    (opened.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())), at)
                 }
-                Ok(Some(Ok((Err(error), at)))) if !self.targets[at].is_gone() => {
-                    self.note_unreached(at, &error);
-                    attempts.spawn(attempt(at, Some(BETWEEN_DIALS)));
+            };
+            let count = self.targets.len();
+            let mut untried = (0..count).map(|step| (first + step) % count);
+            let mut attempts = JoinSet::new();
+            let mut explain_at = Some(Instant::now() + UNEXPLAINED_MAX);
+            loop {
+                if explain_at.take_if(|at| *at <= Instant::now()).is_some() {
+                    self.explain();
                 }
-                Ok(None) => return Err(Status::failed_precondition(local::GONE).into()),
-                Ok(Some(_)) | Err(_) => {}
+                if let Some(at) = untried.next() {
+                    // An endpoint counts as silent until its first attempt ends.
+                    self.note_unreached(at, &ErrorKind::TimedOut.into());
+                    attempts.spawn(attempt(at, None));
+                }
+                match timeout(PATIENCE, attempts.join_next()).await {
+                    Ok(Some(Ok((Ok(link), at)))) => {
+                        if let Some(unreached) = &self.unreached {
+                            unreached.clear();
+                        }
+                        return Ok((link, at));
+                    }
+                    Ok(Some(Ok((Err(error), at)))) if !self.targets[at].is_gone() => {
+                        self.note_unreached(at, &error);
+                        attempts.spawn(attempt(at, Some(BETWEEN_DIALS)));
+                    }
+                    Ok(None) => return Err(Status::failed_precondition(local::GONE).into()),
+                    Ok(Some(_)) | Err(_) => {}
+                }
             }
-        }
+        })
     }
 
     fn note_unreached(&self, at: usize, error: &io::Error) {

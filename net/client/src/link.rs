@@ -17,6 +17,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready as poll_ready};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use holdfast_net::proto::stub::Raw;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
@@ -106,13 +108,25 @@ impl Link {
         metadata: MetadataMap,
         request: Bytes,
     ) -> Result<Bytes, Fault> {
-        let mut grpc = self.grpc.clone();
-        let request = Request::from_parts(metadata, Default::default(), request);
-        let result = match grpc.ready().await {
-            Ok(()) => grpc.unary(request, PathAndQuery::from_static(path), Raw).await,
-            Err(cause) => Err(Status::from_error(cause.into())),
-        };
-        result.map(tonic::Response::into_inner).map_err(Fault::of)
+        self.unary(path, metadata, request).await
+    }
+
+    /// The future is boxed, so that only this crate compiles the calls of tonic.
+    fn unary(
+        &self,
+        path: &'static str,
+        metadata: MetadataMap,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Fault>> {
+        Box::pin(async move {
+            let mut grpc = self.grpc.clone();
+            let request = Request::from_parts(metadata, Default::default(), request);
+            let result = match grpc.ready().await {
+                Ok(()) => grpc.unary(request, PathAndQuery::from_static(path), Raw).await,
+                Err(cause) => Err(Status::from_error(cause.into())),
+            };
+            result.map(tonic::Response::into_inner).map_err(Fault::of)
+        })
     }
 
     /// Makes a call with many requests and many answers.
@@ -122,13 +136,24 @@ impl Link {
         metadata: MetadataMap,
         requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Fault> {
-        let mut grpc = self.grpc.clone();
-        let request = Request::from_parts(metadata, Default::default(), requests);
-        let result = match grpc.ready().await {
-            Ok(()) => grpc.streaming(request, PathAndQuery::from_static(path), Raw).await,
-            Err(cause) => Err(Status::from_error(cause.into())),
-        };
-        result.map(tonic::Response::into_inner).map_err(Fault::of)
+        self.streaming(path, metadata, Box::pin(requests)).await
+    }
+
+    fn streaming(
+        &self,
+        path: &'static str,
+        metadata: MetadataMap,
+        requests: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'_, Result<Streaming<Bytes>, Fault>> {
+        Box::pin(async move {
+            let mut grpc = self.grpc.clone();
+            let request = Request::from_parts(metadata, Default::default(), requests);
+            let result = match grpc.ready().await {
+                Ok(()) => grpc.streaming(request, PathAndQuery::from_static(path), Raw).await,
+                Err(cause) => Err(Status::from_error(cause.into())),
+            };
+            result.map(tonic::Response::into_inner).map_err(Fault::of)
+        })
     }
 }
 

@@ -13,6 +13,7 @@ pub mod service;
 
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
 
@@ -35,9 +36,11 @@ pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
 }
 
 /// As [`complete`], on the current event loop.
-pub(crate) async fn completed(config: &Config) -> Result<Option<Config>, Fault> {
-    let Some(discovery) = &config.discovery else { return Ok(None) };
-    find(config, discovery).await.map(Some).map_err(|cause| fault(discovery, cause))
+pub(crate) fn completed(config: &Config) -> LocalBoxFuture<'_, Result<Option<Config>, Fault>> {
+    Box::pin(async move {
+        let Some(discovery) = &config.discovery else { return Ok(None) };
+        find(config, discovery).await.map(Some).map_err(|cause| fault(discovery, cause))
+    })
 }
 
 fn fault(discovery: &Discovery, cause: String) -> Fault {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::answer_memory::AnswerMemory;
+use futures_util::future::LocalBoxFuture;
 use holdfast_core::api::membership::Advertised;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
@@ -114,15 +115,23 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 }
 
 /// Runs a member on the current event loop, until an order through `control` or a fault ends it.
-/// All tasks of the member have ended when this function returns.
+/// All tasks of the member have ended when the future has.
+///
+/// The future is boxed, because each crate that polled it would compile the whole member again.
 ///
 /// # Errors
 /// The member cannot start, or a fault has halted it.
 #[doc(hidden)]
-pub async fn run(config: &Config, hosting: Hosting, control: &Arc<Control>) -> Result<(), Failure> {
-    let machine = RealMachine(hosting);
-    let member = async || run_on(machine, config, control).await;
-    refusals::run_with_help(config, (machine, control), member).await
+pub fn run<'a>(
+    config: &'a Config,
+    hosting: Hosting,
+    control: &'a Arc<Control>,
+) -> LocalBoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        let machine = RealMachine(hosting);
+        let member = async || run_on(machine, config, control).await;
+        refusals::run_with_help(config, (machine, control), member).await
+    })
 }
 
 /// Runs the member on a machine, and once more under a new id if it has lost its identity. The start

@@ -57,6 +57,7 @@ mod health;
 pub mod http2;
 #[doc(hidden)]
 pub mod io;
+mod old_paths;
 mod path;
 #[doc(hidden)]
 pub mod profile;

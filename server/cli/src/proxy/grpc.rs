@@ -37,12 +37,14 @@ use holdfast_core::store::Fault;
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_member::config::STREAM_BYTES_MAX;
-use holdfast_member::reception::{Accepted, ClientPort, ConnectionAcceptor, Readiness, Spread};
+use holdfast_member::reception::{
+    Accepted, ClientPort, ConnectionAcceptor, ConnectionLimit, Readiness, Spread,
+};
 use holdfast_net::grpc::{GrpcOptions, Streams};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
-use holdfast_pages::http::member_pages::{accept, bind};
+use holdfast_pages::http::member_pages::{accept_within, bind};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -163,7 +165,8 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
         info!(address = url.as_str(), "gRPC proxy listening for metrics");
         let credentials = credentials.clone().filter(|_| url.is_secure());
         let places = Arc::new(Semaphore::new(SCRAPERS_MAX));
-        accept(runtime, (listener, credentials), pages(false), places);
+        let limit = ConnectionLimit::new("http", places, None);
+        accept_within(runtime, (listener, credentials), pages(false), limit);
     }
     let mut grpc = GrpcOptions::new(Rc::new(RuntimeTimer(runtime)));
     *grpc = options.connections.clone();

@@ -23,6 +23,7 @@ use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::Answer;
 use domain::resolv::stub::conf::{ResolvConf, ServerConf, Transport};
+use futures_util::future::BoxFuture;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::identity;
 
@@ -124,16 +125,18 @@ impl Resolver {
 
     /// Asks for the SRV records of a name. Asks again if no server answers, since a packet may be
     /// lost.
-    async fn ask(&self, name: &HostName) -> Result<Answer, String> {
-        let attempts = self.stub.options().attempts.clamp(1, ATTEMPTS_MAX);
-        let mut failure = io::Error::from(io::ErrorKind::TimedOut);
-        for _ in 0..attempts {
-            match self.stub.query((name, Rtype::SRV)).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => failure = error,
+    fn ask<'a>(&'a self, name: &'a HostName) -> BoxFuture<'a, Result<Answer, String>> {
+        Box::pin(async move {
+            let attempts = self.stub.options().attempts.clamp(1, ATTEMPTS_MAX);
+            let mut failure = io::Error::from(io::ErrorKind::TimedOut);
+            for _ in 0..attempts {
+                match self.stub.query((name, Rtype::SRV)).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => failure = error,
+                }
             }
-        }
-        Err(format!("no name server answers: {failure}"))
+            Err(format!("no name server answers: {failure}"))
+        })
     }
 }
 

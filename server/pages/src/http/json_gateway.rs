@@ -28,7 +28,6 @@ use holdfast_net::gateway::Route;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::http2;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request};
-use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
@@ -66,15 +65,6 @@ pub struct Gateway {
 
 impl Gateway {
     /// Answers one request. `line` tells when its client has gone.
-    pub async fn answer(
-        self: Rc<Gateway>,
-        request: Request<Incoming>,
-        line: HangUp,
-    ) -> Response<Body> {
-        self.answer_any(request.map(RequestBody::from), line).await
-    }
-
-    /// The same for either version of HTTP.
     pub(super) async fn answer_any(
         self: Rc<Gateway>,
         request: Request<RequestBody>,

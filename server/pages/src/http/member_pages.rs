@@ -27,12 +27,13 @@ use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_settings::config::HttpFlags;
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{Speaks, accept as handshake, common_name};
-use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::edge_reports::EdgeReports;
 use crate::http::console::Console;
 use crate::http::json_gateway::Gateway;
+#[doc(hidden)]
+pub use crate::http::old_paths::accept;
 use crate::http::{
     self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
 };
@@ -307,22 +308,12 @@ pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Li
     runtime.listen(address).await.map_err(cause)
 }
 
-/// Serves all connections to a listener for HTTP alone. `places` limits their number. With
+/// Serves all connections to a listener for HTTP alone. With
 /// credentials, each connection begins with a TLS handshake.
-pub fn accept(
-    runtime: TokioRuntime,
-    listener: (Listener, Option<Arc<Credentials>>),
-    gate: Rc<impl Gate<Socket> + 'static>,
-    places: Arc<Semaphore>,
-) {
-    accept_within(runtime, listener, gate, ConnectionLimit::new("http", places, None));
-}
-
-/// Like [`accept`], with the limit of a member.
 pub fn accept_within(
     runtime: TokioRuntime,
     (mut listener, tls): (Listener, Option<Arc<Credentials>>),
-    gate: Rc<impl Gate<Socket> + 'static>,
+    gate: Rc<dyn Gate<Socket>>,
     mut limit: ConnectionLimit,
 ) {
     runtime.clone().spawn(async move {
