@@ -111,10 +111,10 @@ impl EdgeThreads {
             // As on the driver's thread.
             .event_interval(31)
             .build()?;
-        let witness = Witness { failure: self.failure.clone(), edge: seed.number };
+        let guard = PanicGuard { failure: self.failure.clone(), edge: seed.number };
         let thread = std::thread::Builder::new().name(format!("holdfast-edge{}", seed.number));
         let handle = thread.spawn(move || {
-            let _witness = witness;
+            let _guard = guard;
             LocalSet::new().block_on(&tokio, async move {
                 let worker = EdgeWorker::new(seed, runtime, helpers.into());
                 tokio::select! {
@@ -258,12 +258,12 @@ async fn obey(
 }
 
 /// Reports a panic of its thread. If panics abort the process, it has no effect.
-struct Witness {
+struct PanicGuard {
     failure: Arc<Failure>,
     edge: usize,
 }
 
-impl Drop for Witness {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;
@@ -287,9 +287,9 @@ mod tests {
     #[test]
     fn a_thread_that_panics_is_told_of() {
         let failure = Arc::new(Failure::default());
-        let witness = Witness { failure: failure.clone(), edge: 3 };
+        let guard = PanicGuard { failure: failure.clone(), edge: 3 };
         let thread = std::thread::spawn(move || {
-            let _witness = witness;
+            let _guard = guard;
             std::panic::resume_unwind(Box::new("planted"));
         });
         assert!(thread.join().is_err());

@@ -8,7 +8,7 @@ pub use holdfast_pages::{metrics, traces};
 #[doc(hidden)]
 pub use holdfast_recovery::{datadir, restore};
 #[doc(hidden)]
-pub use holdfast_settings::{disk_backend, go_notation};
+pub use holdfast_settings::go_notation;
 
 pub mod archive {
     pub use holdfast_recovery::archive::*;
@@ -17,11 +17,19 @@ pub mod archive {
         pub use holdfast_recovery::archive::location::*;
         pub use holdfast_settings::archive_url::{Kind, kind};
     }
+
+    pub mod uploader {
+        pub use holdfast_recovery::archive::uploader::{Uploader as ArchiveThread, *};
+    }
 }
 
 pub mod config {
     pub use holdfast_http::access::{Access, Allowed};
     pub use holdfast_settings::config::*;
+}
+
+pub mod disk_backend {
+    pub use holdfast_settings::disk_backend::DiskBackend as DiskDriver;
 }
 
 pub mod http {

@@ -75,9 +75,9 @@ use holdfast_net::wire::SERVER_VERSION;
 use holdfast_settings::config::{Config, FeatureGates, GATES};
 use holdfast_tls::Tallies;
 
+mod ages;
 mod calls;
 mod damage;
-mod lag;
 mod leadership;
 mod memory;
 mod peers;
@@ -94,8 +94,8 @@ use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
 use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
 
+use ages::Ages;
 use damage::Damage;
-use lag::Ages;
 use leadership::Leadership;
 pub use memory::MemorySources;
 use phases::Phases;

@@ -11,7 +11,7 @@ use holdfast_settings::config::ArchiveFlags;
 
 use keys::PublicKeys;
 use location::ArchiveLocation;
-use uploader::ArchiveThread;
+use uploader::Uploader;
 
 pub(crate) mod bucket;
 pub(crate) mod directory;
@@ -40,7 +40,7 @@ pub fn open(
         }
         Ok(ArchiveLocation::open(&flags.url)?.of(cluster))
     };
-    let thread = ArchiveThread::start(open, keys, wake);
+    let thread = Uploader::start(open, keys, wake);
     let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
     let (depot, pace) = (Box::new(thread), Pace::default());
     Ok(ArchiveConfig { depot, retention: flags.retention, pace })

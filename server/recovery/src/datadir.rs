@@ -123,7 +123,7 @@ impl DataDir {
     }
 
     /// Whether [`DataDir::give_up_files`] is possible. It is not while `member` has files of etcd,
-    /// because the next start would take those over again.
+    /// because the next start would import those again.
     pub fn can_give_up_files(&self) -> bool {
         self.state() == Ok(State::InMember)
     }
@@ -185,9 +185,9 @@ impl DataDir {
         }
     }
 
-    /// Notes that a takeover is complete, if there was one. Logs what deleting `member` means while
+    /// Notes that an import is complete, if there was one. Logs what deleting `member` means while
     /// it has etcd's files.
-    pub fn conclude_takeover(&self) {
+    pub fn conclude_import(&self) {
         if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
             let done = self.layout.side.join(origin::DONE);
             if let Some(Err(error)) = (!done.exists()).then(|| write_file(&done, b"")) {

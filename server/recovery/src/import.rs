@@ -1,4 +1,4 @@
-//! Takes over the data of a stopped etcd if `--data-dir` names its directory.
+//! Imports the data of a stopped etcd if `--data-dir` names its directory.
 //!
 //! Ids, names, URLs, revisions, leases and users stay. Holdfast's files are made beside those of
 //! etcd, in `<data-dir>/holdfast`. They move to `<data-dir>/member` at the first start after etcd's
@@ -14,10 +14,10 @@
 //!  1. etcd's files are never changed.
 //!  2. The superblock is made last. Without it, the next start begins again, unless the member has
 //!     run since.
-//!  3. Only the data of a member without others is taken over, because members of etcd and Holdfast
+//!  3. Only the data of a member without others is imported, because members of etcd and Holdfast
 //!     do not understand each other. If there are several members, the refusal contains the
 //!     commands that move them. Members that etcd has restored but never run all have the same
-//!     data, so each of them is taken over.
+//!     data, so each of them is imported.
 //!  4. If an etcd has changed its data afterwards, the start is refused.
 //!
 //! Worked example: `etcd --data-dir /var/lib/etcd` is stopped. `holdfast --data-dir /var/lib/etcd`
@@ -54,10 +54,10 @@ mod several;
 /// The pause between two log lines about the progress.
 const TELL_AGAIN: Duration = Duration::from_secs(5);
 
-/// Looks for data of etcd to take over. Changes nothing.
+/// Looks for data of etcd to import. Changes nothing.
 ///
 /// # Errors
-/// There is data that cannot be taken over. The text says what to do.
+/// There is data that cannot be imported. The text says what to do.
 pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
     let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
     if !is_due(&layout, wal_dir)? {
@@ -76,7 +76,7 @@ pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
 ///
 /// # Errors
 /// The data is damaged, the disk fails, or the log adds other members.
-pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), String> {
+pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), String> {
     if Engine::exists(&**disk).map_err(|fault| fault.to_string())? {
         return Ok(());
     }
@@ -106,7 +106,7 @@ pub fn take_over(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Resul
     Ok(())
 }
 
-/// The result of a takeover.
+/// The result of an import.
 struct Made {
     revision: i64,
     records: u64,
@@ -174,18 +174,18 @@ fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<
     }
 }
 
-/// Whether the directory may have data of etcd that Holdfast has not taken over.
+/// Whether the directory may have data of etcd that Holdfast has not imported.
 fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
     let Layout { member, side, .. } = layout;
     Ok(match layout.state(wal_dir)? {
         State::Beside if side.join(SUPERBLOCK).exists() => false,
-        // Unless a takeover was interrupted, a log belongs to a member that has lost its superblock.
+        // Unless an import was interrupted, a log belongs to a member that has lost its superblock.
         State::Beside => {
             let is_interrupted = side.join(NOTE).exists() && !side.join(DONE).exists();
             is_interrupted || !has_file(&side.join("wal"), &["seg"])?
         }
         State::Replaced => layout.has_data_of_etcd()?,
-        // A log of etcd without its database must be refused, unless it was taken over before.
+        // A log of etcd without its database must be refused, unless it was imported before.
         State::InMember => {
             !member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
         }
@@ -197,7 +197,7 @@ fn is_segment(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "seg")
 }
 
-/// Removes the files of an interrupted takeover. The log's folder may contain etcd's files, too.
+/// Removes the files of an interrupted import. The log's folder may contain etcd's files, too.
 fn remove_unfinished(disk: &dyn Disk) -> Result<(), String> {
     let failed = |error| format!("cannot remove what an interrupted start has left: {error}");
     let mut files = disk.list("wal").map_err(failed)?;

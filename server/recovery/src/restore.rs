@@ -4,7 +4,7 @@
 //! The new member has all keys, revisions, leases, users and roles. Cluster and members are new.
 //!
 //! [`restore`] opens the source (`source.rs`), makes the files of a new member, imports the data
-//! into them (`import.rs`), and makes the state durable. [`holdfast_member::restore`] has the parts
+//! into them (`importer.rs`), and makes the state durable. [`holdfast_member::restore`] has the parts
 //! that the simulator runs, too.
 //!
 //! [`crate::import`] uses the same parts for a member that stays in its old cluster. So do the
@@ -42,13 +42,13 @@ use holdfast_storage::engine::EngineIdentity;
 use crate::datadir::DataDir;
 use crate::datadir::layout::Layout;
 use crate::datadir::volumes::Volumes;
-use import::{Imported, Importer};
+use importer::{Imported, Importer};
 use source::OpenSource;
 
 pub mod archived;
 pub mod archived_values;
 mod check;
-mod import;
+mod importer;
 pub mod log;
 pub mod repair;
 mod salvage;

@@ -30,7 +30,7 @@ use holdfast_member::edge::HashChecks;
 use holdfast_member::telemetry::slow_log::SlowOptions;
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
 
-use crate::disk_backend::DiskDriver;
+use crate::disk_backend::DiskBackend;
 use crate::log_options::LogOptions;
 
 mod file;
@@ -196,7 +196,7 @@ pub struct Config {
     /// `--memory-mlock`
     pub lock_memory: bool,
     /// `--experimental-disk-driver`.
-    pub disk_driver: DiskDriver,
+    pub disk_driver: DiskBackend,
     /// `--experimental-edge-threads`; `None` if it depends on the number of cores.
     pub edge_threads: Option<usize>,
     /// `--experimental-memory-bytes`; `None` if it depends on the size of the memory.
@@ -396,9 +396,9 @@ fn auto_compaction(
     })
 }
 
-fn disk_driver(values: &Values) -> Result<DiskDriver, ConfigError> {
+fn disk_driver(values: &Values) -> Result<DiskBackend, ConfigError> {
     let name = values.text("experimental-disk-driver");
-    DiskDriver::parse(name).ok_or_else(|| {
+    DiskBackend::parse(name).ok_or_else(|| {
         ConfigError::unfit(format!(
             "--experimental-disk-driver {name:?} is none of auto, io_uring, pool"
         ))

@@ -16,7 +16,7 @@ use tracing::info;
 
 /// `--experimental-disk-driver`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum DiskDriver {
+pub enum DiskBackend {
     /// io_uring if it works, otherwise the pool.
     #[default]
     Auto,
@@ -26,13 +26,13 @@ pub enum DiskDriver {
     Pool,
 }
 
-impl DiskDriver {
-    /// The driver of this name.
-    pub fn parse(name: &str) -> Option<DiskDriver> {
+impl DiskBackend {
+    /// The backend of this name.
+    pub fn parse(name: &str) -> Option<DiskBackend> {
         match name {
-            "auto" => Some(DiskDriver::Auto),
-            "io_uring" => Some(DiskDriver::IoUring),
-            "pool" => Some(DiskDriver::Pool),
+            "auto" => Some(DiskBackend::Auto),
+            "io_uring" => Some(DiskBackend::IoUring),
+            "pool" => Some(DiskBackend::Pool),
             _ => None,
         }
     }
@@ -48,13 +48,13 @@ impl DiskDriver {
         wake: &Arc<Notify>,
     ) -> Result<Rc<dyn DiskQueue>, Fault> {
         let reason = match self {
-            DiskDriver::Pool => "chosen by --experimental-disk-driver".to_owned(),
-            DiskDriver::Auto | DiskDriver::IoUring => match ring(disk.clone(), wake) {
+            DiskBackend::Pool => "chosen by --experimental-disk-driver".to_owned(),
+            DiskBackend::Auto | DiskBackend::IoUring => match ring(disk.clone(), wake) {
                 Ok(queue) => {
                     info!(driver = "io_uring", reason = "a test write succeeded", "disk driver");
                     return Ok(queue);
                 }
-                Err(error) if self == DiskDriver::IoUring => {
+                Err(error) if self == DiskBackend::IoUring => {
                     return Err(Fault::new(
                         "starting the disk driver",
                         "--experimental-disk-driver=io_uring",

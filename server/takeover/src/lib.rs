@@ -1,7 +1,7 @@
 //! Speaks etcd's peer protocol over HTTP, while the member's cluster is mixed.
 //!
 //! Each peer has a `Link`, which finds out its program, and exchanges Raft's messages with an etcd.
-//! `pages.rs` answers the requests of etcds, and `calls.rs` makes this member's. `snapshots.rs` sends and
+//! `visit.rs` answers the requests of etcds, and `calls.rs` makes this member's. `snapshots.rs` sends and
 //! receives databases. `compare.rs` compares the data with etcd's.
 //!
 //! Leaves out the translation itself (`net/takeover`).
@@ -21,8 +21,8 @@ mod client;
 mod compare;
 mod link;
 mod outbox;
-mod pages;
 mod snapshots;
+mod visit;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -69,7 +69,7 @@ use tracing::{info, warn};
 
 pub use client::{CLUSTER_ID, hex};
 use link::Link;
-use pages::Visit;
+use visit::Visit;
 
 const FAREWELL: Duration = Duration::from_secs(1);
 

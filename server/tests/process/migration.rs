@@ -1,5 +1,5 @@
 //! Tests that start Holdfast on the data of an etcd, or beside a running one.
 
 mod etcd_histories;
+mod import;
 mod shadow;
-mod takeover;

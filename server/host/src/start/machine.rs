@@ -34,7 +34,7 @@ use tracing::{info, warn};
 
 use super::budget::Budget;
 use super::control::{Control, Failure};
-use super::observer::Log;
+use super::observer::MemberObserver;
 use super::supervisor::{self, ProcessConfig};
 use super::{Hosting, LOOK_PERIOD, addresses};
 
@@ -232,7 +232,7 @@ impl RealMachine {
         let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
         let memory = MemorySources { budget_bytes: budget.0, cache, answers };
         let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
-        let log = Rc::new(Log::new(&member, metrics.clone(), control.clone()));
+        let log = Rc::new(MemberObserver::new(&member, metrics.clone(), control.clone()));
         let profiles = config.http.profiles && hosting.owns_process;
         let process = ProcessConfig {
             member,
@@ -292,7 +292,7 @@ impl RealDirectory {
         for warning in &folders.warnings {
             warn!("{warning}");
         }
-        // Data that cannot be taken over is refused before anything is changed.
+        // Data that cannot be imported is refused before anything is changed.
         import::find(config).map_err(refused)?;
         let options = FileOptions { no_fsync: config.unsafe_no_fsync };
         let disk = folders.open_within(options, patience).map_err(refused)?;
@@ -300,9 +300,9 @@ impl RealDirectory {
         // The directory may have changed while this process has waited for it.
         if let Some(etcd) = import::find(config).map_err(refused)? {
             let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
-            import::take_over(config, &disk, &etcd).map_err(refused)?;
+            import::run(config, &disk, &etcd).map_err(refused)?;
         }
-        folders.conclude_takeover();
+        folders.conclude_import();
         Ok(RealDirectory { folders, had_state: Engine::exists(&*disk)?, disk })
     }
 }

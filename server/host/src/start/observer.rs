@@ -22,7 +22,7 @@ use super::control::Control;
 use super::facts;
 
 /// The observer of a member on a real machine.
-pub(super) struct Log {
+pub(super) struct MemberObserver {
     own: facts::Own,
     advised: facts::Advised,
     elections: facts::Elections,
@@ -32,8 +32,12 @@ pub(super) struct Log {
     control: Arc<Control>,
 }
 
-impl Log {
-    pub(super) fn new(member: &MemberConfig, metrics: Rc<Metrics>, control: Arc<Control>) -> Log {
+impl MemberObserver {
+    pub(super) fn new(
+        member: &MemberConfig,
+        metrics: Rc<Metrics>,
+        control: Arc<Control>,
+    ) -> MemberObserver {
         let own = facts::Own { cluster: member.boot.cluster, member: member.boot.member };
         let (elections, compactions) = Default::default();
         let advised = facts::Advised {
@@ -43,11 +47,11 @@ impl Log {
             peer_urls: member.peer_urls.join(","),
         };
         let slow = SlowDriver::new(member.slow);
-        Log { own, advised, elections, compactions, metrics, slow, control }
+        MemberObserver { own, advised, elections, compactions, metrics, slow, control }
     }
 }
 
-impl Observer for Log {
+impl Observer for MemberObserver {
     fn turned(&self, status: &Status, facts: &[Fact]) {
         self.metrics.observe(status, facts);
         for fact in facts {

@@ -22,7 +22,7 @@ use holdfast_pages::monitor::Monitor;
 use holdfast_recovery::restore::archived::Archived;
 use holdfast_recovery::restore::archived_values::ArchivedValues;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
-use holdfast_settings::disk_backend::DiskDriver;
+use holdfast_settings::disk_backend::DiskBackend;
 use holdfast_storage::disk::{FileDisk, OpenFolder};
 use holdfast_takeover::Border;
 use tokio::runtime::Runtime;
@@ -50,7 +50,7 @@ pub struct ProcessConfig {
     /// The member.
     pub member: MemberConfig,
     /// `--experimental-disk-driver`.
-    pub disk_driver: DiskDriver,
+    pub disk_driver: DiskBackend,
     /// `--socket-reuse-port`
     pub reuse_port: bool,
     /// `--listen-metrics-urls`, as `host:port`, with `https://` before it for TLS.

@@ -35,18 +35,18 @@ use crate::http::{Body, HangUp, RequestBody, Visitor};
 
 mod call;
 mod convert;
+mod memory_budget;
 mod objects;
-mod room;
 pub mod socket;
-mod talk;
+mod streaming_call;
 
 use call::Call;
 pub use call::MemberServices;
 pub(super) use call::{Answers, Open};
 use convert::{error_json, read, write};
+pub use memory_budget::MemoryBudget;
 use objects::{Object, Objects, Patience, Source};
-pub use room::MemoryBudget;
-pub use talk::StreamingCall;
+pub use streaming_call::StreamingCall;
 
 /// How long a request's JSON may take to arrive.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -145,7 +145,8 @@ impl Gateway {
         let (lines, taken) = mpsc::channel(1);
         let room = self.room.clone();
         let run = async move {
-            let conversation = talk::converse(route, call, objects, (line, room, lines.clone()));
+            let conversation =
+                streaming_call::converse(route, call, objects, (line, room, lines.clone()));
             tokio::select! {
                 biased;
                 () = conversation => {}
@@ -160,7 +161,7 @@ impl Gateway {
             Ok(()) => success(Body::talk(talk)),
             Err(status) => {
                 let mut response = refusal(&status);
-                *response.body_mut() = Body::whole(talk::last_line(&status).into());
+                *response.body_mut() = Body::whole(streaming_call::last_line(&status).into());
                 response
             }
         }

@@ -61,14 +61,14 @@ type Job = (Order, Option<Snapshot>);
 type Finished = Arc<Mutex<Vec<Done>>>;
 
 /// The archive store of a real member.
-pub struct ArchiveThread {
+pub struct Uploader {
     orders: UnboundedSender<Job>,
     done: Finished,
     /// The last field, because the thread ends only when `orders` is dropped.
     _thread: OwnedThread,
 }
 
-impl ArchiveThread {
+impl Uploader {
     /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl ArchiveThread {
         open: impl Fn() -> Result<Folder, String> + Send + 'static,
         keys: Option<PublicKeys>,
         wake: ThreadWake,
-    ) -> io::Result<ArchiveThread> {
+    ) -> io::Result<Uploader> {
         let (orders, mut taken) = unbounded_channel();
         let done = Finished::default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -102,7 +102,7 @@ impl ArchiveThread {
             });
             runtime.shutdown_timeout(SHUTDOWN);
         };
-        Ok(ArchiveThread { orders, done, _thread: OwnedThread::spawn("archive", run)? })
+        Ok(Uploader { orders, done, _thread: OwnedThread::spawn("archive", run)? })
     }
 }
 
@@ -120,7 +120,7 @@ async fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
     }
 }
 
-impl ArchiveStore for ArchiveThread {
+impl ArchiveStore for Uploader {
     fn time(&self) -> Time {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -2,7 +2,7 @@
 //!
 //! Runbooks for etcd delete `member` to reset a member, and move a restored `member` in to restore
 //! it. So Holdfast keeps its files in `member`, too. They are in the *side folder* `holdfast` in two
-//! cases: earlier releases kept them there, and after a takeover `member` has etcd's files, which
+//! cases: earlier releases kept them there, and after an import `member` has etcd's files, which
 //! the operator may delete at any time.
 //!
 //! | `member` has | the side folder has | [`State`] |
@@ -17,9 +17,9 @@
 //! | Holdfast's data, newly restored | data | `Replaced` |
 //! | other data of Holdfast | data | refused: either may be the restore |
 //! | Holdfast's data without a superblock | anything | `InMember`: recovery judges the files |
-//! | etcd's data | no data | `Beside`: a takeover follows |
-//! | etcd's data that was taken over, or a part of it | data | `Beside` |
-//! | etcd's data, newly restored | data | `Replaced`: a takeover follows |
+//! | etcd's data | no data | `Beside`: an import follows |
+//! | etcd's data that was imported, or a part of it | data | `Beside` |
+//! | etcd's data, newly restored | data | `Replaced`: an import follows |
 //! | other data of etcd | data | refused |
 //! | data of both programs | anything | refused |
 //!
@@ -172,7 +172,7 @@ impl Layout {
     /// Whether `member` has etcd's database or log.
     pub fn has_data_of_etcd(&self) -> Result<bool, String> {
         let (database, log) = (self.member.join(DATABASE), self.member.join("wal"));
-        // With `--wal-dir`, the log that was taken over shares a directory with Holdfast's log.
+        // With `--wal-dir`, the log that was imported shares a directory with Holdfast's log.
         Ok((exists(&database)? && !database.is_dir())
             || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
     }

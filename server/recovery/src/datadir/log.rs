@@ -269,7 +269,7 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
     for file in fs::read_dir(wal_dir)? {
         let name = file?.file_name();
         // The root of a file system may have the folder `lost+found`. A log of etcd stays here when
-        // its data is taken over. `--wal-dir` may also be the data directory itself.
+        // its data is imported. `--wal-dir` may also be the data directory itself.
         let known = [MARK, "lost+found", REPLACED, "member", "holdfast"];
         let may_stay =
             name.to_str().is_some_and(|name| known.contains(&name) || super::lost::is_folder(name));
@@ -301,7 +301,7 @@ fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), 
     rename_file(&new, link).map(Ok)
 }
 
-/// Whether a file is part of a log of etcd. A log that cannot be taken over was refused before.
+/// Whether a file is part of a log of etcd. A log that cannot be imported was refused before.
 fn is_etcd_s(name: &Path) -> bool {
     has_extension(name, &EXTENSIONS_OF_ETCD)
 }

@@ -1,11 +1,11 @@
-//! Tells whether etcd's files in `member` are the ones that were taken over.
+//! Tells whether etcd's files in `member` are the ones that were imported.
 //!
-//! The note of a takeover has the last entry of etcd's database. A different entry means other
+//! The note of an import has the last entry of etcd's database. A different entry means other
 //! files. If no etcd has run with them, they are a restore that was moved in. Otherwise both
 //! programs may have acknowledged writes, and the operator must choose.
 //!
 //! All restores of etcdutl end with the same entry, and two restores of one snapshot are equal byte
-//! for byte. So a `member` that was taken over right after a restore gets a *tag*: a file with a
+//! for byte. So a `member` that was imported right after a restore gets a *tag*: a file with a
 //! random number, which the side folder also has. A copy of the data directory keeps the tag, and a
 //! new restore lacks it.
 //!
@@ -23,10 +23,10 @@ use super::log;
 use super::steps::Step;
 use crate::datadir::etcd_dir::EtcdDir;
 
-/// In the side folder: the note that etcd's data was taken over, or that this has begun.
+/// In the side folder: the note that etcd's data was imported, or that this has begun.
 pub(crate) const NOTE: &str = "taken-over";
 
-/// In the side folder: the note that the takeover is complete. It must not begin again if the
+/// In the side folder: the note that the import is complete. It must not begin again if the
 /// superblock is lost, because etcd's files lack all later writes.
 pub(crate) const DONE: &str = "takeover-done";
 
@@ -39,7 +39,7 @@ const RESTORED_ENTRIES_MAX: u64 = 64;
 /// Whether etcd's files are a restore that replaces a state in the side folder.
 ///
 /// # Errors
-/// They are neither that nor the files that were taken over.
+/// They are neither that nor the files that were imported.
 pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
     let database = layout.member.join(DATABASE);
     if !exists(&layout.side.join(SUPERBLOCK))? || !exists(&database)? {
@@ -89,12 +89,12 @@ pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Ste
     Ok(vec![Step::Remove(ours.clone()), Step::Write(theirs, tag.clone()), Step::Write(ours, tag)])
 }
 
-/// Opens etcd's data for a takeover.
+/// Opens etcd's data for an import.
 ///
 /// # Errors
 /// As [`EtcdDir::open`].
 pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, String> {
-    // A directory that Holdfast has used may still have the log of an earlier takeover.
+    // A directory that Holdfast has used may still have the log of an earlier import.
     let is_stale =
         wal_dir.is_some_and(log::is_marked) && has_file(&layout.member.join("wal"), &["wal"])?;
     EtcdDir::open(&layout.data_dir, wal_dir.filter(|_| !is_stale))

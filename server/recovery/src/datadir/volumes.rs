@@ -87,7 +87,7 @@ impl Volumes {
         }
     }
 
-    /// Makes the log and the empty state of a member that is restored or taken over.
+    /// Makes the log and the empty state of a member that is restored or imported.
     ///
     /// # Errors
     /// A volume is too small, or the disk fails.

@@ -8,7 +8,7 @@ use std::path::Path;
 use holdfast_core::api::response::Member;
 use holdfast_member::identity::Hex;
 
-/// Says why the data is not taken over, and how to move all members. `last` is index and term of
+/// Says why the data is not imported, and how to move all members. `last` is index and term of
 /// the log's last entry.
 pub fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
     let place = data_dir.to_string_lossy();

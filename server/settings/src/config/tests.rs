@@ -146,7 +146,7 @@ fn every_served_flag_has_its_effect() {
         ..Http2Options::default()
     };
     assert_eq!(config.connections, connections);
-    assert_eq!((config.disk_driver, config.edge_threads), (DiskDriver::Pool, Some(3)));
+    assert_eq!((config.disk_driver, config.edge_threads), (DiskBackend::Pool, Some(3)));
     assert_eq!(config.log.level, Level::Debug);
     let outputs = [Output::File("/tmp/x.log".into()), Output::Stderr, Output::Stdout];
     assert_eq!(config.log.outputs, outputs);

@@ -97,7 +97,7 @@ fn records() -> PathBuf {
 
 impl Case {
     fn compare(&self, name: &str) {
-        let mut server = Server::prepare(&format!("{name}-takeover"), &[]);
+        let mut server = Server::prepare(&format!("{name}-import"), &[]);
         let mut restored = Server::prepare(&format!("{name}-restore"), &[]);
         let (source, target) = (server.layout.data_dir(0), restored.layout.data_dir(0));
         self.files.write(&source);

@@ -20,7 +20,7 @@ use tokio::io::duplex;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
-use super::room::MemoryBudget;
+use super::memory_budget::MemoryBudget;
 
 /// The most bytes between the two ends of a connection.
 const PIPE_BYTES: usize = 64 << 10;

@@ -7,7 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::call::Answer;
-use super::room::SMALL_BYTES;
+use super::memory_budget::SMALL_BYTES;
 
 /// Converts the JSON of a request to a message.
 ///

@@ -18,7 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Receiver;
 use tonic::Status;
 
-use super::room::{MemoryBudget, SMALL_BYTES};
+use super::memory_budget::{MemoryBudget, SMALL_BYTES};
 use crate::http::RequestBody;
 
 /// The most bytes that are still read of a refused request, so that its client gets to read the

@@ -76,7 +76,7 @@ fn has_hashes(server: &Server, version: &str) {
 #[tokio::test]
 async fn a_member_goes_on_with_the_data_of_etcd() {
     for version in ["3.5", "3.6", "3.7"] {
-        let (mut server, data_dir) = etcd("takeover", version);
+        let (mut server, data_dir) = etcd("import", version);
         start(&mut server).await;
         has_hashes(&server, version);
         let ann = ["--user", "ann:word"];
@@ -116,8 +116,8 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
 }
 
 #[tokio::test]
-async fn an_interrupted_takeover_starts_over() {
-    let (mut server, data_dir) = etcd("takeover-again", "3.7");
+async fn an_interrupted_import_starts_over() {
+    let (mut server, data_dir) = etcd("import-again", "3.7");
     let segment = data_dir.join("holdfast/wal/0000000000000001.seg");
     write(&segment, b"half of a log");
     // Without the note, this could be the log of a member that has lost its superblock.
@@ -129,7 +129,7 @@ async fn an_interrupted_takeover_starts_over() {
 
 #[tokio::test]
 async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_etcd() {
-    let (mut server, data_dir) = etcd("takeover-lost", "3.7");
+    let (mut server, data_dir) = etcd("import-lost", "3.7");
     start(&mut server).await;
     assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
     server.kill();
@@ -152,7 +152,7 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
 
 #[tokio::test]
 async fn the_log_may_be_in_a_directory_of_its_own() {
-    let (mut server, data_dir) = etcd("takeover-wal-dir", "3.7");
+    let (mut server, data_dir) = etcd("import-wal-dir", "3.7");
     let wal_dir = data_dir.with_extension("wal");
     rename_file(&data_dir.join("member/wal"), &wal_dir).expect("is moved");
     has_all(&server.refuses(), &["but no log in", "start Holdfast with the same flag"]);
@@ -214,7 +214,7 @@ async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
     let cases: [(&str, &[Vec<u8>], bool); 3] =
         [("3.5", &[], true), ("3.5", &upgrade, false), ("3.7", &[], false)];
     for (version, before, is_applied) in cases {
-        let (mut server, data_dir) = etcd("takeover-doubtful", version);
+        let (mut server, data_dir) = etcd("import-doubtful", version);
         append(&data_dir.join(LOG), &[before, &requests[..]].concat());
         let target = data_dir.with_extension("restored").display().to_string();
         let source = data_dir.display().to_string();
@@ -259,14 +259,14 @@ fn add_member(file: &Path) {
 
 #[tokio::test]
 async fn several_members_get_commands_that_move_them() {
-    let (mut server, data_dir) = etcd("takeover-several", "3.7");
+    let (mut server, data_dir) = etcd("import-several", "3.7");
     add_member(&data_dir.join(DATABASE));
     let said = server.refuses();
     let new = format!("{}.holdfast", data_dir.display());
     has_all(&said, &["an etcd with 2 members", "--name one", "--name two", &new]);
     assert!(!data_dir.join("holdfast").exists(), "nothing was made");
 
-    let mut other = Server::prepare("takeover-restored", &[]);
+    let mut other = Server::prepare("import-restored", &[]);
     let target = other.layout.data_dir(0).to_owned();
     let mut restore = Command::new(binary());
     restore.args(["util", "snapshot", "restore"]).arg(&data_dir).arg("--data-dir").arg(&target);
@@ -285,7 +285,7 @@ async fn several_members_get_commands_that_move_them() {
 
 #[tokio::test]
 async fn data_that_is_damaged_or_in_use_is_refused_and_left_alone() {
-    let (mut server, data_dir) = etcd("takeover-damaged", "3.7");
+    let (mut server, data_dir) = etcd("import-damaged", "3.7");
     let (database, log) = (data_dir.join(DATABASE), data_dir.join(LOG));
     let running = File::open(&database).expect("is there");
     flock(&running, FlockOperation::LockExclusive).expect("nobody else has it");

@@ -20,8 +20,8 @@ use tonic::Status;
 
 use super::call::{Answers, Call, Open, Requests};
 use super::convert::{error_json, read, write};
+use super::memory_budget::MemoryBudget;
 use super::objects::{Object, Objects};
-use super::room::MemoryBudget;
 use crate::http::HangUp;
 
 /// A line, or the status of the failed call.
