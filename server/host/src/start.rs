@@ -49,7 +49,6 @@ use descriptors::Shares;
 use join::MemberIdentity;
 use machine::{Directory, Machine, RealMachine};
 use newcomer::Past;
-use supervisor::Ended;
 
 mod budget;
 mod connection;
@@ -65,13 +64,14 @@ pub mod machine;
 mod memory;
 mod newcomer;
 mod observer;
+mod old_paths;
 mod refusals;
 #[doc(hidden)]
 pub mod serving;
 pub mod supervisor;
 
 #[doc(hidden)]
-pub use holdfast_recovery::import as takeover;
+pub use old_paths::{serve, takeover};
 
 /// The settings of a member that no flag has.
 #[derive(Clone, Copy, Debug)]
@@ -83,25 +83,6 @@ pub struct Hosting {
     pub owns_process: bool,
     /// The sizes of the log's files.
     pub wal: WalOptions,
-}
-
-/// Runs the server that `config` describes, as the whole process. Returns how it has ended.
-///
-/// # Errors
-/// The server cannot start.
-pub fn serve(config: &Config) -> Result<Ended, Fault> {
-    tell_of_config(config);
-    prepare_process(config)?;
-    let hosting = Hosting { owns_process: true, wal: WalOptions::default() };
-    let control = Arc::<Control>::default();
-    supervisor::run(async |signals| {
-        let ready = control.clone();
-        tokio::task::spawn_local(async move {
-            ready.ready().await;
-            announce_readiness();
-        });
-        supervisor::until_signal(signals, &control, run(config, hosting, &control)).await
-    })
 }
 
 /// Locks the memory if `config` asks for that, and raises the limit of open files.

@@ -105,7 +105,7 @@ pub fn start(level: Level, format: Format, sinks: Vec<Sink>) -> io::Result<(Line
 pub fn report_end(sentence: &str, message: &str, fields: &[(&str, &str)]) {
     let text = match io::stderr().is_terminal() {
         true => format!("{}\n", holdfast_tls::secrets::hidden(sentence)).into_bytes(),
-        false => line::of_end(message, fields, SystemTime::now()),
+        false => line::of_texts(Format::Json, "error", message, fields, SystemTime::now()),
     };
     // There is nowhere to report a failure to.
     let _ = io::stderr().write_all(&text);

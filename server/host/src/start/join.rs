@@ -28,18 +28,17 @@ use holdfast_net::peer::{
     Refusal, Role, Seen,
 };
 use holdfast_net::runtime::Runtime;
-use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::{
     Config, InitialMember, MemberUrl, are_same_places, check_advertised, ids,
 };
-use holdfast_tls::MemberTls;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 use tracing::warn;
 
 use super::connection::{PeerListener, PeerNetwork, Unreached, receive};
 use super::late_names;
-use super::supervisor::on_own_event_loop;
+#[doc(hidden)]
+pub use super::old_paths::{begin, join};
 
 /// The longest wait for each step of a peer's answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -71,22 +70,6 @@ pub struct MemberIdentity {
 ///
 /// # Errors
 /// No peer answers, or the lists of members do not match. The texts are etcd's, with the remedy.
-pub fn join(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
-    blocking(tls, async |network| join_on(config, network).await)
-}
-
-/// Asks on a thread of its own, because the caller's thread may already run an event loop.
-fn blocking(
-    tls: &MemberTls,
-    ask: impl AsyncFnOnce(&PeerNetwork<'_, TokioRuntime>) -> Result<MemberIdentity, String> + Send,
-) -> Result<MemberIdentity, String> {
-    let network = PeerNetwork { runtime: &TokioRuntime::new(), tls };
-    let asked = std::thread::scope(|scope| scope.spawn(|| on_own_event_loop(ask(&network))).join());
-    let asked = asked.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    asked.map_err(|fault| fault.to_string())?
-}
-
-/// As [`join`], on the current event loop.
 pub(super) async fn join_on(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
@@ -119,11 +102,6 @@ pub(super) async fn join_on(
 ///
 /// # Errors
 /// The flags disagree, or the member has already been bootstrapped. The texts are etcd's.
-pub fn begin(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String> {
-    blocking(tls, async |network| begin_on(config, network).await)
-}
-
-/// As [`begin`], on the current event loop.
 pub(super) async fn begin_on(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
@@ -317,13 +295,16 @@ async fn ask(
 
 #[cfg(test)]
 mod tests {
+
     use std::io::Write;
     use std::net::TcpStream;
 
     use holdfast_net::runtime::socket::Listener;
+    use holdfast_net::runtime::tokio_runtime::TokioRuntime;
+    use holdfast_settings::config::Command;
+    use holdfast_tls::MemberTls;
 
     use super::*;
-    use holdfast_settings::config::Command;
 
     fn config(name: &str, list: &str, urls: &str) -> Config {
         let args =

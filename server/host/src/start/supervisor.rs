@@ -31,8 +31,10 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::LocalSet;
 use tracing::info;
 
-use super::control::{Control, Failure, Stop};
+use super::control::{Control, Failure};
 use super::descriptors::Shares;
+#[doc(hidden)]
+pub use super::old_paths::{supervise, unless_stopped};
 use super::serving::{FurtherEdges, serve_until_stopped};
 use crate::edge_threads::EdgeThreads;
 
@@ -95,23 +97,6 @@ pub(super) fn on_own_event_loop<T>(work: impl Future<Output = T>) -> Result<T, F
     Ok(done)
 }
 
-/// Does `work`, which may block, on a thread of its own. A signal ends the wait for the thread,
-/// which then ends with the process.
-///
-/// # Errors
-/// Those of `work`. Or the system gives no thread.
-pub async fn unless_stopped<T: Send + 'static>(
-    signals: &mut Signals,
-    work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
-) -> Result<Result<T, Ended>, Fault> {
-    let (_thread, answered) = on_start_thread(work)?;
-    tokio::select! {
-        biased;
-        signal = signals.next() => Ok(Err(Ended::Signal(signal))),
-        answer = answered => answer.expect("the thread answers unless it has panicked").map(Ok),
-    }
-}
-
 /// Starts a thread for `work`. The receiver gets the result.
 pub(super) fn on_start_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -121,42 +106,6 @@ pub(super) fn on_start_thread<T: Send + 'static>(
     // Sending fails if nobody waits any more.
     let thread = thread.spawn(move || drop(answer.send(work())));
     Ok((thread.map_err(|error| Fault::new("starting a thread", "the process", error))?, answered))
-}
-
-/// Runs a member on `disk` until a signal or a fault ends it.
-///
-/// # Errors
-/// The member cannot start.
-pub async fn supervise(
-    disk: Arc<FileDisk>,
-    config: ProcessConfig,
-    observer: Rc<dyn Observer>,
-    signals: Signals,
-) -> Result<Ended, Fault> {
-    let control = Arc::default();
-    until_signal(signals, &control, run_until_stopped(disk, config, None, observer, &control)).await
-}
-
-/// Waits for the end of `member`. A signal stops it through `control`.
-pub(super) async fn until_signal(
-    mut signals: Signals,
-    control: &Control,
-    member: impl Future<Output = Result<(), Failure>>,
-) -> Result<Ended, Fault> {
-    let mut member = std::pin::pin!(member);
-    tokio::select! {
-        biased;
-        signal = signals.next() => {
-            control.stop(Stop::Orderly);
-            // The process ends by the signal, whatever else happens.
-            drop(member.await);
-            Ok(Ended::Signal(signal))
-        }
-        ended = &mut member => match ended.expect_err("only a signal orders a stop") {
-            Failure::Halted(fault) => Ok(Ended::Fault(fault)),
-            Failure::InUse(fault) | Failure::Refused(fault) => Err(fault),
-        },
-    }
 }
 
 /// Runs a member on `disk` until an order or a fault ends it. `flags` has the address from which it

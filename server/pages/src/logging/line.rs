@@ -43,13 +43,6 @@ pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
     compose(format, ["warn", &timestamp(at), &caller, message], &format!(",\"count\":{count}"))
 }
 
-/// The line with the reason for the end of a process, for use when there is no log to send an event
-/// to.
-#[track_caller]
-pub fn of_end(message: &str, fields: &[(&str, &str)], at: SystemTime) -> Vec<u8> {
-    of_texts(Format::Json, "error", message, fields, at)
-}
-
 /// A line whose fields are all texts.
 #[track_caller]
 pub fn of_texts(
