@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "each item has its documentation at its present path")]
 
+#[cfg(feature = "program")]
 #[doc(hidden)]
 pub use holdfast_cli::{dispatch as program, etcdutl as util};
 #[doc(hidden)]
@@ -30,7 +31,8 @@ pub use holdfast_net::runtime::{self, socket, tokio_runtime};
 pub use holdfast_tls as tls;
 
 pub mod archive {
-    pub use holdfast_host::archive::{fuzz_s3, keys, location as place, uploader as courier};
+    #[cfg(feature = "archive")]
+    pub use holdfast_host::archive::{keys, location as place, uploader as courier};
     pub use holdfast_member::archive::*;
 }
 
@@ -40,6 +42,7 @@ pub mod config {
     pub use holdfast_net::runtime::address::{address_of, is_secure, place_of, preferred_address};
 }
 
+#[cfg(feature = "program")]
 pub mod ctl {
     pub use holdfast_cli::ctl::commands::{
         auth, check, cluster, compare, lease, lock, maintenance, member, mirror, txn, watch,
@@ -66,6 +69,7 @@ pub mod ctl {
 }
 
 pub mod discovery {
+    #[cfg(feature = "program")]
     pub use holdfast_cli::ctl::from_flags as caller;
     pub use holdfast_host::discovery::*;
 }
@@ -101,6 +105,7 @@ pub mod metrics {
     pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
 }
 
+#[cfg(feature = "program")]
 pub mod proxy {
     pub use holdfast_cli::proxy::{tcp as gateway, *};
 }

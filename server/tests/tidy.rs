@@ -39,7 +39,7 @@ const EDGES: [(&str, &str); 28] = [
     ("server/pages", "archive core http kubernetes member net settings storage tls"),
     (
         "server/host",
-        "border client core http member net pages recovery settings storage takeover tls",
+        "archive border client core http member net pages recovery settings storage takeover tls",
     ),
     (
         "server/cli",

@@ -9,11 +9,7 @@ use std::fmt::{self, Debug, Formatter};
 use std::io;
 use std::net::IpAddr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use url::Url;
 
 /// An HTTP proxy.
 #[derive(Clone)]
@@ -28,14 +24,18 @@ pub struct Proxy {
 
 impl Proxy {
     /// The proxy at a URL; `None` if the URL names no HTTP proxy.
-    pub fn at(url: &Url) -> Option<Proxy> {
+    #[cfg(feature = "http-proxy")]
+    pub fn at(url: &url::Url) -> Option<Proxy> {
+        use base64::prelude::{BASE64_STANDARD, Engine};
+        use percent_encoding::percent_decode_str;
+
         // After a `/`, `?` or `#` in a password, its beginning would be taken for the host.
         let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         if !matches!(url.scheme(), "http" | "https") || !is_bare {
             return None;
         }
         let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-        let encoded = BASE64.encode(percent_decode_str(&login).collect::<Vec<u8>>());
+        let encoded = BASE64_STANDARD.encode(percent_decode_str(&login).collect::<Vec<u8>>());
         Some(Proxy {
             address: format!("{}:{}", url.host_str()?, url.port_or_known_default()?),
             is_secure: url.scheme() == "https",

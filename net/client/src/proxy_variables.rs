@@ -10,8 +10,6 @@
 //! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, the endpoint
 //! `a.example.com:2379` is reached through the proxy, and `a.internal:2379` is not.
 
-use url::Url;
-
 use crate::http_proxy::{Proxy, in_network, ip, is_loopback};
 
 /// The proxy for `address` (`host:port`), if it has one. `variable` returns the value of a variable
@@ -34,19 +32,24 @@ pub(crate) fn proxy_for(
     if is_loopback(&host) || exceptions.split(',').any(|one| covers(one.trim(), &host, port)) {
         return Ok(None);
     }
-    let form = "write it as http://host:port or http://user:password@host:port";
-    let proxy = parse(&value).ok_or_else(|| format!("{name} is ignored: {form}"))?;
-    Ok(Some(proxy))
+    parse(&value).map(Some).map_err(|why| format!("{name} {why}"))
 }
 
-fn parse(value: &str) -> Option<Proxy> {
+#[cfg(not(feature = "http-proxy"))]
+fn parse(_: &str) -> Result<Proxy, &'static str> {
+    Err("needs the feature `http-proxy`, which this build lacks")
+}
+
+#[cfg(feature = "http-proxy")]
+fn parse(value: &str) -> Result<Proxy, &'static str> {
     let rest = value.split_once("://").map_or(value, |(_, rest)| rest);
     // A path means nothing. A slash before an `@` is in a password, and `Proxy::at` refuses it.
     let place = rest.split_once('/').filter(|(_, path)| !path.contains('@'));
     let place = place.map_or(rest, |(place, _)| place);
     // The scheme only gives the default port (law 2).
-    let proxy = Proxy::at(&Url::parse(&format!("https://{place}")).ok()?)?;
-    Some(Proxy { is_secure: false, ..proxy })
+    let proxy = url::Url::parse(&format!("https://{place}")).ok().and_then(|url| Proxy::at(&url));
+    let refusal = "is ignored: write it as http://host:port or http://user:password@host:port";
+    Ok(Proxy { is_secure: false, ..proxy.ok_or(refusal)? })
 }
 
 /// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a

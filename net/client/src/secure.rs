@@ -129,8 +129,8 @@ impl Secure {
     #[doc(hidden)]
     pub fn for_endpoints(self, endpoints: &[String]) -> Secure {
         let first = endpoints.first().and_then(|endpoint| Target::of(endpoint).ok());
-        let is_direct =
-            first.is_some_and(|first| !first.is_unix && self.proxy(&first.address).is_none());
+        let is_direct = first
+            .is_some_and(|first| !first.is_unix && matches!(self.proxy(&first.address), Ok(None)));
         Secure { is_direct, ..self }
     }
 
@@ -151,13 +151,17 @@ impl Secure {
         let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
         let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
         let tls = is_secure.unwrap_or(self.preferred).then(config).transpose()?;
-        let proxy = if is_unix || self.is_direct { None } else { self.proxy(&address) };
+        let proxy = if is_unix || self.is_direct { None } else { self.proxy(&address)? };
         Ok(Route { address, is_unix, tls, domain: self.domain.clone(), proxy })
     }
 
-    fn proxy(&self, address: &str) -> Option<Proxy> {
+    fn proxy(&self, address: &str) -> Result<Option<Proxy>, Exit> {
         let proxy = proxy_for(address, |name| std::env::var(name).ok());
-        proxy.map_err(|why| self.report_once(why)).unwrap_or_default()
+        if cfg!(not(feature = "http-proxy")) {
+            // A direct connection would go around a proxy that the operator has asked for.
+            return proxy.map_err(|why| Exit::new(Exit::BAD_ARGS, why));
+        }
+        Ok(proxy.map_err(|why| self.report_once(why)).unwrap_or_default())
     }
 
     /// Reports why a TLS connection or a tunnel has failed, once for each cause, because another

@@ -8,19 +8,21 @@
 //! The signatures are checked before. A check can wait for name servers, so it must not run on the
 //! driver's thread.
 //!
+//! Without the feature `dns`, an address has only the first of its names in DNS. So the check accepts
+//! fewer certificates, and never more.
+//!
 //! Worked example: a certificate for `*.etcd.svc.cluster.local` is accepted from a pod whose
 //! address resolves to `m1.etcd.svc.cluster.local`.
 
 use std::net::{IpAddr, ToSocketAddrs};
-use std::time::Duration;
 
-use domain::resolv::StubResolver;
-use domain::resolv::stub::conf::ResolvConf;
+#[cfg(feature = "dns")]
+use domain::resolv::{StubResolver, stub::conf::ResolvConf};
 
 use crate::names::Names;
 
-/// The longest wait for the further names of an address.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ONLY_FIRST_NAME: &str =
+    "; without the feature `dns`, only the first PTR record of an address counts";
 
 /// Resolves host names to addresses and addresses to host names.
 pub trait Resolver {
@@ -40,6 +42,7 @@ impl Resolver for System {
         let Ok(first) = dns_lookup::lookup_addr(&address) else { return Vec::new() };
         let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
         let mut names = names_in_hosts(&String::from_utf8_lossy(&hosts), address);
+        #[cfg(feature = "dns")]
         if names.is_empty() {
             names = names_in_dns(ResolvConf::default(), address).unwrap_or_default();
         }
@@ -63,7 +66,11 @@ fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
 }
 
 /// The names in all PTR records of an address. A pod has one for each service that selects it.
+#[cfg(feature = "dns")]
 fn names_in_dns(servers: ResolvConf, address: IpAddr) -> Option<Vec<String>> {
+    /// The longest wait for the further names of an address.
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+
     let ask = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         runtime.block_on(async {
@@ -100,7 +107,8 @@ pub fn check(names: &Names, address: IpAddr, resolver: &impl Resolver) -> Result
         return Ok(());
     }
     let hosts: Vec<String> = hosts.iter().map(|host| format!("{host:?}")).collect();
-    Err(format!("tls: \"{address}\" does not match any of DNSNames [{}]", hosts.join(" ")))
+    let note = if cfg!(feature = "dns") { "" } else { ONLY_FIRST_NAME };
+    Err(format!("tls: \"{address}\" does not match any of DNSNames [{}]{note}", hosts.join(" ")))
 }
 
 /// Whether `name` is the certificate's `host`. In this check, unlike elsewhere, `*` stands for any
@@ -161,6 +169,7 @@ mod tests {
         assert_eq!(names_in_hosts(hosts, [10, 0, 0, 1].into()), ["m1", "m1.kv", "web"]);
     }
 
+    #[cfg(feature = "dns")]
     #[test]
     fn all_names_in_dns_count() {
         use domain::base::iana::Rcode;
@@ -190,6 +199,7 @@ mod tests {
         assert_eq!(names, ["m1.clients", "m1.peers"]);
     }
 
+    #[cfg(feature = "dns")]
     #[test]
     fn refusals_are_etcd_s_sentences() {
         let names = |hosts: &[&str]| Names {

@@ -6,8 +6,11 @@
 //! `0 0 2379 b.example.com`. Clients of `example.com` then use `https://a.example.com:2379` and
 //! `https://b.example.com:2379`.
 
+#[cfg(feature = "dns")]
 pub mod clients;
+#[cfg(feature = "dns")]
 pub mod dns;
+#[cfg(feature = "dns")]
 pub mod members;
 pub mod service;
 
@@ -16,9 +19,6 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
-
-use dns::Resolver;
-use members::Own;
 
 /// The configuration of a new member with the initial cluster from discovery; `None` if no
 /// discovery is configured. Blocks until the members are found.
@@ -54,10 +54,14 @@ fn fault(discovery: &Discovery, cause: String) -> Fault {
 async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> {
     let mut found = config.clone();
     let list = match discovery {
+        #[cfg(feature = "dns")]
         Discovery::Records { domain, name } => {
-            let own = Own { name: &config.name, peer_urls: &config.initial_advertise_peer };
-            members::listed(&Resolver::of_process()?, own, domain, name).await?
+            let own =
+                members::Own { name: &config.name, peer_urls: &config.initial_advertise_peer };
+            members::listed(&dns::Resolver::of_process()?, own, domain, name).await?
         }
+        #[cfg(not(feature = "dns"))]
+        Discovery::Records { .. } => return Err(crate::features::missing("dns")),
         Discovery::Service(service) => {
             found.initial_cluster_token.clone_from(&service.token);
             let (id, _) = ids::of(&found);

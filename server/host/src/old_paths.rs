@@ -10,6 +10,7 @@ pub use holdfast_recovery::{datadir, restore};
 #[doc(hidden)]
 pub use holdfast_settings::go_notation;
 
+#[cfg(feature = "archive")]
 pub mod archive {
     pub use holdfast_recovery::archive::*;
 

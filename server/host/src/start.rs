@@ -16,8 +16,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use futures_util::future::LocalBoxFuture;
+use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::membership::Advertised;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
@@ -42,6 +42,7 @@ use tracing::{error, info, warn};
 
 use crate::discovery;
 use crate::edge_threads::{chosen, cores};
+use crate::features;
 use budget::Budget;
 use connection::PeerNetwork;
 use control::{Control, Failure};
@@ -109,6 +110,7 @@ pub fn run<'a>(
     control: &'a Arc<Control>,
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
+        features::check(config, hosting.owns_process)?;
         let machine = RealMachine(hosting);
         let member = async || run_on(machine, config, control).await;
         refusals::run_with_help(config, (machine, control), member).await

@@ -59,6 +59,7 @@ pub mod http2;
 pub mod io;
 mod old_paths;
 mod path;
+#[cfg(feature = "profiler")]
 #[doc(hidden)]
 pub mod profile;
 mod query;
@@ -364,6 +365,9 @@ async fn await_start(
     None
 }
 
+/// The prefix of the paths of profiles.
+pub const PROFILES: &str = "/debug/pprof";
+
 const UNREADY: &str = "this member does not serve clients yet";
 
 /// How long `/version` waits for a starting member to learn the cluster's version. Some clients ask
@@ -444,8 +448,11 @@ async fn answer(
                 }
                 gateway.clone().answer_any(request, line).await
             }
-            _ if options.profiles && request.uri().path().starts_with(profile::ROOT) => {
-                profile::answer(request, line, &*options.sleep).await
+            _ if options.profiles && request.uri().path().starts_with(PROFILES) => {
+                cfg_select! {
+                    feature = "profiler" => { profile::answer(request, line, &*options.sleep).await }
+                    _ => { error(StatusCode::NOT_IMPLEMENTED, "profiles need the feature `profiler`") }
+                }
             }
             _ => respond(&request, probe, Surface::Client).await,
         }

@@ -20,7 +20,7 @@ pub mod location;
 pub(crate) mod s3_transport;
 pub mod uploader;
 
-#[doc(hidden)]
+#[cfg(feature = "test-aids")]
 pub use s3_transport::fuzz::fuzz_s3;
 
 /// Starts the thread that writes the archive of a cluster. A missing directory is made.

@@ -4,9 +4,11 @@
 //! repairs a damaged one. [`import`] fills one with the data of a stopped etcd. `archive` stores the
 //! objects of the archive.
 
+#[cfg(feature = "archive")]
 pub mod archive;
 pub mod datadir;
 pub mod import;
+#[cfg(feature = "archive")]
 mod old_paths;
 pub mod restore;
 #[cfg(test)]

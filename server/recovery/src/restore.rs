@@ -45,11 +45,16 @@ use crate::datadir::volumes::Volumes;
 use importer::{Imported, Importer};
 use source::OpenSource;
 
+#[cfg(feature = "archive")]
 pub mod archived;
+#[cfg(feature = "archive")]
 pub mod archived_values;
 mod check;
 mod importer;
 pub mod log;
+#[cfg(feature = "archive")]
+mod moment;
+#[cfg(feature = "archive")]
 pub mod repair;
 mod salvage;
 mod source;
@@ -174,6 +179,7 @@ fn make(
         OpenSource::Snapshot(file, Some(path)) => importer.unchecked_snapshot(file, path)?,
         OpenSource::Etcd(etcd) => importer.etcd(etcd)?,
         OpenSource::Holdfast(stopped) => importer.holdfast(stopped)?,
+        #[cfg(feature = "archive")]
         OpenSource::Archive(moment) => importer.archive(moment, directory)?,
     };
     let revision = store.mark().revision;

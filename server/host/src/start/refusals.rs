@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use holdfast_core::api::advice::{Addressee, Finding};
 use holdfast_core::store::Fault;
-use holdfast_recovery::restore::repair::refill_log;
 use holdfast_settings::config::Config;
 use holdfast_storage::disk::quotes_other_error;
 use holdfast_storage::wal::Wal;
@@ -22,6 +21,7 @@ use tracing::{error, info};
 use super::control::{Control, Failure};
 use super::machine::{Directory, RealDirectory, RealMachine};
 use super::supervisor;
+use crate::features::archive::refill_log;
 
 /// The longest wait until the refused start has released the directory.
 const RELEASE: Duration = Duration::from_secs(5);

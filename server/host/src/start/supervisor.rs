@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use holdfast_core::id::ClusterId;
 use holdfast_core::store::Fault;
+use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::HelperThreads;
 use holdfast_member::member::{Disks, Member};
@@ -19,7 +21,7 @@ use holdfast_pages::http::member_pages::{HttpGate, MemberProbe, accept_within, b
 use holdfast_pages::http::peer_pages::PeerPort;
 use holdfast_pages::metrics::{Metrics, Sources};
 use holdfast_pages::monitor::Monitor;
-use holdfast_recovery::restore::archived::Archived;
+#[cfg(feature = "archive")]
 use holdfast_recovery::restore::archived_values::ArchivedValues;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
 use holdfast_settings::disk_backend::DiskBackend;
@@ -37,6 +39,7 @@ use super::descriptors::Shares;
 pub use super::old_paths::{supervise, unless_stopped};
 use super::serving::{FurtherEdges, serve_until_stopped};
 use crate::edge_threads::EdgeThreads;
+use crate::features::archive;
 
 /// How a process ended.
 #[derive(Debug)]
@@ -129,12 +132,8 @@ pub(super) async fn run_until_stopped(
     let helpers = HelperThreads::start(move || bell.notify_one()).map_err(|error| {
         Fault::new("starting the threads beside the driver", "the process", error)
     })?;
-    let archive = config.archive.clone().map(|flags| {
-        let (url, bell) = (flags.url.clone(), wake.clone());
-        let wake = Arc::new(move || bell.notify_one());
-        let opened = holdfast_recovery::archive::open(flags, config.member.boot.cluster, wake);
-        opened.map_err(|cause| Fault::new("opening the archive", url, cause))
-    });
+    let cluster = config.member.boot.cluster;
+    let archive = config.archive.clone().map(|flags| open_archive(flags, cluster, wake.clone()));
     let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
     let runtime = TokioRuntime::new()
         .reusing_ports(config.reuse_port)
@@ -142,6 +141,7 @@ pub(super) async fn run_until_stopped(
     let tls = config.member.tls.clients.clone();
     let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
+    #[cfg(feature = "archive")]
     if let Some(flags) = config.archive {
         ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).start();
     }
@@ -155,20 +155,15 @@ pub(super) async fn run_until_stopped(
     let history =
         Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
     let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), &disk));
-    let cluster = member.config.boot.cluster;
-    let times = flags.and_then(|flags| flags.archive.clone()).map(|flags| {
-        ArchiveTimes::new(move || Ok(Archived::of_cluster(&flags.url, cluster)?.catalog))
-    });
+    let times = flags
+        .and_then(|flags| flags.archive.clone())
+        .map(|flags| ArchiveTimes::new(move || archive::catalog(&flags.url, cluster)));
     let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), history, times));
     let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
     let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
 
-    member.peers.set_pages(Box::new(PeerPort {
-        probe: probe.clone(),
-        cluster,
-        takeover,
-        overview,
-    }));
+    let pages = PeerPort { probe: probe.clone(), cluster, takeover, overview };
+    member.peers.set_pages(Box::new(pages));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
     let scraped = Rc::new(HttpGate::for_metrics(probe.clone()).behind(tls.as_deref()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
@@ -185,6 +180,16 @@ pub(super) async fn run_until_stopped(
         console.inspect(|console| console.log_addresses());
     };
     serve_until_stopped(&member, (gate, threads), control, on_ready).await
+}
+
+fn open_archive(
+    flags: ArchiveFlags,
+    cluster: ClusterId,
+    wake: Arc<Notify>,
+) -> Result<ArchiveConfig, Fault> {
+    let url = flags.url.clone();
+    let opened = archive::open(flags, cluster, Arc::new(move || wake.notify_one()));
+    opened.map_err(|cause| Fault::new("opening the archive", url, cause))
 }
 
 /// Opens the folder for the member's temporary files. Without flags, the disk's directory serves.

@@ -19,12 +19,9 @@ use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pprof::{ProfilerGuard, ProfilerGuardBuilder};
 
-use super::{HangUp, PLAIN, Query, Reply, RequestBody, Sleep, error, only_get, typed};
+use super::{HangUp, PLAIN, PROFILES, Query, Reply, RequestBody, Sleep, error, only_get, typed};
 
 mod encoding;
-
-/// The prefix of all paths.
-pub const ROOT: &str = "/debug/pprof";
 
 /// Samples for each second of CPU time, as in Go.
 const HERTZ: i32 = 100;
@@ -55,13 +52,13 @@ const ABSENT: [(&str, &str); 7] = [
     ),
 ];
 
-/// Answers a request below [`ROOT`].
+/// Answers a request below [`PROFILES`].
 pub async fn answer(
     request: Request<impl Into<RequestBody>>,
     line: HangUp,
     sleep: &dyn Fn(Duration) -> Sleep,
 ) -> Reply {
-    let path = request.uri().path()[ROOT.len()..].trim_start_matches('/').to_owned();
+    let path = request.uri().path()[PROFILES.len()..].trim_start_matches('/').to_owned();
     if path == "symbol" {
         return symbols(request.map(Into::into)).await;
     }

@@ -44,6 +44,7 @@ use progress::{Meter, Metered};
 use proxy::{Proxies, Proxy};
 
 mod answers;
+#[cfg(feature = "test-aids")]
 pub(crate) mod fuzz;
 mod progress;
 pub(crate) mod proxy;
@@ -165,7 +166,7 @@ impl Network {
             http1::Client::open(Box::new(stream), JoinSet::spawn).await.map_err(interrupted)?;
         let answer = meter.while_sending(connection.send(request.map(http1::boxed))).await;
         let answer = answer.map_err(stalled)?.map_err(interrupted)?;
-        Ok(answer.map(|incoming| Body { incoming, meter, _connection: connection }))
+        Ok(answer.map(|incoming| Body { incoming, meter, _connection: connection.finish() }))
     }
 
     async fn open(
@@ -228,7 +229,7 @@ impl Network {
 struct Body {
     incoming: Incoming,
     meter: Meter,
-    _connection: http1::Client,
+    _connection: JoinSet<()>,
 }
 
 impl Body {

@@ -45,6 +45,11 @@ pub struct Archived {
     found: RefCell<Vec<Found>>,
 }
 
+/// Lists the archive of a cluster. It blocks, and needs no key.
+pub fn catalog(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+    Ok(Archived::of_cluster(url, cluster)?.catalog)
+}
+
 impl Archived {
     /// Lists the archive at a URL. `keys` is a file with secret keys.
     ///
@@ -74,7 +79,7 @@ impl Archived {
     }
 
     /// Lists the archive that `cluster` writes to a URL. Encrypted objects cannot be read from it.
-    pub fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
+    pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
         Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
     }
 

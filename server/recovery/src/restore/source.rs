@@ -6,16 +6,14 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use holdfast_archive::history::{Plan, Target};
-use holdfast_archive::name::Timeline;
 use holdfast_etcdfile::database_bytes;
 use holdfast_member::restore::check;
-use holdfast_member::restore::replay::Until;
 use holdfast_settings::go_notation;
 
-use super::archived::Archived;
 use super::stopped::{Stopped, data_dir_of};
 use super::{Order, Source};
+#[cfg(feature = "archive")]
+use super::{archived::Archived, moment::ArchiveMoment};
 use crate::datadir::etcd_dir::EtcdDir;
 
 /// The checksum of a longer snapshot is verified while the snapshot is imported.
@@ -29,6 +27,7 @@ pub(super) enum OpenSource {
     Etcd(Box<EtcdDir>),
     /// The state of a stopped Holdfast.
     Holdfast(Stopped),
+    #[cfg(feature = "archive")]
     Archive(Box<ArchiveMoment>),
 }
 
@@ -36,11 +35,14 @@ impl OpenSource {
     pub(super) fn open(order: &Order<'_>) -> Result<OpenSource, String> {
         match order.from {
             Source::Path(path) => OpenSource::open_path(path, order.skip_hash_check),
+            #[cfg(feature = "archive")]
             Source::Archive { url, keys, target, timeline } => {
                 let archived = Archived::open(url, keys)?;
                 let moment = ArchiveMoment::find(archived, target, timeline, order)?;
                 Ok(OpenSource::Archive(Box::new(moment)))
             }
+            #[cfg(not(feature = "archive"))]
+            Source::Archive { .. } => Err("an archive needs the feature `archive`".to_owned()),
         }
     }
 
@@ -62,60 +64,6 @@ impl OpenSource {
         }
         unchecked.map_or(Ok(()), |path| check(&file, &path))?;
         Ok(OpenSource::Snapshot(file, None))
-    }
-}
-
-/// A moment in an archive, and the objects that restore it.
-pub(super) struct ArchiveMoment {
-    pub archived: Archived,
-    pub plan: Plan,
-    pub until: Until,
-    /// See [`super::Restored::is_next_undated`].
-    pub is_next_undated: bool,
-    /// Whether pieces of another history are an error. Otherwise they cause a warning.
-    pub is_strict: bool,
-}
-
-impl ArchiveMoment {
-    fn find(
-        archived: Archived,
-        target: Target,
-        timeline: Option<Timeline>,
-        order: &Order<'_>,
-    ) -> Result<ArchiveMoment, String> {
-        let plan = archived.plan(target, timeline)?;
-        if order.config.initial_cluster.len() > 1 {
-            require_revision(target, &plan)?;
-            archived.check_alike(&plan, target, order.bump_revision)?;
-        }
-        let (plan, until, is_next_undated) = match target {
-            Target::Newest => (plan, Until::End, false),
-            Target::Revision(revision) => (plan, Until::Revision(revision), false),
-            Target::Time(time) => {
-                let found = archived.locate(&plan, time)?;
-                (found.plan, Until::Entry(found.last.index), found.is_next_undated)
-            }
-        };
-        Ok(ArchiveMoment {
-            archived,
-            plan,
-            until,
-            is_next_undated,
-            is_strict: !order.skip_hash_check,
-        })
-    }
-}
-
-/// Refuses a target that can mean different states for members that are restored one after the
-/// other.
-fn require_revision(target: Target, plan: &Plan) -> Result<(), String> {
-    match target {
-        Target::Revision(_) => Ok(()),
-        Target::Newest | Target::Time(_) => Err(format!(
-            "the members of a cluster must restore the same revision, and an archive may grow \
-             meanwhile: name one with --to-revision; {}",
-            plan.revision_advice()
-        )),
     }
 }
 

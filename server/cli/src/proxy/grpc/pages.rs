@@ -30,7 +30,7 @@ use holdfast_net::runtime::socket::Socket;
 use holdfast_net::tls::MaybeTls;
 use holdfast_pages::http::http2::{self, RequestBody};
 use holdfast_pages::http::io::HyperConnection;
-use holdfast_pages::http::{HEAD_BYTES_MAX, HangUp, profile};
+use holdfast_pages::http::{HEAD_BYTES_MAX, HangUp, PROFILES, profile};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -111,7 +111,7 @@ async fn handle(
     if let Some(refusal) = Access::default().foreign_request(&request, over) {
         return refusal;
     }
-    match profiles && request.uri().path().starts_with(profile::ROOT) {
+    match profiles && request.uri().path().starts_with(PROFILES) {
         true => profile::answer(request, line, &|time| Box::pin(sleep(time))).await,
         false => answer(&proxy, &request).await,
     }

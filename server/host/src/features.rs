@@ -1,0 +1,88 @@
+//! What the start does with and without the features of this crate.
+//!
+//! Law: a setting that needs a missing feature is refused before the data directory is opened.
+
+use holdfast_core::store::Fault;
+use holdfast_settings::config::{Config, Discovery};
+use holdfast_settings::log_options::Level;
+
+/// Only a member that owns its process serves profiles.
+pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
+    let asks_dns = matches!(config.discovery, Some(Discovery::Records { .. }));
+    // The level `debug` switches profiles on, too, but is useful without them.
+    let profiles = config.http.profiles && owns_process && config.log.level != Level::Debug;
+    let needs = [
+        (
+            "--experimental-archive-url",
+            config.archive.is_some(),
+            "archive",
+            cfg!(feature = "archive"),
+        ),
+        ("--discovery-srv", asks_dns, "dns", cfg!(feature = "dns")),
+        ("--enable-pprof", profiles, "profiler", cfg!(feature = "profiler")),
+    ];
+    for (flag, is_set, feature, is_built) in needs {
+        if is_set && !is_built {
+            return Err(Fault::new("checking the settings", flag, missing(feature)));
+        }
+    }
+    Ok(())
+}
+
+pub fn missing(feature: &str) -> String {
+    format!("it needs the feature `{feature}` of holdfast-server, which this build lacks")
+}
+
+#[cfg(feature = "archive")]
+pub mod archive {
+    pub use holdfast_recovery::archive::open;
+    pub use holdfast_recovery::restore::archived::catalog;
+    pub use holdfast_recovery::restore::repair::refill_log;
+}
+
+#[cfg(not(feature = "archive"))]
+pub mod archive {
+    use holdfast_archive::catalog::Catalog;
+    use holdfast_archive::name::Timeline;
+    use holdfast_core::id::ClusterId;
+    use holdfast_member::archive::ArchiveConfig;
+    use holdfast_member::edge::ThreadWake;
+    use holdfast_settings::config::ArchiveFlags;
+    use holdfast_storage::disk::Disk;
+
+    pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, String> {
+        Err(super::missing("archive"))
+    }
+
+    pub fn catalog(_: &str, _: ClusterId) -> Result<Catalog, String> {
+        Err(super::missing("archive"))
+    }
+
+    pub fn refill_log(_: &dyn Disk, _: &ArchiveFlags) -> Result<(Timeline, u64), String> {
+        Err(super::missing("archive"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_settings::config::Command;
+
+    use super::*;
+
+    /// Run it with `--no-default-features`, too.
+    #[test]
+    fn only_a_setting_without_its_feature_is_refused() {
+        for (flag, feature, is_accepted) in [
+            ("--experimental-archive-url=archive", "archive", cfg!(feature = "archive")),
+            ("--discovery-srv=a.test", "dns", cfg!(feature = "dns")),
+            ("--enable-pprof", "profiler", cfg!(feature = "profiler")),
+            ("--log-level=debug", "profiler", true),
+        ] {
+            let Ok(Command::Run(config)) = Config::parse(&[flag.to_owned()], &[]) else {
+                panic!("{flag} is valid")
+            };
+            let cause = check(&config, true).err().map(|fault| fault.cause);
+            assert_eq!(cause, (!is_accepted).then(|| missing(feature)), "{flag}");
+        }
+    }
+}

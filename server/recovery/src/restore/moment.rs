@@ -1,0 +1,107 @@
+//! Finds the wanted moment in an archive, and imports its state into the store of a new member.
+//!
+//! Worked example: revision 700 of an archive is wanted. The snapshot of revision 500 is restored
+//! into a temporary folder, and the log is applied to it up to revision 700. That state is copied
+//! into the new member's store, and its revision is raised by a billion.
+
+use std::fs;
+
+use holdfast_archive::history::{Plan, Target};
+use holdfast_archive::name::Timeline;
+use holdfast_core::store::View;
+use holdfast_member::restore::copy;
+use holdfast_member::restore::replay::{ReplayError, Until};
+
+use super::Order;
+use super::archived::Archived;
+use super::importer::{Imported, Importer};
+use crate::datadir::DataDir;
+
+/// A moment in an archive, and the objects that restore it.
+pub(super) struct ArchiveMoment {
+    pub archived: Archived,
+    pub plan: Plan,
+    pub until: Until,
+    /// See [`super::Restored::is_next_undated`].
+    pub is_next_undated: bool,
+    /// Whether pieces of another history are an error. Otherwise they cause a warning.
+    pub is_strict: bool,
+}
+
+impl ArchiveMoment {
+    pub fn find(
+        archived: Archived,
+        target: Target,
+        timeline: Option<Timeline>,
+        order: &Order<'_>,
+    ) -> Result<ArchiveMoment, String> {
+        let plan = archived.plan(target, timeline)?;
+        if order.config.initial_cluster.len() > 1 {
+            require_revision(target, &plan)?;
+            archived.check_alike(&plan, target, order.bump_revision)?;
+        }
+        let (plan, until, is_next_undated) = match target {
+            Target::Newest => (plan, Until::End, false),
+            Target::Revision(revision) => (plan, Until::Revision(revision), false),
+            Target::Time(time) => {
+                let found = archived.locate(&plan, time)?;
+                (found.plan, Until::Entry(found.last.index), found.is_next_undated)
+            }
+        };
+        Ok(ArchiveMoment {
+            archived,
+            plan,
+            until,
+            is_next_undated,
+            is_strict: !order.skip_hash_check,
+        })
+    }
+}
+
+/// Refuses a target that can mean different states for members that are restored one after the
+/// other.
+fn require_revision(target: Target, plan: &Plan) -> Result<(), String> {
+    match target {
+        Target::Revision(_) => Ok(()),
+        Target::Newest | Target::Time(_) => Err(format!(
+            "the members of a cluster must restore the same revision, and an archive may grow \
+             meanwhile: name one with --to-revision; {}",
+            plan.revision_advice()
+        )),
+    }
+}
+
+impl Importer<'_> {
+    /// Restores the moment in a temporary folder within `directory`, and copies that state.
+    /// [`copy`] says why the copy is needed.
+    pub(super) fn archive(
+        self,
+        moment: &ArchiveMoment,
+        directory: &DataDir,
+    ) -> Result<Imported, String> {
+        let Importer { config, mut new_state, store, progress } = self;
+        let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_strict } = *moment;
+        let folder = directory.holdfast().join("past");
+        let mut restored = archived.restore(&plan.base, &folder, progress)?;
+        let replayed =
+            restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
+        let (_, time, forked_after) = replayed.map_err(|error| match error {
+            ReplayError::EndsEarly { .. } => archived.refusal(&error.to_string()),
+            ReplayError::Other(why) => why,
+        })?;
+        if let Some(revision) = forked_after.map(|revision| revision.0) {
+            eprintln!(
+                "Warning: the changes after revision {revision} belong to another history, as after \
+                 a rollback of a disk. The result mixes both. To avoid that, restore with \
+                 --to-revision {revision}."
+            );
+        }
+        new_state.bump.get_or_insert_with(|| archived.raise(restored.store.mark().revision));
+        let records = copy::import(&restored.store, &new_state, store, progress)?;
+        drop(restored);
+        fs::remove_dir_all(&folder)
+            .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
+        let (timeline, time) = (Some(plan.base.name.timeline), Some(time));
+        Ok(Imported { timeline, time, is_next_undated, ..Imported::new(records, &new_state) })
+    }
+}
