@@ -32,6 +32,8 @@ mod messages;
 mod record;
 mod snapshot;
 mod state;
+#[cfg(test)]
+mod tests;
 mod v2;
 pub mod wal;
 mod writer;

@@ -1,4 +1,4 @@
-//! Compares the storage engine with a simple model of its state.
+//! Compares the storage engine and its key index with simple models.
 //!
 //! The tests use random batches, checkpoints, crashes, and snapshots between members.
 
@@ -13,4 +13,5 @@ mod mutants;
 mod real;
 mod rig;
 mod transfer;
+mod tree;
 mod twin;

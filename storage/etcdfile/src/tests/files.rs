@@ -4,7 +4,7 @@
 
 use std::io::Read;
 
-use holdfast_etcdfile::{
+use crate::{
     Alarm, AlarmKind, ConfState, Database, Error, KeyValue, Lease, Member, Permission,
     PermissionKind, Plan, RecordKey, Role, State, Sum, Summed, User, UserOptions, Writer,
     check_sum, database_bytes,

@@ -4,8 +4,8 @@
 
 use std::io::Read;
 
-use holdfast_etcdfile::wal::{CHANGE, Entry, HardState, Metadata};
-use holdfast_etcdfile::{Error, Log, MemberChange};
+use crate::wal::{CHANGE, Entry, HardState, Metadata};
+use crate::{Error, Log, MemberChange};
 
 const NAME: &str = "member/wal/0000000000000000-0000000000000000.wal";
 

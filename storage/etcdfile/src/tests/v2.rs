@@ -4,7 +4,7 @@
 
 use std::io::Read;
 
-use holdfast_etcdfile::{Log, State, V2Store};
+use crate::{Log, State, V2Store};
 
 const STORE: &str = r#"{"CurrentIndex":9,"Root":{"Children":{
 "0":{"Children":{
@@ -27,7 +27,7 @@ fn snapshot_file(store: &[u8]) -> Vec<u8> {
 
 /// The log of an etcd 3.5, whose first entry adds the member "one".
 fn log() -> Log<Vec<u8>> {
-    let packed = include_bytes!("fixtures/member-3.5/wal.gz");
+    let packed = include_bytes!("../../tests/fixtures/member-3.5/wal.gz");
     let mut bytes = Vec::new();
     flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut bytes).expect("it is sound");
     let name = "0000000000000000-0000000000000000.wal".to_owned();
