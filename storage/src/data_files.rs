@@ -91,16 +91,16 @@ impl DataFile {
 
 /// Chooses names for new files, and removes unused files.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct DataFiles {
     rng: Rng,
     taken: BTreeSet<u64>,
     released: Vec<Arc<DataFile>>,
 }
 
-impl Files {
+impl DataFiles {
     /// Draws names from `rng`, never one of the ids in `taken`.
-    pub(crate) fn new(rng: Rng, taken: BTreeSet<u64>) -> Files {
-        Files { rng, taken, released: Vec::new() }
+    pub(crate) fn new(rng: Rng, taken: BTreeSet<u64>) -> DataFiles {
+        DataFiles { rng, taken, released: Vec::new() }
     }
 
     /// A new id that no file here has.
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_doomed_file_waits_for_its_readers() {
-        let mut files = Files::new(Rng::new(1), BTreeSet::new());
+        let mut files = DataFiles::new(Rng::new(1), BTreeSet::new());
         let file = Arc::new(DataFile::new(Kind::Values, 7, 0));
         let reader = file.clone();
         files.release(file);

@@ -36,7 +36,7 @@ use holdfast_core::store::{
 
 use crate::checkpoint::{Writing, Written};
 pub use crate::data_files::Formats;
-use crate::data_files::{DataFile, FOLDER, Files, Kind};
+use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token, is_failing};
 pub use crate::event::EngineEvent;
 use crate::operation_queue::{OperationQueue, Purpose};
@@ -136,7 +136,7 @@ pub struct Engine {
     refused: Option<(Purpose, DiskOp)>,
     /// Such a superblock is being written again.
     is_trying_again: bool,
-    files: Files,
+    files: DataFiles,
     operations: OperationQueue,
     sender: Sender,
     receiver: Receiver,

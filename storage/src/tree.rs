@@ -31,9 +31,9 @@ mod chain;
 mod check;
 mod dead;
 mod edit;
+mod entry_list;
 mod frame;
 mod load;
-mod loose;
 mod page;
 mod reshape;
 mod search;
@@ -42,8 +42,8 @@ mod write;
 pub(crate) use load::TreeLoader;
 pub use write::{PageRef, PageWriter};
 
+use entry_list::EntryList;
 use frame::{Frame, Frames, Pinned, View};
-use loose::EntryList;
 use page::{PageMut, SIZE};
 use search::Path;
 

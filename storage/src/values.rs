@@ -29,7 +29,7 @@ pub(crate) mod gaps;
 pub(crate) mod sealed;
 pub(crate) mod writer;
 
-use active::{Chunk, Run, SealedRun, TOGETHER, touch};
+use active::{ActiveRun, Chunk, SealedRun, TOGETHER, touch};
 use block::Block;
 use cache::Item;
 use sealed::{Sealed, Source};
@@ -39,7 +39,7 @@ use sealed::{Sealed, Source};
 pub(crate) struct Values {
     pub(crate) source: Source,
     pub(crate) sealed: Arc<Vec<Arc<Sealed>>>,
-    pub(crate) active: Run,
+    pub(crate) active: ActiveRun,
 }
 
 /// The most bytes of blocks that one call of [`Values::prefetch`] asks the disk for.
@@ -55,7 +55,7 @@ pub(crate) enum Reach {
 impl Values {
     /// The values of a state whose records are all in files.
     pub(crate) fn sealed(source: Source, sealed: Vec<Arc<Sealed>>) -> Values {
-        Values { source, sealed: Arc::new(sealed), active: Run::new() }
+        Values { source, sealed: Arc::new(sealed), active: ActiveRun::new() }
     }
 
     /// The record at a revision. A missing record is damage.

@@ -10,14 +10,14 @@ use holdfast_core::store::Fault;
 use crate::checkpoint::reclaim::Readable;
 use crate::disk::{Buffer, FileName};
 use crate::sizes::Sizes;
-use crate::values::active::Run;
+use crate::values::active::ActiveRun;
 use crate::values::sealed::{Sealed, Source};
 use crate::values::writer::ValueFileWriter;
 
 /// A value file that is being written.
 #[derive(Debug)]
 pub(super) struct ValueFile {
-    run: Run,
+    run: ActiveRun,
     next: u64,
     readable: Readable,
     writer: ValueFileWriter,
@@ -26,7 +26,12 @@ pub(super) struct ValueFile {
 
 impl ValueFile {
     /// Begins a value file with the records of `run`. At least one of them must be readable.
-    pub(super) fn new(writer: ValueFileWriter, run: Run, readable: Readable, sizes: Sizes) -> Self {
+    pub(super) fn new(
+        writer: ValueFileWriter,
+        run: ActiveRun,
+        readable: Readable,
+        sizes: Sizes,
+    ) -> Self {
         ValueFile { next: run.start(), run, readable, writer, piece_bytes: sizes.piece_bytes }
     }
 

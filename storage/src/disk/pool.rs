@@ -23,12 +23,12 @@ use std::sync::Arc;
 
 use super::{Completion, Disk, DiskOp, DiskQueue, FileName, NoRoom, Owner, Token};
 
-mod lane;
-mod station;
+mod disk_thread;
+mod thread_queue;
 
-use lane::Queue;
-use station::Shared;
-pub(super) use station::{DiskThread, Wake};
+use disk_thread::Shared;
+pub(super) use disk_thread::{DiskThread, Wake};
+use thread_queue::Queue;
 
 /// How often the log's thread looks at its empty queue before it sleeps. This takes some tens of
 /// microseconds: less than a wake-up costs, and too short to starve the other threads of a small
@@ -74,7 +74,7 @@ impl DiskQueue for Pool {
 
 fn run_log(shared: &Shared) {
     let mut completions = Vec::new();
-    while let Some(run) = shared.lane.next(SPINS, take_run) {
+    while let Some(run) = shared.queue.next(SPINS, take_run) {
         perform_run(&*shared.disk, run, &mut completions);
         shared.complete(&mut completions);
     }

@@ -33,7 +33,7 @@ use super::open::{
 use super::state::{State, forward_lookups};
 use super::{Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Writing, write_values};
-use crate::data_files::{FOLDER, Files};
+use crate::data_files::{DataFiles, FOLDER};
 use crate::disk::{Disk, FileName};
 use crate::state_files::superblock::Superblock;
 use crate::values::active::SealedRun;
@@ -52,7 +52,7 @@ pub struct Import {
     options: EngineOptions,
     file_bytes: u64,
     state: State,
-    files: Files,
+    files: DataFiles,
     fault: Option<Fault>,
     has_threads: bool,
     /// The files that are being written, oldest first, each with the end of its records.
@@ -90,7 +90,7 @@ impl Import {
             return Err(Fault::new(CREATING, FOLDER, "there is a state already"));
         }
         remove_leftovers(&*disk, &BTreeSet::new())?;
-        let files = Files::new(name_rng(&options, identity, 0), BTreeSet::new());
+        let files = DataFiles::new(name_rng(&options, identity, 0), BTreeSet::new());
         let state = State::empty(source(&disk, &options));
         Ok(Import {
             disk,

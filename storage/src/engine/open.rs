@@ -19,7 +19,7 @@ use super::confirm::{confirm, files_of};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
-use crate::data_files::{DataFile, FOLDER, Files, Kind};
+use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
 use crate::engine::warm::Warming;
 use crate::operation_queue::{OperationQueue, Purpose};
@@ -80,7 +80,7 @@ impl Engine {
         }
         assert_eq!(meta.at, genesis.mark().applied, "a checkpoint is of the state it stands for");
         remove_leftovers(&*disk, &BTreeSet::new())?;
-        let mut files = Files::new(name_rng(&options, identity, 0), BTreeSet::new());
+        let mut files = DataFiles::new(name_rng(&options, identity, 0), BTreeSet::new());
         let mut state = State::empty(source(&disk, &options));
         state.absorb(&mut genesis.clone());
         let snapshot = state.publish();
@@ -128,7 +128,7 @@ impl Engine {
         let arrived = Arrived::find(&*disk, &durable.superblock, &listed, &own);
         remove_others(&*disk, listed, &(&own | &arrived.names()))?;
         let rng = name_rng(&options, identity, durable.superblock.sequence);
-        let files = Files::new(rng, keep.iter().filter_map(|file| file.id()).collect());
+        let files = DataFiles::new(rng, keep.iter().filter_map(|file| file.id()).collect());
         let engine = Engine::assemble(disk, options, state, files, durable);
         Ok(Engine {
             retained_files: before,
@@ -143,7 +143,7 @@ impl Engine {
         disk: Arc<dyn Disk>,
         options: EngineOptions,
         mut state: State,
-        files: Files,
+        files: DataFiles,
         durable: Durable,
     ) -> Engine {
         let published: Snapshot = state.publish();

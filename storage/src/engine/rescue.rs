@@ -27,7 +27,7 @@ use super::open::{
 };
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
-use crate::data_files::{DataFile, Files, Kind};
+use crate::data_files::{DataFile, DataFiles, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
 use crate::row;
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
@@ -159,8 +159,13 @@ impl Engine {
         let ids = durable.files().iter().chain(&others).filter_map(|file| file.id()).collect();
         let rng = name_rng(&options, durable.superblock.identity, durable.superblock.sequence);
         let lost = durable.manifest.name.clone();
-        let mut engine =
-            Engine::assemble(disk, options, State::empty(source), Files::new(rng, ids), durable);
+        let mut engine = Engine::assemble(
+            disk,
+            options,
+            State::empty(source),
+            DataFiles::new(rng, ids),
+            durable,
+        );
         (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark }));
         engine.receiver = Receiver::continuing(arrived);
         // The manifest stands for the whole state, because it is in use until a snapshot has come.

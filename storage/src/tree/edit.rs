@@ -13,8 +13,8 @@
 //! published since the last change, the path is copied. Then the bytes of the value are written. No
 //! count changes.
 
+use super::entry_list::EntryList;
 use super::frame::Frame;
-use super::loose::EntryList;
 use super::page::{
     Item, KEY_INLINE_MAX, KEY_LONG, LIVE, Page, PageMut, TAIL, Tail, VALUE_INLINE_MAX, VALUE_LONG,
     inline_key,

@@ -15,8 +15,8 @@
 
 use std::ops::Range;
 
+use super::entry_list::{EntryList, common};
 use super::frame::Frame;
-use super::loose::{EntryList, common};
 use super::page::{CHILD, Child, Item, KEY_LONG, SIZE, Tail, inline_key};
 use super::search::{Path, Step};
 use super::{Tree, chain};
@@ -31,7 +31,7 @@ struct NewChild {
 struct Group<'a> {
     /// The positions of the pages in their branch.
     kids: Range<usize>,
-    loose: &'a EntryList,
+    list: &'a EntryList,
     ends: &'a [usize],
 }
 
@@ -40,52 +40,52 @@ impl Tree {
     /// Distributes the page, alone or with a neighbour, over as many pages as are needed (law 1).
     pub(super) fn make_room(&mut self, path: &mut Path, depth: usize, pending: &EntryList) {
         let step = path[depth];
-        let mut loose = std::mem::take(&mut self.scratch);
-        loose.clear();
-        self.gather(&mut loose, step.frame, Some((step.at, pending)));
-        if loose.fill(CAP_ALONE).len() == 1 {
+        let mut list = std::mem::take(&mut self.scratch);
+        list.clear();
+        self.gather(&mut list, step.frame, Some((step.at, pending)));
+        if list.fill(CAP_ALONE).len() == 1 {
             let level = self.page(step.frame).level();
-            loose.build(0..loose.len(), level, self.frames.image_mut(step.frame));
-            self.scratch = loose;
+            list.build(0..list.len(), level, self.frames.image_mut(step.frame));
+            self.scratch = list;
             return;
         }
         let depth = self.ensure_parent(path, depth);
         let parent = path[depth - 1];
         let mut kids = parent.at..parent.at + 1;
         let ends = if self.is_rightmost(path, depth) && step.at == self.page(step.frame).count() {
-            let mut ends = loose.fill(SIZE);
-            let before = loose.len() - pending.len();
+            let mut ends = list.fill(SIZE);
+            let before = list.len() - pending.len();
             if ends.len() == 1 || pending.len() == 1 {
-                ends = vec![before, loose.len()];
+                ends = vec![before, list.len()];
             }
             ends
         } else {
             if let Some(neighbour) = self.neighbour(parent.frame, parent.at) {
                 kids = neighbour.min(parent.at)..neighbour.max(parent.at) + 1;
-                loose.clear();
-                self.gather_kids(&mut loose, parent, kids.start, Some((step.at, pending)));
+                list.clear();
+                self.gather_kids(&mut list, parent, kids.start, Some((step.at, pending)));
             }
-            loose.layout(CAP_TOGETHER)
+            list.layout(CAP_TOGETHER)
         };
-        let group = Group { kids, loose: &loose, ends: &ends };
+        let group = Group { kids, list: &list, ends: &ends };
         self.lay_out(path, depth - 1, group);
-        self.scratch = loose;
+        self.scratch = list;
     }
 
     /// Appends the entries of the children `first` and `first + 1` of a branch. `extra` goes before
     /// a slot of the child that the path takes.
     fn gather_kids(
         &self,
-        loose: &mut EntryList,
+        list: &mut EntryList,
         parent: Step,
         first: usize,
         extra: Option<(usize, &EntryList)>,
     ) {
         let branch = self.page(parent.frame);
         let extra_in = |kid: usize| extra.filter(|_| kid == parent.at);
-        self.gather(loose, branch.child(first).frame, extra_in(first));
-        let middle = loose.len();
-        self.gather(loose, branch.child(first + 1).frame, extra_in(first + 1));
+        self.gather(list, branch.child(first).frame, extra_in(first));
+        let middle = list.len();
+        self.gather(list, branch.child(first + 1).frame, extra_in(first + 1));
         if branch.level() > 1 {
             // The first separator of a branch page is no bound, and after a removal it may be above
             // some keys below it. Inside a page a separator must be a bound. The parent's separator
@@ -93,21 +93,21 @@ impl Tree {
             let mut key = branch.prefix().to_vec();
             let entry = branch.entry(first + 1);
             entry.push_suffix(&mut key);
-            loose.set_key(middle, &key, entry.flags & KEY_LONG, entry.tail);
+            list.set_key(middle, &key, entry.flags & KEY_LONG, entry.tail);
         }
     }
 
     /// Appends the entries of a page, with `extra` before the given slot.
-    fn gather(&self, loose: &mut EntryList, frame: Frame, extra: Option<(usize, &EntryList)>) {
+    fn gather(&self, list: &mut EntryList, frame: Frame, extra: Option<(usize, &EntryList)>) {
         let page = self.page(frame);
         let split = extra.map_or(page.count(), |(at, _)| at);
-        loose.push_page(page, 0..split);
+        list.push_page(page, 0..split);
         if let Some((_, extra)) = extra {
             for index in 0..extra.len() {
-                loose.push(&extra.item(index));
+                list.push(&extra.item(index));
             }
         }
-        loose.push_page(page, split..page.count());
+        list.push_page(page, split..page.count());
     }
 
     /// If `depth` is the root's, puts a new branch above the root. Returns the new depth of the
@@ -145,7 +145,7 @@ impl Tree {
     /// Writes a group to its children of the branch at `depth`, and replaces their entries in that
     /// branch. Takes more frames, or gives some back.
     fn lay_out(&mut self, path: &mut Path, depth: usize, group: Group<'_>) {
-        let Group { kids, loose, ends } = group;
+        let Group { kids, list, ends } = group;
         self.drop_separators(path[depth].frame, kids.clone());
         let branch = self.page(path[depth].frame);
         let level = branch.level() - 1;
@@ -160,9 +160,8 @@ impl Tree {
                 Some(frame) => self.frames.own_blank(*frame),
                 None => self.frames.take(),
             };
-            loose.build(start..end, level, self.frames.image_mut(frame));
-            let separator =
-                if page == 0 { Vec::new() } else { self.separator(loose, start, level) };
+            list.build(start..end, level, self.frames.image_mut(frame));
+            let separator = if page == 0 { Vec::new() } else { self.separator(list, start, level) };
             let live = self.page(frame).live();
             sprouts.push(NewChild { separator, child: Child { frame, live } });
             start = end;
@@ -193,8 +192,8 @@ impl Tree {
 
     /// The separator before item `at`. For leaves, the shortest key that is above the item before
     /// and not above this one. For branches, the separator that the item already has.
-    fn separator(&self, loose: &EntryList, at: usize, level: u8) -> Vec<u8> {
-        let (before, after) = (loose.item(at - 1), loose.item(at));
+    fn separator(&self, list: &EntryList, at: usize, level: u8) -> Vec<u8> {
+        let (before, after) = (list.item(at - 1), list.item(at));
         let shared = common(before.key, after.key);
         let before_ends = shared == before.key.len() && before.flags & KEY_LONG != 0;
         if level == 0 && shared < after.key.len() && !before_ends {
@@ -304,16 +303,16 @@ impl Tree {
         if self.page(left.frame).used() + self.page(right.frame).used() > SIZE + SIZE / 8 {
             return false;
         }
-        let mut loose = std::mem::take(&mut self.scratch);
-        loose.clear();
-        self.gather_kids(&mut loose, parent, first, None);
-        let ends = loose.fill(CAP_TOGETHER);
+        let mut list = std::mem::take(&mut self.scratch);
+        list.clear();
+        self.gather_kids(&mut list, parent, first, None);
+        let ends = list.fill(CAP_TOGETHER);
         let joined = ends.len() == 1;
         if joined {
-            let group = Group { kids: first..first + 2, loose: &loose, ends: &ends };
+            let group = Group { kids: first..first + 2, list: &list, ends: &ends };
             self.lay_out(path, depth, group);
         }
-        self.scratch = loose;
+        self.scratch = list;
         joined
     }
 

@@ -1,7 +1,7 @@
 //! The active run: the records that are in memory and in the log, but in no value file yet.
 //!
 //! Records are in chunks of write-once slots behind `Arc`s. A single writer fills the slots. A
-//! reader has a [`Run`]: the chunks, and a range of ordinals whose slots were filled before the
+//! reader has a [`ActiveRun`]: the chunks, and a range of ordinals whose slots were filled before the
 //! reader got it. So no locks are needed. A checkpoint writes the records of a run to a file, and
 //! then drops exactly these from the front. So an abandoned checkpoint leaves nothing to undo.
 //!
@@ -34,7 +34,7 @@ use super::kept_bytes;
 
 /// The records with ordinals `start..end`, in order.
 #[derive(Clone, Debug)]
-pub(crate) struct Run {
+pub(crate) struct ActiveRun {
     chunks: Arc<Vec<ChunkEntry>>,
     start: u64,
     end: u64,
@@ -81,10 +81,17 @@ const CHUNK_RECORDS: (u64, u64) = (16, 1024);
 /// The bytes of records from which on a chunk takes no further one.
 pub(crate) const CHUNK_BYTES: u64 = 2 << 20;
 
-impl Run {
+impl ActiveRun {
     /// No records.
-    pub(crate) fn new() -> Run {
-        Run { chunks: Arc::default(), start: 0, end: 0, counted: 0, dropped: 0, chunk_counted: 0 }
+    pub(crate) fn new() -> ActiveRun {
+        ActiveRun {
+            chunks: Arc::default(),
+            start: 0,
+            end: 0,
+            counted: 0,
+            dropped: 0,
+            chunk_counted: 0,
+        }
     }
 
     /// How many records.
@@ -129,7 +136,7 @@ impl Run {
         self.counted - earlier.counted
     }
 
-    /// Its end, for [`Run::trim`].
+    /// Its end, for [`ActiveRun::trim`].
     pub(crate) fn sealed(&self) -> SealedRun {
         SealedRun { end: self.end, counted: self.counted }
     }
@@ -342,18 +349,18 @@ mod tests {
     }
 
     /// Drops the first `count` records.
-    fn trim(run: &mut Run, count: u64) {
+    fn trim(run: &mut ActiveRun, count: u64) {
         let end = run.start() + count;
         run.trim(SealedRun { end, counted: 0 });
     }
 
-    fn mains(run: &Run) -> Vec<i64> {
+    fn mains(run: &ActiveRun) -> Vec<i64> {
         (run.start()..run.end()).map(|ordinal| run.get(ordinal).unwrap().at.main.0).collect()
     }
 
     #[test]
     fn readers_keep_what_they_saw_while_the_writer_goes_on_and_trims() {
-        let mut run = Run::new();
+        let mut run = ActiveRun::new();
         let mut seen = Vec::new();
         for main in 0..5000 {
             run.push(record(main * 2));
@@ -372,7 +379,7 @@ mod tests {
 
     #[test]
     fn saved_values_leave_memory_although_their_chunk_has_slots_to_spare() {
-        let mut run = Run::new();
+        let mut run = ActiveRun::new();
         (0..2100).for_each(|main| run.push(record(main)));
         let values = [(); 9].map(|()| Bytes::from(vec![0; 1 << 20]));
         for (main, kv) in (2100..).zip(values.clone()) {
@@ -385,7 +392,7 @@ mod tests {
 
     #[test]
     fn a_revision_finds_its_record() {
-        let mut run = Run::new();
+        let mut run = ActiveRun::new();
         (0..3000).for_each(|main| run.push(record(main * 2)));
         trim(&mut run, 100);
         assert_eq!(
@@ -412,7 +419,7 @@ mod tests {
             steps in vec((0..3i64, 0..3u32), 1..3000),
             trim in 0..3000u64,
         ) {
-            let mut run = Run::new();
+            let mut run = ActiveRun::new();
             let mut at = RevSub::new(1, 0);
             let mut list = Vec::new();
             for (mains, subs) in steps {

@@ -4,14 +4,14 @@
 //! several writes together for the log. Left out: which operation goes to which thread.
 //!
 //! Laws:
-//!  1. Every operation gets exactly one completion, unless the station is dropped first.
+//!  1. Every operation gets exactly one completion, unless the [`DiskThread`] is dropped first.
 //!  2. `wake` is called after the completions that it announces can be reaped.
-//!  3. Dropping the station performs all submitted operations, and joins the thread.
+//!  3. Dropping the [`DiskThread`] performs all submitted operations, and joins the thread.
 
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use super::lane::{ThreadQueue, held};
+use super::thread_queue::{ThreadQueue, held};
 use crate::disk::{Completion, Disk, DiskOp, Token};
 
 /// The thread calls this when there are completions to reap.
@@ -26,7 +26,7 @@ pub(in crate::disk) struct DiskThread {
 /// The data that the thread shares with its owner.
 pub(super) struct Shared {
     pub disk: Arc<dyn Disk>,
-    pub lane: ThreadQueue,
+    pub queue: ThreadQueue,
     wake: Wake,
     done: Mutex<Vec<Completion>>,
 }
@@ -44,8 +44,8 @@ impl DiskThread {
         wake: Wake,
         work: fn(&Shared),
     ) -> DiskThread {
-        let (lane, done) = (ThreadQueue::default(), Mutex::default());
-        let shared = Arc::new(Shared { disk, lane, wake, done });
+        let (queue, done) = (ThreadQueue::default(), Mutex::default());
+        let shared = Arc::new(Shared { disk, queue, wake, done });
         let own = shared.clone();
         let thread = std::thread::Builder::new().name(name.to_owned());
         let thread = thread.spawn(move || work(&own)).expect("a thread can be started");
@@ -54,7 +54,7 @@ impl DiskThread {
 
     /// Adds an operation to the queue.
     pub fn submit(&self, token: Token, op: DiskOp) {
-        self.shared.lane.push(token, op);
+        self.shared.queue.push(token, op);
     }
 
     /// Adds the completions since the last call.
@@ -64,13 +64,13 @@ impl DiskThread {
 
     #[cfg(test)]
     pub(super) fn is_idle(&self) -> bool {
-        self.shared.lane.is_empty()
+        self.shared.queue.is_empty()
     }
 }
 
 impl Drop for DiskThread {
     fn drop(&mut self) {
-        self.shared.lane.close();
+        self.shared.queue.close();
         if let Some(thread) = self.thread.take() {
             // A thread that panicked has already printed why.
             let _ = thread.join();
@@ -88,7 +88,7 @@ impl Shared {
 
 fn one_by_one(shared: &Shared) {
     let mut completions = Vec::new();
-    while let Some((token, op)) = shared.lane.next(0, |queue| queue.orders.pop_front()).flatten() {
+    while let Some((token, op)) = shared.queue.next(0, |queue| queue.orders.pop_front()).flatten() {
         let result = shared.disk.perform(op);
         completions.push(Completion { token, result });
         shared.complete(&mut completions);
