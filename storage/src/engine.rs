@@ -34,7 +34,6 @@ use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
 };
 
-use crate::checkpoint::{Writing, Written};
 pub use crate::data_files::Formats;
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token, is_failing};
@@ -47,7 +46,7 @@ use crate::snapshot::Snapshot;
 use crate::state_files::manifest::{IndexFiles, Manifest};
 pub use crate::state_files::superblock::EngineIdentity;
 use crate::state_files::superblock::{Pair, Superblock};
-use crate::transfer::{Receiver, Sender, Staged};
+use crate::transfer::{Receiver, Sender};
 pub use crate::values::cache::{CacheCounts, ValueCache};
 use crate::values::sealed::Sealed;
 use warm::Warming;
@@ -60,6 +59,7 @@ mod install;
 mod known_peers;
 mod loads;
 mod open;
+mod phase;
 mod repair;
 mod rescue;
 mod state;
@@ -72,6 +72,7 @@ pub use import::Import;
 pub use inspect::{Findings, Inspection, Summary};
 #[doc(hidden)]
 pub use known_peers::KnownPeers;
+use phase::Phase;
 use state::{State, forward_lookups};
 
 /// The failed checkpoints and transfers in a row after which the member stops.
@@ -121,21 +122,14 @@ pub struct Engine {
     merges_skipped: u32,
     /// The writes that the disk has failed since the last durable superblock.
     failed_writes: u32,
-    /// One of them has ended the last checkpoint.
-    has_checkpoint_failed: bool,
+    /// The disk has failed a write of a checkpoint, and no event has said so. The write of an
+    /// abandoned checkpoint can end in any phase.
+    has_unreported_failure: bool,
     sizes: Sizes,
-    writing: Option<Writing>,
-    committing: Option<(Superblock, Box<Written>)>,
-    installing: Option<Box<Staged>>,
+    phase: Phase,
     /// Files of other states that a power cut may still bring back. They are removed when a later
     /// superblock is durable.
     retained_files: Vec<Arc<DataFile>>,
-    /// Whether the superblock of the opened state, or a later one, is durable for certain.
-    is_confirmed: bool,
-    /// A superblock that the full disk has refused. It waits to be written again.
-    refused: Option<(Purpose, DiskOp)>,
-    /// Such a superblock is being written again.
-    is_trying_again: bool,
     files: DataFiles,
     operations: OperationQueue,
     sender: Sender,
@@ -145,10 +139,6 @@ pub struct Engine {
     repairs: Repairs,
     /// What is left of a state that could not be loaded.
     remains: Option<rescue::Remains>,
-    /// The snapshot that is being installed continues the log.
-    keeps_log: bool,
-    /// The superblock that is being written replaces its whole file.
-    replaces_superblock: bool,
     outbox: Vec<(MemberId, Transfer)>,
     events: Vec<EngineEvent>,
     fault: OnceLock<Fault>,
@@ -266,20 +256,14 @@ impl Engine {
         }
 
         let step = self.operations.completed(number);
-        if let Some(result) = self.unless_refused(step, result) {
-            self.ended(number, step, result);
+        if let Err(error) = &result
+            && is_failing(error)
+        {
+            self.count_failure(step, error);
         }
-        self.pump(ops);
-        std::mem::take(&mut self.events)
-    }
-
-    fn ended(&mut self, number: u64, step: Option<Purpose>, result: io::Result<Done>) {
-        self.count_failure(step, &result);
         match step {
             Some(Purpose::Checkpoint(id)) => self.checkpoint_step(id, result),
-            Some(Purpose::Confirm) => self.confirmed(result),
-            Some(Purpose::Commit) => self.committed(result),
-            Some(Purpose::Install) => self.installed(result),
+            Some(Purpose::Superblock) => self.superblock_written(result),
             Some(Purpose::Receive(serial)) => self.received(serial, result),
             Some(Purpose::Remove) => {}
             None => {
@@ -287,34 +271,35 @@ impl Engine {
                 self.repairs.is_due = true;
             }
         }
+        self.pump(ops);
+        self.take_events()
     }
 
-    /// Whether an error of the disk has ended a checkpoint since the last call. A full disk is no error.
-    #[doc(hidden)]
-    pub fn take_disk_error(&mut self) -> bool {
-        std::mem::take(&mut self.has_checkpoint_failed)
+    fn take_events(&mut self) -> Vec<EngineEvent> {
+        for event in &mut self.events {
+            if let EngineEvent::CheckpointFailed { is_disk_failing, .. } = event {
+                *is_disk_failing = std::mem::take(&mut self.has_unreported_failure);
+            }
+        }
+        std::mem::take(&mut self.events)
     }
 
     /// A failed checkpoint or transfer is begun again with new files. Reports a disk that keeps failing,
     /// because without checkpoints the member could soon apply nothing.
-    fn count_failure(&mut self, step: Option<Purpose>, result: &io::Result<Done>) {
-        match (step, result) {
-            (Some(Purpose::Commit | Purpose::Install), Ok(_)) => self.failed_writes = 0,
-            (Some(Purpose::Checkpoint(_) | Purpose::Receive(_)), Err(error))
-                if is_failing(error) =>
-            {
-                self.failed_writes += 1;
-                self.has_checkpoint_failed |= matches!(step, Some(Purpose::Checkpoint(_)));
-                if self.failed_writes == FAILED_WRITES_MAX {
-                    let cause = format!(
-                        "{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}. Repair \
-                         or replace the disk, and start this member again"
-                    );
-                    let fault = Fault::new("cannot save the state", FOLDER, cause);
-                    self.events.push(EngineEvent::Poisoned(fault));
-                }
-            }
-            _ => {}
+    fn count_failure(&mut self, step: Option<Purpose>, error: &io::Error) {
+        match step {
+            Some(Purpose::Checkpoint(_)) => self.has_unreported_failure = true,
+            Some(Purpose::Receive(_)) => {}
+            Some(Purpose::Superblock | Purpose::Remove) | None => return,
+        }
+        self.failed_writes += 1;
+        if self.failed_writes == FAILED_WRITES_MAX {
+            let cause = format!(
+                "{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}. Repair \
+                 or replace the disk, and start this member again"
+            );
+            let fault = Fault::new("cannot save the state", FOLDER, cause);
+            self.events.push(EngineEvent::Poisoned(fault));
         }
     }
 

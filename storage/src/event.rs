@@ -17,8 +17,10 @@ pub enum EngineEvent {
     },
     /// A checkpoint was abandoned. The state before it is still the durable one. Try again later.
     CheckpointFailed {
-        /// The cause.
         cause: Fault,
+        /// Whether the disk has failed a write of a checkpoint since the last such event. A full
+        /// disk does not count.
+        is_disk_failing: bool,
     },
     /// A snapshot from another member was invalid, and was removed.
     SnapshotRefused {

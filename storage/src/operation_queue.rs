@@ -15,12 +15,8 @@ use crate::disk::{DiskOp, Owner, Token};
 pub(crate) enum Purpose {
     /// A file of the checkpoint with this manifest id.
     Checkpoint(u64),
-    /// The superblock of the opened state, written again.
-    Confirm,
-    /// The superblock of a checkpoint.
-    Commit,
-    /// The superblock of a snapshot from another member.
-    Install,
+    /// The superblock of the engine's phase.
+    Superblock,
     /// A file of a snapshot from another member, with the receiver's number for the operation.
     Receive(u64),
     /// The removal of an unused file. If it fails, the next start removes the file.

@@ -370,11 +370,11 @@ impl Driver {
                     self.output.publications.push(state);
                     self.step(now, Input::Checkpointed { at });
                 }
-                EngineEvent::CheckpointFailed { cause } => {
+                EngineEvent::CheckpointFailed { cause, is_disk_failing } => {
                     self.warn_of_checkpoint(now, &cause);
                     // The core would take the disk for full, and would refuse
                     // writes. So the checkpoint is repeated until it succeeds or the member stops.
-                    self.postponed = self.engine.take_disk_error();
+                    self.postponed = is_disk_failing;
                     if !self.postponed {
                         self.step(now, Input::CheckpointFailed);
                     }

@@ -12,10 +12,11 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
+use super::phase::{Attempt, NewSuperblock, Phase};
 use super::{Durable, Engine, EngineEvent};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, Formats};
-use crate::disk::{DiskOp, Done, FileName, Job, Token, is_full};
+use crate::disk::{DiskOp, Done, FileName, Token, is_full};
 use crate::operation_queue::Purpose;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes;
@@ -28,8 +29,7 @@ impl Engine {
     /// installation of a snapshot, while the opened state's superblock waits for room, or after a
     /// fault.
     pub fn takes_checkpoint(&self) -> bool {
-        let busy = self.writing.is_some() || self.committing.is_some() || self.installing.is_some();
-        !busy && self.is_confirmed && !self.lacks_state() && self.fault.get().is_none()
+        matches!(self.phase, Phase::Idle) && !self.lacks_state() && self.fault.get().is_none()
     }
 
     /// Begins a checkpoint of the last published state, which `meta` must describe. Returns false
@@ -47,7 +47,7 @@ impl Engine {
         assert_eq!(meta.at, applied, "a checkpoint is of the published state");
         let ids = [(); 4].map(|()| self.files.fresh_id());
         let damaged = self.repairs.file_to_rewrite(&self.published);
-        self.writing = Some(Writing::new(CheckpointInput {
+        self.phase = Phase::Writing(Writing::new(CheckpointInput {
             meta,
             cluster: self.identity.cluster,
             state: self.published.clone(),
@@ -94,11 +94,11 @@ impl Engine {
     }
 
     fn advance_checkpoint(&mut self) {
-        let Some(writing) = &self.writing else { return };
+        let Phase::Writing(writing) = &self.phase else { return };
         match writing.next() {
             Next::Operation(op) => self.operations.push(Purpose::Checkpoint(writing.id()), op),
             Next::Written(written) => {
-                self.writing = None;
+                self.phase = Phase::Idle;
                 self.commit(written);
             }
         }
@@ -106,8 +106,9 @@ impl Engine {
 
     /// Handles the completion of an operation on a file of checkpoint `id`.
     pub(super) fn checkpoint_step(&mut self, id: u64, result: io::Result<Done>) {
-        let Some(writing) = self.writing.as_ref().filter(|writing| writing.id() == id) else {
-            return;
+        let writing = match &self.phase {
+            Phase::Writing(writing) if writing.id() == id => writing,
+            _ => return,
         };
         match result {
             Ok(done) => {
@@ -124,11 +125,19 @@ impl Engine {
 
     /// Abandons the checkpoint that is being written, if there is one, and removes its files.
     pub(super) fn abandon_checkpoint(&mut self, cause: Fault) {
-        let Some(writing) = self.writing.take() else { return };
+        let writing = match std::mem::take(&mut self.phase) {
+            Phase::Writing(writing) => writing,
+            other => return self.phase = other,
+        };
         for file in writing.into_created() {
             self.operations.push(Purpose::Remove, DiskOp::Remove { file });
         }
-        self.events.push(EngineEvent::CheckpointFailed { cause });
+        self.report_failure(cause);
+    }
+
+    /// [`Engine::take_events`] adds whether the disk is failing.
+    fn report_failure(&mut self, cause: Fault) {
+        self.events.push(EngineEvent::CheckpointFailed { cause, is_disk_failing: false });
     }
 
     fn commit(&mut self, written: Box<Written>) {
@@ -137,7 +146,7 @@ impl Engine {
             let cause = format!("{members} members do not fit; the limit is {MEMBERS_MAX}");
             self.forget_written(*written);
             let cause = Fault::new(CHECKPOINT, Superblock::file().to_string(), cause);
-            self.events.push(EngineEvent::CheckpointFailed { cause });
+            self.report_failure(cause);
             return;
         }
         self.sequence += 1;
@@ -151,34 +160,13 @@ impl Engine {
             log_restart: self.durable.superblock.log_restart,
             birth: self.durable.superblock.birth,
         };
-        let order = self.write_superblock(superblock.clone());
-        self.committing = Some((superblock, written));
-        self.operations.push(Purpose::Commit, order);
+        let new = self.write_superblock(superblock);
+        self.phase = Phase::Committing { attempt: Attempt::First, new, written, next: None };
     }
 
-    /// The operation that makes a superblock the durable one.
-    pub(super) fn write_superblock(&mut self, superblock: Superblock) -> DiskOp {
-        let (disk, pair) = (self.disk.clone(), self.durable.pair.other());
-        self.replaces_superblock = self.repairs.is_damaged(&Superblock::file());
-        match self.replaces_superblock {
-            true => DiskOp::Compute(Job::new(move || {
-                DiskOp::Finished(superblock.replace_file(&*disk, pair))
-            })),
-            false => superblock.write(Superblock::file(), pair),
-        }
-    }
-
-    /// Handles the result of writing a checkpoint's superblock.
-    pub(super) fn committed(&mut self, result: io::Result<Done>) {
-        let Some((superblock, written)) = self.committing.take() else { return };
-        match result {
-            Ok(_) => self.adopt(superblock, *written),
-            Err(error) => self.commit_failed(error, *written),
-        }
-        self.start_install();
-    }
-
-    fn adopt(&mut self, superblock: Superblock, written: Written) {
+    /// Puts a checkpoint to use whose superblock is durable.
+    pub(super) fn committed(&mut self, new: NewSuperblock, written: Written) {
+        self.failed_writes = 0;
         self.state.seal(written.value_files.clone(), written.run);
         let mut values = self.published.values().clone();
         (self.state.values.source.floor, values.source.floor) = (written.floor, written.floor);
@@ -188,7 +176,7 @@ impl Engine {
         let at = written.meta.at;
         let (pair, value_files) = (self.durable.pair.other(), self.state.values.sealed.clone());
         let durable = Durable::new(
-            superblock,
+            new.superblock,
             pair,
             &written.manifest,
             value_files,
@@ -196,7 +184,7 @@ impl Engine {
         );
         let old = std::mem::replace(&mut self.durable, durable);
         self.retire(old.files());
-        self.repairs.saved(|file| self.replaces_superblock && *file == Superblock::file());
+        self.repairs.saved(|file| new.replaces_file && *file == Superblock::file());
         self.events.push(EngineEvent::Checkpointed { at });
     }
 
@@ -215,13 +203,13 @@ impl Engine {
     /// Handles a superblock that could not be written. If the disk was full, it is unknown whether
     /// the superblock reached it. So the files of both states stay until a later superblock is
     /// durable. The next attempt writes the same pair of copies. Any other error stops the engine.
-    fn commit_failed(&mut self, error: io::Error, written: Written) {
+    pub(super) fn commit_failed(&mut self, error: io::Error, written: Written) {
         let cause = Fault::new(CHECKPOINT, Superblock::file().to_string(), &error);
         if !is_full(&error) {
             return self.poison(cause);
         }
         self.retained_files.extend(written.made.into_iter().map(Arc::new));
-        self.events.push(EngineEvent::CheckpointFailed { cause });
+        self.report_failure(cause);
     }
 
     /// Removes the files of a checkpoint whose superblock was not written.

@@ -1,4 +1,4 @@
-//! Writes a superblock again: once after each start, and when a full disk has refused it.
+//! Writes the superblock again after each start.
 //!
 //! A killed process may have left a superblock that is only in the system's cache. A power cut
 //! could then still bring back the state before it. So opening a folder writes the chosen
@@ -6,9 +6,6 @@
 //! is overwritten. A full disk may refuse that write. Then the member starts nevertheless: the
 //! files of both states stay, no other superblock is written, and the write is repeated until there
 //! is room.
-//!
-//! The superblock of a checkpoint, or of a snapshot from another member, waits in the same way if
-//! the disk refuses it. It may be partly on the disk, so the files of both states stay meanwhile.
 //!
 //! Worked example: the disk is full, and the superblocks 7 and 8 are both complete. 8 counts, the
 //! files of 7 stay, and no checkpoint begins. A second later there is room: 8 is written, and then
@@ -19,10 +16,8 @@ use std::sync::Arc;
 
 use holdfast_core::store::Fault;
 
-use super::Engine;
 use crate::data_files::DataFile;
-use crate::disk::{Disk, DiskOp, Done, FileName, NoRoom};
-use crate::operation_queue::Purpose;
+use crate::disk::{Disk, DiskOp, FileName, NoRoom};
 use crate::state_files::load::OPENING;
 use crate::state_files::manifest::MANIFEST_BYTES_MAX;
 use crate::state_files::superblock::{Pair, Superblock};
@@ -64,49 +59,4 @@ pub fn files_behind(
 ) -> Result<Vec<(FileName, u64)>, String> {
     let files = Superblock::decode(copy)?.files(read)?;
     Ok(files.into_iter().map(|file| (file.name, file.len)).collect())
-}
-
-impl Engine {
-    /// Handles the result of writing the opened state's superblock again.
-    pub(super) fn confirmed(&mut self, result: io::Result<Done>) {
-        if let Err(error) = result {
-            return self.poison(Fault::new(OPENING, Superblock::file().to_string(), error));
-        }
-        self.is_confirmed = true;
-        self.retire(Vec::new());
-        self.start_install();
-    }
-
-    /// The result of an operation; `None` if it was a superblock that had no room, which now waits.
-    pub(super) fn unless_refused(
-        &mut self,
-        step: Option<Purpose>,
-        result: io::Result<Done>,
-    ) -> Option<io::Result<Done>> {
-        let Some(step @ (Purpose::Confirm | Purpose::Commit | Purpose::Install)) = step else {
-            return Some(result);
-        };
-        self.is_trying_again = false;
-        match result.map_err(NoRoom::take) {
-            Ok(done) => Some(Ok(done)),
-            Err(Err(error)) => Some(Err(error)),
-            Err(Ok(refused)) => {
-                self.refused = Some((step, refused.into_order()));
-                None
-            }
-        }
-    }
-
-    /// Submits the waiting superblock again.
-    pub(super) fn try_again(&mut self) {
-        if let Some((step, op)) = self.refused.take() {
-            self.is_trying_again = true;
-            self.operations.push(step, op);
-        }
-    }
-
-    /// Whether the full disk has refused a superblock, and has not taken it since.
-    pub fn waits_for_room(&self) -> bool {
-        self.refused.is_some() || self.is_trying_again
-    }
 }

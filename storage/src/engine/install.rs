@@ -16,11 +16,11 @@ use holdfast_core::id::{MemberId, Position, RevSub, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Fault, View};
 
+use super::phase::{Attempt, Install, NewSuperblock, Phase};
 use super::state::State;
 use super::{Durable, Engine, EngineEvent};
 use crate::data_files::DataFile;
 use crate::disk::{DiskOp, Done, FileName, Owner, Token};
-use crate::operation_queue::Purpose;
 use crate::state_files::changes::Journal;
 use crate::state_files::superblock::Superblock;
 use crate::transfer::{Context, FilePosition, Staged};
@@ -28,6 +28,8 @@ use crate::values::Values;
 
 /// Stale chunks of records that each call of [`Engine::tend`] frees, even if nothing is written.
 const STALE_CHUNKS: usize = 16;
+
+pub(super) const INSTALLING: &str = "cannot install a snapshot";
 
 impl Engine {
     /// Offers the durable checkpoint to another member, and keeps its files until the transfer
@@ -75,7 +77,7 @@ impl Engine {
         }
         self.pump(ops);
         self.outgoing(out);
-        std::mem::take(&mut self.events)
+        self.take_events()
     }
 
     /// Call this every half second. It repeats messages that a receiver has not answered for a
@@ -97,34 +99,44 @@ impl Engine {
         self.receiver.tend(self.state.mark().applied, &mut self.operations);
         self.pump(ops);
         self.outgoing(out);
-        std::mem::take(&mut self.events)
+        self.take_events()
     }
 
     /// Makes the staged snapshot at `meta.at` this engine's state. Abandons a running checkpoint.
     /// One superblock commits both the new state and the restart of the log at `meta.at`. The
     /// engine must not absorb a batch before [`EngineEvent::Installed`].
     pub fn install(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
-        self.keeps_log = false;
-        self.begin_install(meta, ops);
+        self.begin_install(meta, meta.at, ops);
     }
 
     /// Like [`Engine::install`], for a snapshot whose last entry is durable in the log. The log goes on.
     pub fn replace_state(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
-        self.keeps_log = true;
-        self.begin_install(meta, ops);
+        self.begin_install(meta, self.log_restart(), ops);
     }
 
-    fn begin_install(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
+    fn begin_install(
+        &mut self,
+        meta: &SnapshotMeta,
+        log_restart: Position,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
         match self.receiver.take_staged(meta.at) {
             Some(staged) => {
                 let cause = "a snapshot from the leader takes its place";
                 self.abandon_checkpoint(Fault::new(super::commit::CHECKPOINT, "data", cause));
-                self.installing = Some(staged);
-                self.start_install();
+                let install = Some(Install { staged, log_restart });
+                match &mut self.phase {
+                    Phase::Idle => self.start_install(install),
+                    Phase::Confirming { next, .. }
+                    | Phase::Committing { next, .. }
+                    | Phase::Failed { next } => *next = install,
+                    Phase::Writing(_) => unreachable!("the checkpoint was abandoned"),
+                    Phase::Installing { .. } => unreachable!("no snapshot is received meanwhile"),
+                }
             }
             None => {
                 let cause = format!("the snapshot at {} is not complete here", meta.at);
-                self.poison(Fault::new("cannot install a snapshot", "data", cause));
+                self.poison(Fault::new(INSTALLING, "data", cause));
             }
         }
         self.pump(ops);
@@ -137,7 +149,7 @@ impl Engine {
     }
 
     fn receive(&mut self, from: MemberId, message: Transfer) {
-        let busy = self.installing.is_some() || self.fault.get().is_some();
+        let busy = self.phase.has_install() || self.fault.get().is_some();
         let (receiver, mut context) = self.receiving();
         match message {
             Transfer::Offer { number, .. } | Transfer::Chunk { number, .. } if busy => {
@@ -184,43 +196,31 @@ impl Engine {
         (&mut self.receiver, context)
     }
 
-    /// Writes the superblock of the snapshot to install, once no other superblock is being written.
-    pub(super) fn start_install(&mut self) {
-        let busy = self.committing.is_some() || !self.is_confirmed;
-        let Some(staged) = self.installing.as_ref().filter(|_| !busy) else { return };
+    /// Writes the superblock of the snapshot, if there is one. The engine must be idle.
+    pub(super) fn start_install(&mut self, install: Option<Install>) {
+        let Some(install) = install else { return };
+        let staged = &install.staged;
         self.sequence += 1;
-        let order = self.write_superblock(self.install_superblock(staged));
-        self.operations.push(Purpose::Install, order);
-    }
-
-    fn install_superblock(&self, staged: &Staged) -> Superblock {
-        Superblock {
+        let new = self.write_superblock(Superblock {
             sequence: self.sequence,
             identity: self.identity,
             mark: staged.manifest.mark,
             meta: staged.meta.clone(),
             manifest: staged.manifest_ref,
             root: staged.manifest.index.root,
-            log_restart: if self.keeps_log { self.log_restart() } else { staged.meta.at },
+            log_restart: install.log_restart,
             birth: self.durable.superblock.birth,
-        }
+        });
+        self.phase = Phase::Installing { attempt: Attempt::First, new, install };
     }
 
-    /// Handles the result of writing an installed snapshot's superblock. After a failure it is
-    /// unknown which state is the durable one, so the engine stops.
-    pub(super) fn installed(&mut self, result: io::Result<Done>) {
-        let Some(staged) = self.installing.take() else { return };
-        if let Err(error) = result {
-            // The snapshot may be the durable state, so its files stay.
-            self.installing = Some(staged);
-            let place = Superblock::file().to_string();
-            return self.poison(Fault::new("cannot install a snapshot", place, error));
-        }
-        let superblock = self.install_superblock(&staged);
-        let Staged { meta, manifest, tree, value_files, held, .. } = *staged;
+    /// Puts a snapshot to use whose superblock is durable.
+    pub(super) fn installed(&mut self, new: NewSuperblock, staged: Staged) {
+        self.failed_writes = 0;
+        let Staged { meta, manifest, tree, value_files, held, .. } = staged;
         let values = Values::sealed(self.state.values.source.anew(), value_files);
         let pair = self.durable.pair.other();
-        let durable = Durable::new(superblock, pair, &manifest, values.sealed.clone(), &held);
+        let durable = Durable::new(new.superblock, pair, &manifest, values.sealed.clone(), &held);
         let old = std::mem::replace(&mut self.durable, durable);
         self.state = State::new(tree, values, manifest.mark);
         self.state.journal = Journal::since(manifest.id);
@@ -231,8 +231,7 @@ impl Engine {
         self.retire(old.files());
         self.remains = None;
         // The transfer has replaced each damaged file that is also part of the snapshot.
-        self.repairs
-            .saved(|file: &FileName| self.replaces_superblock || *file != Superblock::file());
+        self.repairs.saved(|file: &FileName| new.replaces_file || *file != Superblock::file());
         self.events.push(EngineEvent::Installed { meta, mark: manifest.mark });
     }
 }

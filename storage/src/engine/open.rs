@@ -16,13 +16,14 @@ use holdfast_core::store::{Batch, Fault};
 use holdfast_core::support::rng::Rng;
 
 use super::confirm::{confirm, files_of};
+use super::phase::{Attempt, Phase};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
 use crate::engine::warm::Warming;
-use crate::operation_queue::{OperationQueue, Purpose};
+use crate::operation_queue::OperationQueue;
 use crate::repair::Repairs;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Journal;
@@ -130,11 +131,11 @@ impl Engine {
         let rng = name_rng(&options, identity, durable.superblock.sequence);
         let files = DataFiles::new(rng, keep.iter().filter_map(|file| file.id()).collect());
         let engine = Engine::assemble(disk, options, state, files, durable);
+        let confirming = |op| Phase::Confirming { attempt: Attempt::Refused(op), next: None };
         Ok(Engine {
             retained_files: before,
             receiver: Receiver::continuing(arrived),
-            is_confirmed: refused.is_none(),
-            refused: refused.map(|order| (Purpose::Confirm, order)),
+            phase: refused.map_or(Phase::Idle, confirming),
             ..engine
         })
     }
@@ -160,22 +161,15 @@ impl Engine {
             formats: durable.formats(),
             merges_skipped: 0,
             failed_writes: 0,
-            has_checkpoint_failed: false,
+            has_unreported_failure: false,
             sizes: options.sizes,
             durable,
-            writing: None,
-            committing: None,
-            installing: None,
+            phase: Phase::Idle,
             retained_files: Vec::new(),
-            is_confirmed: true,
-            refused: None,
-            is_trying_again: false,
             files,
             operations: OperationQueue::default(),
             repairs: Repairs::new(numbers.fork(1)),
             remains: None,
-            keeps_log: false,
-            replaces_superblock: false,
             sender: Sender::new(options.chunk_bytes, numbers),
             receiver: Receiver::default(),
             warming: Warming::default(),

@@ -57,7 +57,7 @@ impl Engine {
 
     /// Whether a snapshot from a peer is arriving, or is being verified or installed.
     pub fn is_receiving(&self) -> bool {
-        self.installing.is_some() || self.receiver.is_active()
+        self.phase.has_install() || self.receiver.is_active()
     }
 
     /// The files that a start needs for the last durable checkpoint. All are in one folder.
