@@ -26,7 +26,6 @@ pub mod snapshot;
 mod state_files;
 
 // The content of a state: the key index and the values.
-mod row;
 pub mod tree;
 mod values;
 

@@ -17,8 +17,8 @@ use holdfast_core::machine::compaction_cursor;
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, VisitTable};
 
 use crate::disk::FileName;
-use crate::row::{self, KEYS, TreeKey};
 use crate::tree::Root;
+use crate::tree::row::{self, KEYS, TreeKey};
 use crate::values::{Reach, Values};
 
 /// An immutable state of the store. Clones share it. The pages and files that it reads stay as long

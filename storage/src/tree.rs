@@ -1,7 +1,7 @@
 //! The key index: an ordered map from byte keys to small values, which is completely in memory.
 //!
-//! It is a copy-on-write B+tree of 4 KiB pages. Left out: the place of the keys' values, the
-//! meaning of rows, and the decision when to write a checkpoint.
+//! It is a copy-on-write B+tree of 4 KiB pages. Only `row` knows the meaning of its entries. Left
+//! out: the place of the keys' values, and the decision when to write a checkpoint.
 //!
 //! [`Tree`] is the writer's own version. [`Root`] is a published version, which never changes: any
 //! thread may read it while the writer continues. A page is copied only if a published root that is
@@ -36,6 +36,7 @@ mod frame;
 mod load;
 mod page;
 mod reshape;
+pub(crate) mod row;
 mod search;
 mod write;
 

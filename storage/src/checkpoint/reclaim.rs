@@ -32,10 +32,10 @@ use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::RevSub;
 use holdfast_core::store::{Fault, Record, View};
 
-use crate::row::{self, KEYS, TreeKey};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::tree::Root;
+use crate::tree::row::{self, KEYS, TreeKey};
 use crate::values::sealed::Sealed;
 use crate::values::writer::ValueFileWriter;
 use crate::values::{PAIR_OVERHEAD, Values};

@@ -225,7 +225,7 @@ fn find_manifest(
 fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
     match read {
         Err(fault) if fault.cause.contains("this program reads") => Err(fault),
-        Err(fault) if fault.cause == crate::row::UNKNOWN => Err(fault),
+        Err(fault) if fault.cause == crate::tree::row::UNKNOWN => Err(fault),
         read => Ok(read),
     }
 }

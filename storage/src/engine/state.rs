@@ -14,10 +14,10 @@ use holdfast_core::store::{
     Batch, Change, Fault, Mark, Record, Row, Table, View, VisitRow, VisitTable,
 };
 
-use crate::row::{self, KEYS, TreeKey};
 use crate::snapshot::{Snapshot, floor_of};
 use crate::state_files::changes::Journal;
 use crate::tree::Tree;
+use crate::tree::row::{self, KEYS, TreeKey};
 use crate::values::Values;
 use crate::values::active::{CHUNK_BYTES, Chunk, SealedRun};
 use crate::values::sealed::{Sealed, Source};

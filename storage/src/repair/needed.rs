@@ -16,8 +16,8 @@ use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::store::{Fault, Record, View};
 
 use crate::disk::Disk;
-use crate::row::{self, KEYS, TreeKey};
 use crate::snapshot::Snapshot;
+use crate::tree::row::{self, KEYS, TreeKey};
 use crate::values::sealed::Sealed;
 
 /// The rows or records, and the bytes of records, that one step examines.

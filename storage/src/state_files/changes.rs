@@ -23,8 +23,8 @@ use std::collections::VecDeque;
 
 use crate::disk::{BLOCK, Buffer};
 use crate::numbers::{Reader, put_varint};
-use crate::row;
 use crate::tree::Tree;
+use crate::tree::row;
 
 /// The most change files of a state, and the size of the largest one.
 pub(crate) const FILES_MAX: usize = 256;

@@ -15,9 +15,9 @@ use holdfast_core::store::Fault;
 
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{BLOCK, Disk};
-use crate::row;
 use crate::state_files::changes;
 use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
+use crate::tree::row;
 use crate::tree::{Tree, TreeLoader};
 use crate::values::sealed::Sealed;
 

@@ -24,11 +24,11 @@ use super::{CHECKING, damage, is_missing, missing, unless_newer};
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{BLOCK, Disk, FileName};
 use crate::numbers::Reader;
-use crate::row::{self, KEYS, TreeKey};
 use crate::state_files::changes::{self, FILE_BYTES_MAX};
 use crate::state_files::load::load_tree;
 use crate::state_files::manifest::{FileRef, IndexFiles};
 use crate::state_files::superblock::Superblock;
+use crate::tree::row::{self, KEYS, TreeKey};
 use crate::tree::{PageRef, Tree};
 use crate::values::Values;
 
