@@ -11,6 +11,8 @@
 //! Law: the modules below are listed in groups. A module imports only from its own group and from
 //! groups further down, and never in a circle.
 
+mod old_paths;
+
 // The log and the engine, which the driver calls.
 pub mod engine;
 pub mod wal;

@@ -28,6 +28,11 @@
 //!  5. The segment with the newest durable batch, and so with the newest hard state, stays.
 //!  6. Recovery notices the loss of any file with an acknowledged batch that the log still needs
 //!     ([`witness`]).
+//!  7. A snapshot is put to use only when its restart is durable and witnessed. Recovery can undo a
+//!     restart without its snapshot, but cannot repair a checkpoint beyond the end of the log. Without
+//!     the witness, a faked flush of the restart would look like an older copy of the log.
+//!  8. No batch follows a restart before its snapshot is in use. Recovery takes any such batch as
+//!     proof that it is.
 //!
 //! Worked example: the depth is 2, and the disk is slow. The appends w1 and w2 leave as batches 2
 //! and 3 (batch 1 was written when the log was created). w3 and w4 wait together. Batch 3 completes
@@ -39,6 +44,7 @@ use std::{fmt, io};
 
 use holdfast_core::entry::{Append, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSeq};
+use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::Fault;
 
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
@@ -269,6 +275,8 @@ pub struct Wal {
     /// A durable restart that no entry has followed yet. The entries before it stay until its
     /// snapshot is in use for certain, because a recovery before that returns to them.
     restart: Option<Index>,
+    /// The snapshot that waits for its restart (law 7), and the number of that batch.
+    restarting: Option<(SnapshotMeta, u64)>,
     synced: WalSeq,
     next_seq: WalSeq,
     hard_state: HardState,
@@ -326,7 +334,7 @@ impl Wal {
     ) -> Result<(), Fault> {
         let mut wal = Wal::create(disk, identity, options)?;
         let mut ops = Vec::new();
-        let number = wal.restart_at(at, hard_state, &mut ops);
+        let number = wal.push_restart(at, hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         match wal.durable() >= number {
             true => Ok(()),
@@ -375,6 +383,7 @@ impl Wal {
             chain: 0,
             durable: 0,
             restart: None,
+            restarting: None,
             synced: WalSeq(0),
             next_seq: WalSeq(1),
             hard_state: HardState::default(),
@@ -429,6 +438,7 @@ impl Wal {
             return;
         }
         assert_eq!(append.seq, self.next_seq, "appends are numbered without gaps");
+        debug_assert!(self.restarting.is_none(), "law 8: no append follows a waiting restart");
         self.next_seq = append.seq.next();
         self.follow(&append);
         self.queue_bytes += bytes_of(&append);
@@ -482,6 +492,9 @@ impl Wal {
             Some(fault) => Err(fault.clone()),
             None => {
                 self.pump(ops);
+                if self.restarting.as_ref().is_some_and(|(_, batch)| *batch <= self.durable) {
+                    self.witness(ops);
+                }
                 Ok((self.synced > before).then_some(self.synced))
             }
         }
@@ -528,14 +541,27 @@ impl Wal {
         self.retry(ops);
     }
 
-    /// Continues the log after `at`, the position of an installed snapshot. The next entry is
-    /// `at.index + 1`, and earlier entries do not belong to the log any more. Returns the number of
-    /// the batch that records this. It is durable once [`Wal::durable`] has reached it.
-    ///
-    /// Make it durable *before* the superblock that puts the snapshot to use, and append nothing in
-    /// between. Recovery can undo a restart whose snapshot is not in use. It cannot repair a
-    /// checkpoint that the log does not reach.
-    pub fn restart_at(
+    /// Continues the log after a snapshot. Earlier entries do not belong to the log any more. The log
+    /// keeps the snapshot until [`Wal::take_restarted`] returns it.
+    pub fn restart(
+        &mut self,
+        snapshot: SnapshotMeta,
+        hard_state: HardState,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
+        let batch = self.push_restart(snapshot.at, hard_state, ops);
+        self.restarting = Some((snapshot, batch));
+    }
+
+    /// The snapshot of [`Wal::restart`], once it may be installed (law 7). The next append must wait
+    /// for the end of the installation (law 8).
+    pub fn take_restarted(&mut self) -> Option<SnapshotMeta> {
+        let (snapshot, _) = self.restarting.take_if(|(_, batch)| self.witness.covers(*batch))?;
+        Some(snapshot)
+    }
+
+    /// Queues the batch that lets the log continue after `at`, and returns its number.
+    pub(crate) fn push_restart(
         &mut self,
         at: Position,
         hard_state: HardState,
@@ -549,14 +575,20 @@ impl Wal {
         number
     }
 
+    /// Call this every few hundred milliseconds. It tries again what a full disk has prevented, and
+    /// records the proofs that the last batches were durable.
+    pub fn tend(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        self.retry(ops);
+        self.witness(ops);
+        self.seal(ops);
+    }
+
     /// Writes a seal if nothing is in flight and the last batch was not empty. A seal is an empty
-    /// batch. Its watermark proves that all batches before it were durable. Call this when the log
-    /// has been idle for a few milliseconds. Returns whether a seal was written.
+    /// batch. Its watermark proves that all batches before it were durable. None follows a restart
+    /// (law 8). Returns whether a seal was written.
     pub fn seal(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         let idle = self.queue.is_empty() && self.flights.is_empty() && self.fault.is_none();
-        // Recovery takes any batch behind a restart as proof that the snapshot is in use.
-        let idle = idle && self.restart.is_none();
-        if !idle || self.sealed {
+        if !idle || self.sealed || self.restart.is_some() || self.restarting.is_some() {
             return false;
         }
         self.push_empty(0);
@@ -585,7 +617,7 @@ impl Wal {
         self.synced
     }
 
-    /// The highest batch that is durable; see [`Wal::restart_at`].
+    /// The highest batch that is durable.
     pub fn durable(&self) -> u64 {
         self.durable
     }

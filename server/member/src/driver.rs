@@ -3,9 +3,8 @@
 //!
 //! [`Driver::turn`] is synchronous. The core decides which effects wait for the disk. The driver
 //! passes them to the log and to the storage engine, and returns the rest to its caller
-//! ([`TurnOutput`]). It has ordering rules of its own only for the installation of a snapshot
-//! (`install`, `tend_log`). The server and the simulator run the same turn. They differ in the code
-//! that collects the inbox and carries out the orders.
+//! ([`TurnOutput`]). The server and the simulator run the same turn. They differ in the code that
+//! collects the inbox and carries out the orders.
 //!
 //! Price: consensus waits while the driver's thread does other work.
 //!  * The thread reads old events for watchers from the system's page cache, after another thread has
@@ -98,9 +97,6 @@ pub struct Driver {
     etcd_shipments: takeover::EtcdShipments,
     /// The error of the disk, and the time until which this leader tries to hand over before it stops.
     failure: Option<(Fault, Instant)>,
-    /// The snapshot that is being installed, and the number of the log batch that must be durable
-    /// first.
-    installing: Option<(SnapshotMeta, u64)>,
     /// The core has ordered a checkpoint that the engine could not begin, or that the disk has failed.
     postponed: bool,
     /// The earliest time for the next warning about a failed checkpoint.
@@ -144,7 +140,6 @@ impl Driver {
             shipment_pauses: ShipmentPauses::default(),
             etcd_shipments: Default::default(),
             failure: None,
-            installing: None,
             postponed: false,
             next_checkpoint_warning: now,
             next_room_warning: now,
@@ -178,7 +173,7 @@ impl Driver {
                 self.postponed = false;
                 self.step(now, Input::CheckpointPostponed);
             }
-            self.tend_log();
+            self.wal.tend(&mut self.ops);
             self.tend_repairs(now);
             self.keep_log_for_etcd(now);
         }
@@ -342,7 +337,9 @@ impl Driver {
                     Ok(None) => {}
                     Err(fault) => return self.fail(now, fault),
                 }
-                self.install();
+                if let Some(meta) = self.wal.take_restarted() {
+                    self.engine.install(&meta, &mut self.ops);
+                }
             }
             Owner::Fetch if token == LOAD => self.engine.loaded(),
             Owner::Fetch => self.fetched(now, token),
@@ -410,33 +407,6 @@ impl Driver {
         if now >= self.next_checkpoint_warning {
             self.next_checkpoint_warning = now + CHECKPOINT_WARNING_PAUSE;
             self.output.warnings.push(format!("no checkpoint could be made: {cause}"));
-        }
-    }
-
-    /// Installs a staged snapshot once the restart mark in the log is durable. The order matters:
-    /// recovery undoes a restart mark without its snapshot, but could not repair a checkpoint
-    /// beyond the end of the log. The witness (`wal/end`) must also record that the mark was durable.
-    /// Otherwise a faked flush of the mark looks like an older copy of the log, which recovery refuses.
-    fn install(&mut self) {
-        if self.installing.as_ref().is_some_and(|(_, number)| *number <= self.wal.durable()) {
-            self.wal.witness(&mut self.ops);
-        }
-        let wal = &self.wal;
-        if let Some((meta, _)) = self.installing.take_if(|(_, number)| wal.is_witnessed(*number)) {
-            self.engine.install(&meta, &mut self.ops);
-        }
-    }
-
-    /// Periodic work of the log: it tries again what a full disk has prevented, and records the
-    /// proof that its last batches were durable.
-    fn tend_log(&mut self) {
-        self.wal.retry(&mut self.ops);
-        self.wal.witness(&mut self.ops);
-        if self.installing.is_none() {
-            // The seal of an idle log proves that its last batch was durable. There must be no seal
-            // between a restart mark and its superblock, because recovery takes any batch after the
-            // mark as proof that the superblock was written.
-            self.wal.seal(&mut self.ops);
         }
     }
 
@@ -534,8 +504,7 @@ impl Driver {
             Effect::Ship { to, meta, term } => self.ship(now, to, &meta, term),
             Effect::Install { meta, hard_state } => {
                 self.finish_purge();
-                let number = self.wal.restart_at(meta.at, hard_state, &mut self.ops);
-                self.installing = Some((meta, number));
+                self.wal.restart(meta, hard_state, &mut self.ops);
             }
             Effect::Replace { meta } => self.engine.replace_state(&meta, &mut self.ops),
             Effect::Discard { at } => self.engine.discard(at, &mut self.ops),

@@ -4,9 +4,9 @@
 //! superblock. Recovery can undo a mark without its superblock. It could not repair a superblock
 //! that the log does not reach.
 //!
-//! Worked example: after `Staged { meta at 90@5 }` the core orders `Effect::Install`. The driver
-//! first lets the log restart at `90@5`, and then calls `install`. The engine writes one superblock
-//! with mark `90@5` and log restart `90@5`, and reports `Installed`. The files of the old state are
+//! Worked example: after `Staged { meta at 90@5 }` the core orders `Effect::Install`. The log restarts
+//! at `90@5`, and then gives the snapshot back for `install`. The engine writes one superblock with
+//! mark `90@5` and log restart `90@5`, and reports `Installed`. The files of the old state are
 //! removed when their readers end.
 
 use std::io;

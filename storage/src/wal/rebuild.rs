@@ -84,7 +84,7 @@ impl Salvage {
             perform(disk, DiskOp::Remove { file })?;
         }
         let (mut wal, mut ops) = (Wal::create(disk, identity, options)?, Vec::new());
-        wal.restart_at(after, self.hard_state, &mut ops);
+        wal.push_restart(after, self.hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         let mut rest = &self.entries[..];
         // There is an append even without entries, because only a later batch confirms the restart.

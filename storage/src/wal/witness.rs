@@ -270,7 +270,7 @@ impl Witness {
 
 impl Wal {
     /// Notes the end of the durable log in a file of its own, unless it is noted already. Recovery
-    /// then refuses a log that ends earlier. Call this every few hundred milliseconds.
+    /// then refuses a log that ends earlier.
     pub fn witness(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         self.name(self.witness.newest, ops);
     }

@@ -7,7 +7,7 @@
 use holdfast_core::id::{Index, Position};
 use holdfast_core::support::rng::Rng;
 
-use super::world::{State, World, entry, hard_state};
+use super::world::{State, World, entry, hard_state, snapshot};
 use crate::disk::{BLOCK, Disk, DiskSpace, MemoryDisk};
 use crate::wal::Wal;
 
@@ -122,8 +122,8 @@ impl Life {
         self.term += 1;
         let at = Position::new(self.rng.between(low, high), self.term);
         let state = hard_state(self.term, 0, at.index.0);
-        let ticket = self.world.wal.restart_at(at, state, &mut self.world.waiting);
-        while self.world.wal.durable() < ticket {
+        self.world.wal.restart(snapshot(at), state, &mut self.world.waiting);
+        while self.world.wal.take_restarted().is_none() {
             if self.rng.chance(5) {
                 return self.crash_in_restart(at);
             }

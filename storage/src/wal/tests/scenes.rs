@@ -8,7 +8,7 @@ use holdfast_core::entry::{Append, Entry};
 use holdfast_core::id::{Index, Position, WalSeq};
 use holdfast_core::support::rng::Rng;
 
-use super::world::{World, entry, hard_state, identity};
+use super::world::{World, entry, hard_state, identity, snapshot};
 use crate::disk::{BLOCK, Disk, DiskOp, MemoryDisk, Token};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::Geometry;
@@ -258,10 +258,10 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
     world.append(entries(1..=8, 1), hard_state(1, 0, 5));
     world.settle();
     let at = Position::new(100, 4);
-    let ticket = world.wal.restart_at(at, hard_state(4, 0, 100), &mut world.waiting);
-    assert!(world.wal.durable() < ticket);
+    world.wal.restart(snapshot(at), hard_state(4, 0, 100), &mut world.waiting);
+    assert_eq!(world.wal.take_restarted(), None);
     world.settle();
-    assert!(world.wal.durable() >= ticket);
+    assert_eq!(world.wal.take_restarted(), Some(snapshot(at)));
     let image = world.disk.image();
 
     let mut undone = World::new(SMALL, 2);
@@ -292,6 +292,24 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
     world.after = Position::new(5, 1);
     let fault = world.try_restart(world.disk.image()).expect_err("the checkpoint went back");
     assert!(fault.cause.contains("begins behind entry 100"), "{fault}");
+}
+
+#[test]
+fn a_snapshot_waits_for_the_witness_of_its_restart_and_no_seal_follows() {
+    let mut world = World::new(SMALL, 2);
+    world.append(entries(1..=8, 1), hard_state(1, 0, 5));
+    world.settle();
+    // The term stays, so the batch becomes durable without a write of the witness.
+    let (at, batch) = (Position::new(100, 1), world.wal.durable() + 1);
+    world.wal.restart(snapshot(at), hard_state(1, 0, 100), &mut world.waiting);
+    world.perform(0);
+    assert_eq!((world.wal.durable(), world.wal.take_restarted()), (batch, None));
+    world.settle();
+    for expected in [Some(snapshot(at)), None] {
+        world.wal.tend(&mut world.waiting);
+        assert!(world.waiting.is_empty());
+        assert_eq!(world.wal.take_restarted(), expected);
+    }
 }
 
 #[test]

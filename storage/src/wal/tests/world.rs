@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, Term};
+use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 
@@ -35,6 +36,10 @@ pub fn entry(index: u64, term: u64, len: usize) -> Entry {
 pub fn hard_state(term: u64, vote: u64, commit: u64) -> HardState {
     let vote = Some(vote).filter(|vote| *vote != 0).map(MemberId);
     HardState { term: Term(term), vote, commit: Index(commit) }
+}
+
+pub fn snapshot(at: Position) -> SnapshotMeta {
+    SnapshotMeta { at, voters: Vec::new(), learners: Vec::new() }
 }
 
 /// A simple model of a log.
