@@ -39,7 +39,8 @@ struct Rig {
 
 impl Rig {
     fn new(folder: &Path) -> Rig {
-        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(folder).expect("a folder of our own"));
+        let disk: Arc<dyn Disk> =
+            Arc::new(FileDisk::open_with(folder, Default::default()).expect("a folder of our own"));
         let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
         let genesis = machine::genesis(&[Member { id: MemberId(1), ..Member::default() }]);
         let options = EngineOptions::default();

@@ -397,40 +397,6 @@ impl Wal {
         }
     }
 
-    /// Recovers the log after a restart. `after` is the position of the checkpoint: entries up to
-    /// it are not returned. It is a fault if the log ends before the checkpoint, begins after it or
-    /// has a gap, or if durable data is damaged. Batches that the last crash left half written are
-    /// cut, with a note. Without a checkpoint, a folder without a batch gets a new log.
-    pub fn recover(
-        disk: &dyn Disk,
-        identity: WalIdentity,
-        options: WalOptions,
-        after: Position,
-    ) -> Result<(Wal, RecoveredLog), Fault> {
-        recover::recover(disk, identity, options, after)
-    }
-
-    /// As [`Wal::recover`], for a log whose creation is known to be complete. A folder without a
-    /// batch is a fault.
-    pub fn reopen(
-        disk: &dyn Disk,
-        identity: WalIdentity,
-        options: WalOptions,
-        after: Position,
-    ) -> Result<(Wal, RecoveredLog), Fault> {
-        recover::reopen(disk, identity, options, after)
-    }
-
-    /// Whether a fault of [`Wal::reopen`] is about what the files contain, and not about a write.
-    pub fn refuses_content(fault: &Fault) -> bool {
-        ["read the log", "recover the log", "replay the log"].contains(&fault.what.as_str())
-    }
-
-    /// Whether the folder shows that the log has ever had an entry or a vote. Changes nothing.
-    pub fn was_used(disk: &dyn Disk, identity: WalIdentity) -> Result<bool, Fault> {
-        recover::was_used(disk, identity)
-    }
-
     /// Queues an append, and starts the writes that can start. Its number must be
     /// [`Wal::next_seq`]. Does nothing if the log has stopped.
     pub fn append(&mut self, append: Append, ops: &mut Vec<(Token, DiskOp)>) {

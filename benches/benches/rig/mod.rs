@@ -116,8 +116,9 @@ impl Rig {
     pub fn new(name: &str, limits: Limits) -> Rig {
         let folder = TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR"));
         let folder = folder.expect("the target folder can be written");
-        let disk: Arc<dyn Disk> =
-            Arc::new(FileDisk::open(folder.path()).expect("a folder of our own"));
+        let disk: Arc<dyn Disk> = Arc::new(
+            FileDisk::open_with(folder.path(), Default::default()).expect("a folder of our own"),
+        );
         let config = BootConfig {
             cluster: ClusterId(1),
             member: MemberId(1),

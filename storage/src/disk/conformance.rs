@@ -4,7 +4,7 @@
 //! of each [`DiskOp`]. Left out: which data a crash may lose; a disk that can crash tests that
 //! itself. Uses the folder `conform` and the file `wal/conformance.tmp`, and removes its files.
 //!
-//! Worked example: `conformance(&FileDisk::open(dir)?)` panics with the sentence that does not
+//! Worked example: `conformance(&MemoryDisk::new())` panics with the sentence that does not
 //! hold.
 
 use std::io;

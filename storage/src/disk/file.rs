@@ -71,11 +71,6 @@ pub struct FileDisk {
 
 impl FileDisk {
     /// Opens and locks a directory, and makes it if it is missing.
-    pub fn open(dir: &Path) -> io::Result<FileDisk> {
-        FileDisk::open_with(dir, FileOptions::default())
-    }
-
-    /// As [`FileDisk::open`], with options.
     pub fn open_with(dir: &Path, options: FileOptions) -> io::Result<FileDisk> {
         FileDisk::open_in(dir, options, Folders::new(options))
     }
@@ -659,7 +654,7 @@ mod tests {
     #[test]
     fn conforms() {
         let scratch = tempfile::tempdir().expect("a folder");
-        conformance(&FileDisk::open(scratch.path()).expect("opens"));
+        conformance(&FileDisk::open_with(scratch.path(), Default::default()).expect("opens"));
     }
 
     #[test]
@@ -674,12 +669,14 @@ mod tests {
     #[test]
     fn a_second_opener_is_told_so() {
         let scratch = tempfile::tempdir().expect("a folder");
-        let first = FileDisk::open(scratch.path()).expect("opens");
-        let error = FileDisk::open(scratch.path()).err().expect("is locked");
+        let first = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
+        let error =
+            FileDisk::open_with(scratch.path(), Default::default()).err().expect("is locked");
         assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
         assert!(error.to_string().contains("in use by another process"), "{error}");
         drop(first);
-        FileDisk::open(scratch.path()).expect("opens once the first is gone");
+        FileDisk::open_with(scratch.path(), Default::default())
+            .expect("opens once the first is gone");
     }
 
     #[test]
@@ -687,7 +684,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let scratch = tempfile::tempdir().expect("a folder");
         let dir = scratch.path().join("deep/data");
-        let disk = FileDisk::open(&dir).expect("opens");
+        let disk = FileDisk::open_with(&dir, Default::default()).expect("opens");
         let op = DiskOp::Create { file: FileName::new("wal", "1.seg"), len: BLOCK as u64 };
         disk.perform(op).expect("creates");
         for path in [dir.clone(), dir.join("wal")] {

@@ -226,7 +226,8 @@ mod tests {
                 drop(std::os::unix::fs::symlink(path("log"), path("dir/member/wal")));
             };
             make_all();
-            let disk = FileDisk::open(&path("dir/member")).expect("it opens");
+            let disk =
+                FileDisk::open_with(&path("dir/member"), Default::default()).expect("it opens");
             assert_eq!(disk.misplacement(), None);
             rename_file(&path(moved), &path("aside")).expect("it is moved");
             assert!(disk.misplacement().is_some_and(|seen| seen.contains("was moved")), "{moved}");
@@ -248,7 +249,7 @@ mod tests {
     fn a_disk_whose_directory_was_moved_conforms() {
         let scratch = tempfile::tempdir().expect("a folder");
         let [member, aside] = ["member", "aside"].map(|name| scratch.path().join(name));
-        let disk = FileDisk::open(&member).expect("it opens");
+        let disk = FileDisk::open_with(&member, Default::default()).expect("it opens");
         rename_file(&member, &aside).expect("it is moved");
         conformance(&disk);
         let mark = |folder: &Path| fs::write(folder.join("mark"), "").map_err(|_| String::new());
@@ -259,7 +260,7 @@ mod tests {
     #[test]
     fn a_deleted_folder_is_not_made_again() {
         let scratch = tempfile::tempdir().expect("a folder");
-        let disk = FileDisk::open(scratch.path()).expect("it opens");
+        let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("it opens");
         create(&disk, "data", "a").expect("it is created");
         fs::remove_dir_all(scratch.path().join("data")).expect("it is removed");
         create(&disk, "data", "b").expect_err("its folder is gone");

@@ -46,7 +46,9 @@ const QUEUES: [(&str, Make); 1] = [("pool", pool)];
 fn each(test: impl Fn(&Path, Make)) {
     for (_, make) in QUEUES {
         let scratch = tempfile::tempdir().expect("a folder");
-        if make(Arc::new(FileDisk::open(scratch.path()).expect("opens"))).is_some() {
+        if make(Arc::new(FileDisk::open_with(scratch.path(), Default::default()).expect("opens")))
+            .is_some()
+        {
             test(scratch.path(), make);
         }
     }
@@ -57,7 +59,7 @@ fn each(test: impl Fn(&Path, Make)) {
 fn open(dir: &Path) -> Arc<FileDisk> {
     let start = Instant::now();
     loop {
-        match FileDisk::open(dir) {
+        match FileDisk::open_with(dir, Default::default()) {
             Ok(disk) => return Arc::new(disk),
             Err(error) => assert!(start.elapsed() < Duration::from_secs(20), "{error}"),
         }

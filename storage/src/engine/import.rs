@@ -39,9 +39,6 @@ use crate::state_files::superblock::Superblock;
 use crate::values::active::SealedRun;
 use crate::values::sealed::Sealed;
 
-/// Records in memory are moved to a file when they have this many bytes.
-const FILE_BYTES: u64 = 64 << 20;
-
 /// A thread that encodes a piece or waits for a flush leaves the disk idle. A second one fills the gaps.
 const THREADS: usize = 2;
 
@@ -76,6 +73,9 @@ impl Drop for Writer {
 }
 
 impl Import {
+    /// Records in memory are moved to a file when they have this many bytes.
+    pub const FILE_BYTES: u64 = 64 << 20;
+
     /// Begins in a folder that has no state. Removes the files of an earlier import.
     ///
     /// # Errors
@@ -96,7 +96,7 @@ impl Import {
             disk,
             identity,
             options,
-            file_bytes: FILE_BYTES,
+            file_bytes: Import::FILE_BYTES,
             state,
             files,
             fault: None,
@@ -105,16 +105,9 @@ impl Import {
         })
     }
 
-    /// Writes files of other sizes, for tests.
+    /// Writes files of another size than [`Import::FILE_BYTES`].
     pub fn with_files_of(self, file_bytes: u64) -> Import {
         Import { file_bytes, ..self }
-    }
-
-    /// Writes smaller files if the usual ones have more than `bytes_max`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_files_up_to(self, bytes_max: u64) -> Import {
-        self.with_files_of(FILE_BYTES.min(bytes_max))
     }
 
     /// Lets threads write the value files (law 3). A failed write is then noticed some files later.

@@ -75,8 +75,8 @@ impl Warming {
         }))
     }
 
-    /// Handles a completed operation. Returns where the pass continues, if it was a step of one that
-    /// does.
+    /// Handles a completed operation. Returns where the next step begins. Returns `None` if the pass
+    /// is over, or the operation was not its step.
     pub(crate) fn completed(&mut self, number: u64, state: &Snapshot) -> Option<RevSub> {
         let (_, next) = self.step.take_if(|(running, _)| *running == number)?;
         self.reads = Some(state.values().source.cache.disk_reads());

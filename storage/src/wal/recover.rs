@@ -55,44 +55,55 @@ pub struct RecoveredLog {
     pub notes: Vec<RecoveryNote>,
 }
 
-/// See [`Wal::recover`].
-pub fn recover(
-    disk: &dyn Disk,
-    identity: WalIdentity,
-    options: WalOptions,
-    after: Position,
-) -> Result<(Wal, RecoveredLog), Fault> {
-    let (mut recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
-    if judgement.end == judgement.start && judgement.start <= 1 && after.index.0 == 0 {
-        recovery.clean(&judgement)?;
-        return recovery.begin_anew();
+impl Wal {
+    /// Recovers the log after a restart. `after` is the position of the checkpoint: entries up to
+    /// it are not returned. It is a fault if the log ends before the checkpoint, begins after it or
+    /// has a gap, or if durable data is damaged. Batches that the last crash left half written are
+    /// cut, with a note. Without a checkpoint, a folder without a batch gets a new log.
+    pub fn recover(
+        disk: &dyn Disk,
+        identity: WalIdentity,
+        options: WalOptions,
+        after: Position,
+    ) -> Result<(Wal, RecoveredLog), Fault> {
+        let (mut recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
+        if judgement.end == judgement.start && judgement.start <= 1 && after.index.0 == 0 {
+            recovery.clean(&judgement)?;
+            return recovery.begin_anew();
+        }
+        recovery.resume(&judgement)
     }
-    recovery.resume(&judgement)
-}
 
-/// See [`Wal::reopen`].
-pub fn reopen(
-    disk: &dyn Disk,
-    identity: WalIdentity,
-    options: WalOptions,
-    after: Position,
-) -> Result<(Wal, RecoveredLog), Fault> {
-    let (recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
-    recovery.resume(&judgement)
-}
-
-/// See [`Wal::was_used`].
-pub fn was_used(disk: &dyn Disk, identity: WalIdentity) -> Result<bool, Fault> {
-    let files = list(disk)?;
-    let (_, witnessed) = Witness::read(disk, &files, &identity)?;
-    let mut used = witnessed.is_some_and(|reached| reached.seq.0 > 0);
-    let mut bytes = Vec::new();
-    for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
-        let is_used = |header: &Header| header.seq.0 > 0 || header.first.0 > 1;
-        used =
-            used || scan(disk, file, &identity, Index(0), &mut bytes)?.headers.iter().any(is_used);
+    /// As [`Wal::recover`], for a log whose creation is known to be complete. A folder without a
+    /// batch is a fault.
+    pub fn reopen(
+        disk: &dyn Disk,
+        identity: WalIdentity,
+        options: WalOptions,
+        after: Position,
+    ) -> Result<(Wal, RecoveredLog), Fault> {
+        let (recovery, judgement) = Recovery::judged(disk, identity, options, after)?;
+        recovery.resume(&judgement)
     }
-    Ok(used)
+
+    /// Whether a fault of [`Wal::reopen`] is about what the files contain, and not about a write.
+    pub fn refuses_content(fault: &Fault) -> bool {
+        ["read the log", "recover the log", "replay the log"].contains(&fault.what.as_str())
+    }
+
+    /// Whether the folder shows that the log has ever had an entry or a vote. Changes nothing.
+    pub fn was_used(disk: &dyn Disk, identity: WalIdentity) -> Result<bool, Fault> {
+        let files = list(disk)?;
+        let (_, witnessed) = Witness::read(disk, &files, &identity)?;
+        let mut used = witnessed.is_some_and(|reached| reached.seq.0 > 0);
+        let mut bytes = Vec::new();
+        for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
+            let is_used = |header: &Header| header.seq.0 > 0 || header.first.0 > 1;
+            used = used
+                || scan(disk, file, &identity, Index(0), &mut bytes)?.headers.iter().any(is_used);
+        }
+        Ok(used)
+    }
 }
 
 fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
@@ -698,8 +709,10 @@ pub fn fuzz_recover(segments: &[Vec<u8>]) {
     };
     let options =
         WalOptions { segment_bytes: 64 << 10, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
-    let Ok((_, log)) = recover(&disk, identity(100), options, Position::default()) else { return };
-    let (_, again) = recover(&disk, identity(101), options, Position::default())
+    let Ok((_, log)) = Wal::recover(&disk, identity(100), options, Position::default()) else {
+        return;
+    };
+    let (_, again) = Wal::recover(&disk, identity(101), options, Position::default())
         .expect("a log that was recovered can be recovered again");
     assert_eq!((log.entries, log.hard_state), (again.entries, again.hard_state));
 }

@@ -29,7 +29,10 @@ fn a_real_directory_keeps_the_state() {
     let rng = &mut Rng::new(1);
     let mut twin = Twin::new();
     {
-        let disk = Arc::new(FileDisk::open(&dir).expect("the temporary directory can be written"));
+        let disk = Arc::new(
+            FileDisk::open_with(&dir, Default::default())
+                .expect("the temporary directory can be written"),
+        );
         let genesis = twin.batch(rng);
         let at = meta(twin.mark.applied);
         let mut engine = Engine::create(disk.clone(), identity(1), options(1), genesis, at)
@@ -40,7 +43,9 @@ fn a_real_directory_keeps_the_state() {
             twin.assert_equal(&engine);
         }
     }
-    let disk = Arc::new(FileDisk::open(&dir).expect("the directory is free again"));
+    let disk = Arc::new(
+        FileDisk::open_with(&dir, Default::default()).expect("the directory is free again"),
+    );
     twin.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
     assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four value files: {files:?}");

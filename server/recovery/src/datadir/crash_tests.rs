@@ -325,7 +325,7 @@ fn files_are_made_on_a_file_system_without_a_size() {
     let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
     let scratch = Scratch::new("no-size");
     succeeds(Command::new("mount").args(["-t", "ramfs", "none"]).arg(scratch.path()));
-    let disk = FileDisk::open(scratch.path()).expect("opens");
+    let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
     assert_eq!(disk.space().expect("is reported").total, 0);
     let op = DiskOp::Create { file: FileName::new("wal", "1.seg"), len: BLOCK as u64 };
     disk.perform(op).expect("creates");
@@ -335,7 +335,7 @@ fn files_are_made_on_a_file_system_without_a_size() {
 #[test]
 fn nothing_moves_while_an_earlier_release_runs() {
     let case = Case::released(None);
-    let running = FileDisk::open(&case.layout.side).expect("opens");
+    let running = FileDisk::open_with(&case.layout.side, Default::default()).expect("opens");
     let directory = DataDir::prepare(&case.layout.data_dir).expect("is usable");
     assert!(matches!(directory.try_open(FileOptions::default()), Err(Obstacle::Busy(_))));
     assert!(!case.layout.member.exists() && !case.layout.is_fenced());

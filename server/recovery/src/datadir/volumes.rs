@@ -102,7 +102,8 @@ impl Volumes {
         volumes.check_new(wal)?;
         // A rewrite needs room for a second copy of the file.
         let file_bytes = volumes.engine(EngineOptions::default()).rewrite_bytes;
-        Ok(restore::begin(disk, identity, wal, at, hard_state)?.with_files_up_to(file_bytes))
+        Ok(restore::begin(disk, identity, wal, at, hard_state)?
+            .with_files_of(file_bytes.min(Import::FILE_BYTES)))
     }
 
     /// Refuses volumes on which a new member could not write at all.

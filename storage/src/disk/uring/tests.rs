@@ -13,7 +13,7 @@ use crate::disk::{NoRoom, skipped};
 /// A queue on a directory of its own, with the log file `wal/a` of 8 blocks; `None` where the
 /// kernel does not permit io_uring.
 fn rig(scratch: &tempfile::TempDir) -> Option<(Arc<FileDisk>, Uring, FileName)> {
-    let disk = Arc::new(FileDisk::open(scratch.path()).expect("opens"));
+    let disk = Arc::new(FileDisk::open_with(scratch.path(), Default::default()).expect("opens"));
     let uring = match Uring::new(disk.clone(), Box::new(|| {})) {
         Ok(uring) => uring,
         Err(error) => {
