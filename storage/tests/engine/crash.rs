@@ -1,6 +1,7 @@
 //! Random histories with checkpoints, failed writes and power cuts, and with readers of old states.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 use holdfast_core::id::{MemberId, RevSub};
 use holdfast_core::node::output::Reclaim;
@@ -8,6 +9,7 @@ use holdfast_core::store::{Batch, Mark, Store, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, EngineEvent};
 
+use super::faulty_disk::FaultyDisk;
 use super::rig::{Rig, counts_for, identity, meta, options};
 use super::twin::records;
 
@@ -101,7 +103,7 @@ fn a_full_disk_at_any_order_abandons_the_checkpoint_and_nothing_else() {
         assert!(rig.settle().is_empty());
         rig.assert_equal();
         let disk = rig.disk.crash(Vec::new(), rng);
-        let engine = Engine::open(std::sync::Arc::new(disk), identity(1), options(1)).unwrap();
+        let engine = Engine::open(Arc::new(disk), identity(1), options(1)).unwrap();
         // The superblock of any failed checkpoint may have reached the disk.
         let begun = rig.begun.iter().find(|begun| begun.mark == engine.mark());
         begun.unwrap_or(&rig.durable).assert_equal(&engine);
@@ -200,40 +202,16 @@ fn a_folder_is_used_by_its_own_member_only() {
 
 #[test]
 fn a_crash_while_the_first_state_is_made_leaves_none_or_all_of_it() {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
-
-    use holdfast_storage::disk::{Disk, DiskOp, DiskSpace, Done, FileName};
-
-    /// Fails every operation after the first few.
-    struct Fuse(super::crash_disk::CrashDisk, AtomicU64);
-    impl Disk for Fuse {
-        fn list(&self, folder: &str) -> std::io::Result<Vec<(FileName, u64)>> {
-            self.0.list(folder)
-        }
-        fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> std::io::Result<()> {
-            self.0.read(file, offset, into)
-        }
-        fn perform(&self, op: DiskOp) -> std::io::Result<Done> {
-            let left =
-                self.1.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
-            left.map_err(|_| std::io::Error::from(ErrorKind::Other))?;
-            self.0.perform(op)
-        }
-        fn space(&self) -> std::io::Result<DiskSpace> {
-            self.0.space()
-        }
-    }
-
-    let create = |disk: Arc<dyn Disk>| {
+    let create = |disk: Arc<FaultyDisk>| {
         let genesis = super::twin::Twin::new().batch(&mut Rng::new(3));
         let meta = meta(genesis.mark().applied);
         Engine::create(disk, identity(1), options(1), genesis, meta)
     };
     for orders in 0.. {
-        let fuse = Arc::new(Fuse(Default::default(), AtomicU64::new(orders)));
-        let created = create(fuse.clone()).is_ok();
-        let disk = Arc::new(fuse.0.crash(Vec::new(), &mut Rng::new(orders)));
+        let failing = Arc::new(FaultyDisk::default());
+        *failing.operations_left.lock().unwrap() = Some(orders);
+        let created = create(failing.clone()).is_ok();
+        let disk = Arc::new(failing.crash(Vec::new(), &mut Rng::new(orders)));
         assert_eq!(Engine::exists(&*disk), Ok(created), "after {orders} orders");
         if created {
             assert!(orders > 6);

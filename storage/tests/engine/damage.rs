@@ -11,7 +11,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Buffer, Disk, DiskOp, FileName};
 use holdfast_storage::engine::{Engine, Formats};
 
-use super::crash_disk::CrashDisk;
+use super::faulty_disk::FaultyDisk;
 use super::rig::{Rig, identity, options};
 
 const STRIDE: usize = 16 << 10;
@@ -30,12 +30,12 @@ fn checkpointed(seed: u64) -> Rig {
     rig
 }
 
-fn open(disk: CrashDisk) -> Result<Engine, Fault> {
+fn open(disk: FaultyDisk) -> Result<Engine, Fault> {
     Engine::open(Arc::new(disk), identity(1), options(1))
 }
 
 /// Opens the engine, and reads every record.
-fn open_and_read(disk: CrashDisk) -> Result<Engine, Fault> {
+fn open_and_read(disk: FaultyDisk) -> Result<Engine, Fault> {
     let engine = open(disk)?;
     engine.records(RevSub::default(), &mut |_| ControlFlow::Continue(()))?;
     Ok(engine)
@@ -126,7 +126,7 @@ fn shortened_swapped_and_missing_files_are_refused() {
     }
 }
 
-fn refused(disk: CrashDisk, file: &FileName) {
+fn refused(disk: FaultyDisk, file: &FileName) {
     let fault = open(disk).err().expect("it is refused");
     assert!(fault.place.contains(&*file.0), "{fault} does not name {file}");
 }
@@ -152,9 +152,9 @@ fn one_good_copy_of_the_superblock_is_enough_and_none_is_told() {
     let fault = open(damaged(&[0, 1, 2, 3])).err().expect("there is nothing to go by");
     assert_eq!(fault.place, "data/superblock");
     assert!(fault.cause.contains("copy 3: its checksum does not match"), "{fault}");
-    let empty = open(CrashDisk::default()).err().expect("nothing is there");
+    let empty = open(FaultyDisk::default()).err().expect("nothing is there");
     assert_eq!(empty.place, "data/superblock");
-    assert_eq!(Engine::exists(&CrashDisk::default()), Ok(false));
+    assert_eq!(Engine::exists(&FaultyDisk::default()), Ok(false));
 }
 
 /// A killed process leaves its last manifest only in the system's cache.

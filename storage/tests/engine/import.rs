@@ -9,11 +9,11 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, Import};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
-use super::crash_disk::CrashDisk;
+use super::faulty_disk::FaultyDisk;
 use super::rig::{identity, meta, options};
 use super::twin::Twin;
 
-fn import(disk: &Arc<CrashDisk>, batches: u64, rng: &mut Rng) -> (Import, Twin) {
+fn import(disk: &Arc<FaultyDisk>, batches: u64, rng: &mut Rng) -> (Import, Twin) {
     let import = Import::new(disk.clone(), identity(1), options(rng.next()));
     let mut import = import.expect("there is no state").with_files_of(5_000 + rng.below(50_000));
     if rng.chance(50) {
@@ -31,7 +31,7 @@ fn import(disk: &Arc<CrashDisk>, batches: u64, rng: &mut Rng) -> (Import, Twin) 
 fn an_imported_state_is_opened_like_any_other() {
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
-        let disk = Arc::new(CrashDisk::default());
+        let disk = Arc::new(FaultyDisk::default());
         // An interrupted import leaves files, but no state.
         let (unfinished, _) = import(&disk, rng.below(100), rng);
         drop(unfinished);
@@ -55,7 +55,7 @@ fn an_imported_state_is_opened_like_any_other() {
 
 #[test]
 fn a_full_disk_ends_an_import() {
-    let disk = Arc::new(CrashDisk::default());
+    let disk = Arc::new(FaultyDisk::default());
     let (import, mut twin) = import(&disk, 10, &mut Rng::new(1));
     let mut import = import.with_threads();
     disk.set_full(true);
@@ -69,7 +69,7 @@ fn a_full_disk_ends_an_import() {
 
 #[test]
 fn a_log_can_begin_behind_an_entry() {
-    let (disk, at) = (CrashDisk::default(), Position::new(5, 3));
+    let (disk, at) = (FaultyDisk::default(), Position::new(5, 3));
     let identity = |incarnation| WalIdentity {
         cluster: ClusterId(0xc),
         member: MemberId(1),

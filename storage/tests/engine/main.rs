@@ -3,8 +3,8 @@
 //! The tests use random batches, checkpoints, crashes, and snapshots between members.
 
 mod crash;
-mod crash_disk;
 mod damage;
+mod faulty_disk;
 mod formats;
 mod full;
 mod import;

@@ -14,11 +14,11 @@ use holdfast_storage::engine::{
     Engine, EngineEvent, EngineIdentity, EngineOptions, Formats, Sizes, ValueCache,
 };
 
-use super::crash_disk::CrashDisk;
+use super::faulty_disk::FaultyDisk;
 use super::twin::{Twin, records};
 
 pub struct Rig {
-    pub disk: Arc<CrashDisk>,
+    pub disk: Arc<FaultyDisk>,
     pub engine: Engine,
     pub twin: Twin,
     /// The last published state.
@@ -71,7 +71,7 @@ pub fn counts_for(record: &Record) -> u64 {
 
 impl Rig {
     pub fn new(member: u64, rng: &mut Rng) -> Rig {
-        let disk = Arc::new(CrashDisk::default());
+        let disk = Arc::new(FaultyDisk::default());
         let mut twin = Twin::new();
         let genesis = twin.batch(rng);
         let meta = meta(twin.mark.applied);
@@ -97,7 +97,7 @@ impl Rig {
 
     /// An engine without data.
     pub fn empty(member: u64, seed: u64) -> Rig {
-        let disk = Arc::new(CrashDisk::default());
+        let disk = Arc::new(FaultyDisk::default());
         let genesis = Batch::new(Mark::EMPTY);
         let meta = meta(Position::default());
         let engine = Engine::create(disk.clone(), identity(member), options(seed), genesis, meta)
@@ -105,7 +105,7 @@ impl Rig {
         Rig::around(disk, engine, Twin::new())
     }
 
-    fn around(disk: Arc<CrashDisk>, engine: Engine, twin: Twin) -> Rig {
+    fn around(disk: Arc<FaultyDisk>, engine: Engine, twin: Twin) -> Rig {
         let (published, durable) = (twin.clone(), twin.clone());
         Rig {
             disk,
