@@ -34,7 +34,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::task::spawn_local;
 
-use super::Border;
+use super::Takeover;
 use super::client::{SILENCE, success, within};
 use super::link::Link;
 
@@ -63,40 +63,42 @@ pub(super) struct TimeAnswer {
     pub inner: pb::LeaseTimeToLiveResponse,
 }
 
-pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
+pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
     match message {
         Message::Raft(RaftMessage {
             kind: RaftKind::HeartbeatResponse | RaftKind::AppendResponse,
             ..
-        }) if border.failed_snapshots.is_resting() => {}
+        }) if takeover.failed_snapshots.is_resting() => {}
         Message::Raft(message) => match (to_etcd(&message), promotion(&message)) {
-            (Err(why), _) => border.warn(message.to, &why),
+            (Err(why), _) => takeover.warn(message.to, &why),
             (Ok(message), None) => link.send(message),
             (Ok(message), Some((RequestId { incarnation, sequence, .. }, learner))) => {
-                ask(border, link, sequence, async move |border, link| {
-                    let why =
-                        check_learner(border, learner).await.map(|()| link.send(message)).err()?;
+                ask(takeover, link, sequence, async move |takeover, link| {
+                    let why = check_learner(takeover, learner)
+                        .await
+                        .map(|()| link.send(message))
+                        .err()?;
                     Some(Message::ChangeRefused(ChangeRefused { sequence, incarnation, why }))
                 });
             }
         },
         Message::LeaseAsk(question) => {
-            ask(border, link, question.number, async move |border, link| {
-                let outcome = within(SILENCE, lease(border, link, question))
+            ask(takeover, link, question.number, async move |takeover, link| {
+                let outcome = within(SILENCE, lease(takeover, link, question))
                     .await
                     .unwrap_or(LeaseOutcome::NotLeader);
                 Some(Message::LeaseAnswer(LeaseAnswer { number: question.number, outcome }))
             })
         }
-        Message::HashAsk(question) if !has_key_since(&border.state(), question.revision) => {}
+        Message::HashAsk(question) if !has_key_since(&takeover.state(), question.revision) => {}
         Message::HashAsk(question) => {
-            ask(border, link, question.number, async move |border, link| {
-                let (outcome, revision) = hash(border, link, question.revision).await.ok()?;
+            ask(takeover, link, question.number, async move |takeover, link| {
+                let (outcome, revision) = hash(takeover, link, question.revision).await.ok()?;
                 Some(Message::HashAnswer(HashAnswer { number: question.number, revision, outcome }))
             })
         }
         Message::Transfer(answer) => {
-            drop(border.receiving.borrow().as_ref().map(|answers| answers.try_send(answer)))
+            drop(takeover.receiving.borrow().as_ref().map(|answers| answers.try_send(answer)))
         }
         Message::LeaseAnswer(_)
         | Message::HashAnswer(_)
@@ -109,20 +111,20 @@ pub(super) fn send(border: &Rc<Border>, link: &Rc<Link>, message: Message) {
 
 /// Asks in a task of its own, by law 1, and passes the answer to the core.
 fn ask(
-    border: &Rc<Border>,
+    takeover: &Rc<Takeover>,
     link: &Rc<Link>,
     number: u64,
-    call: impl AsyncFnOnce(&Border, &Link) -> Option<Message> + 'static,
+    call: impl AsyncFnOnce(&Takeover, &Link) -> Option<Message> + 'static,
 ) {
     let mut open = link.calls.borrow_mut();
     if open.len() < OPEN_CALLS_MAX && open.insert(number) {
-        let (border, link) = (border.clone(), link.clone());
+        let (takeover, link) = (takeover.clone(), link.clone());
         spawn_local(async move {
             let permit = tokio::time::timeout(SILENCE, link.call_connections.acquire()).await;
             if permit.is_ok()
-                && let Some(message) = call(&border, &link).await
+                && let Some(message) = call(&takeover, &link).await
             {
-                border.tell(DriverInput::Message { from: link.client.peer, message });
+                takeover.tell(DriverInput::Message { from: link.client.peer, message });
             }
             link.calls.borrow_mut().remove(&number);
         });
@@ -141,20 +143,24 @@ fn promotion(message: &RaftMessage) -> Option<(RequestId, MemberId)> {
 }
 
 /// Law 2.
-async fn check_learner(border: &Border, learner: MemberId) -> Result<(), Rejection> {
-    border.current_state().await.map_err(|_| Rejection::Timeout)?;
-    if !border.known.borrow().members.get(&learner).ok_or(Rejection::MemberNotFound)?.is_learner {
+async fn check_learner(takeover: &Takeover, learner: MemberId) -> Result<(), Rejection> {
+    takeover.current_state().await.map_err(|_| Rejection::Timeout)?;
+    if !takeover.known.borrow().members.get(&learner).ok_or(Rejection::MemberNotFound)?.is_learner {
         return Err(Rejection::MemberNotLearner);
     }
-    let link = border.links.borrow().get(&learner).cloned().ok_or(Rejection::LearnerNotReady)?;
+    let link = takeover.links.borrow().get(&learner).cloned().ok_or(Rejection::LearnerNotReady)?;
     let read = within(
-        border.config.boot.limits.election_timeout * 2,
-        link.client.get(border, LINEARIZABLE),
+        takeover.config.boot.limits.election_timeout * 2,
+        link.client.get(takeover, LINEARIZABLE),
     );
     read.await.map(drop).map_err(|_| Rejection::LearnerNotReady)
 }
 
-async fn lease(border: &Border, link: &Link, question: LeaseAsk) -> Result<LeaseOutcome, String> {
+async fn lease(
+    takeover: &Takeover,
+    link: &Link,
+    question: LeaseAsk,
+) -> Result<LeaseOutcome, String> {
     let id = question.id.0;
     let (path, body) = match question.renew {
         true => ("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec()),
@@ -163,7 +169,7 @@ async fn lease(border: &Border, link: &Link, question: LeaseAsk) -> Result<Lease
             TimeQuestion { inner: pb::LeaseTimeToLiveRequest { id, keys: false } }.encode_to_vec(),
         ),
     };
-    let answer = link.client.call(border, Method::POST, path, whole(body)).await?;
+    let answer = link.client.call(takeover, Method::POST, path, whole(body)).await?;
     // Another program at this URL may answer 404, too.
     if answer.status() == StatusCode::NOT_FOUND && answer.body().starts_with(b"lease not found") {
         return Ok(LeaseOutcome::Missing);
@@ -175,19 +181,19 @@ async fn lease(border: &Border, link: &Link, question: LeaseAsk) -> Result<Lease
     }
     let time = TimeAnswer::decode(body).map_err(|error| error.to_string())?.inner;
     // The lease's keys are read here, and etcd does not tell its applied index.
-    border.current_state().await?;
+    takeover.current_state().await?;
     Ok(LeaseOutcome::Alive { ttl: time.ttl, granted: time.granted_ttl, applied: Index(0) })
 }
 
 /// An etcd's hash at a revision, or at its newest one for 0. Also returns the revision that was hashed.
 pub(super) async fn hash(
-    border: &Border,
+    takeover: &Takeover,
     link: &Link,
     revision: Revision,
 ) -> Result<(HashOutcome, Revision), String> {
     let body = whole(json!({ "revision": revision.0 }).to_string());
     let answer =
-        within(HASH_PATIENCE, link.client.call(border, Method::GET, "/members/hashkv", body))
+        within(HASH_PATIENCE, link.client.call(takeover, Method::GET, "/members/hashkv", body))
             .await?;
     let page: Value = match success(answer) {
         Ok(body) => serde_json::from_slice(&body[..body.len().min(4096)])

@@ -21,7 +21,7 @@ use hyper::body::Incoming;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::Border;
+use super::Takeover;
 
 pub const CLUSTER_ID: &str = "x-etcd-cluster-id";
 pub(super) const RELEASE: &str = "x-server-version";
@@ -114,19 +114,19 @@ impl Client {
     }
 
     /// The body of a page that the peer has at hand.
-    pub async fn get(&self, border: &Border, path: &str) -> Result<Bytes, String> {
-        success(within(SILENCE, self.call(border, Method::GET, path, whole(""))).await?)
+    pub async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, String> {
+        success(within(SILENCE, self.call(takeover, Method::GET, path, whole(""))).await?)
     }
 
     /// Makes a request, and reads the whole answer. The caller limits the time.
     pub async fn call(
         &self,
-        border: &Border,
+        takeover: &Takeover,
         method: Method,
         path: &str,
         body: Outgoing,
     ) -> Result<Response<Bytes>, String> {
-        let (answer, connection) = self.open(border, method, path, body).await?;
+        let (answer, connection) = self.open(takeover, method, path, body).await?;
         let (head, body) = answer.into_parts();
         let body = collect(body, MESSAGE_BYTES_MAX).await?;
         if !head.headers.contains_key("connection") {
@@ -138,7 +138,7 @@ impl Client {
     /// Makes a request, and waits for the head of the answer.
     pub async fn open(
         &self,
-        border: &Border,
+        takeover: &Takeover,
         method: Method,
         path: &str,
         body: Outgoing,
@@ -149,18 +149,18 @@ impl Client {
         let idle = self.idle.borrow_mut().pop();
         let mut connection = match idle {
             Some((_, connection)) => connection,
-            None => self.connect(border).await?,
+            None => self.connect(takeover).await?,
         };
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header("host", &connection.host)
-            .header(CLUSTER_ID, format!("{:x}", border.config.boot.cluster.0))
-            .header(FROM, format!("{:x}", border.own().0))
+            .header(CLUSTER_ID, format!("{:x}", takeover.config.boot.cluster.0))
+            .header(FROM, format!("{:x}", takeover.own().0))
             .header(TO, format!("{:x}", self.peer.0))
-            .header(RELEASE, border.release().to_string())
+            .header(RELEASE, takeover.release().to_string())
             .header("x-min-cluster-version", "3.0.0")
-            .header(PEER_URLS, border.config.peer_urls.join(","))
+            .header(PEER_URLS, takeover.config.peer_urls.join(","))
             .header(HOLDFAST, "1")
             .body(body);
         let mut request = request.map_err(|error| error.to_string())?;
@@ -172,12 +172,12 @@ impl Client {
         Ok((answer.map_err(|error| error.to_string())?, connection))
     }
 
-    async fn connect(&self, border: &Border) -> Result<Connection, String> {
+    async fn connect(&self, takeover: &Takeover) -> Result<Connection, String> {
         let urls = [&self.listed.borrow()[..], &self.told.borrow()[..]].concat();
         let place = self.failures.get();
         let url = urls.get(place % urls.len().max(1)).ok_or("it has no peer URL")?;
-        let peers = border.peers.upgrade().ok_or("this member stops")?;
-        let stream = peers.connect(&border.runtime, self.peer, &place_of(url)).await;
+        let peers = takeover.peers.upgrade().ok_or("this member stops")?;
+        let stream = peers.connect(&takeover.runtime, self.peer, &place_of(url)).await;
         let stream = stream.ok_or_else(|| format!("no connection to {url}"))?;
 
         let http = http1::Client::open(Box::new(stream), JoinSet::spawn_local).await;

@@ -31,7 +31,7 @@ use holdfast_storage::snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
-use super::Border;
+use super::Takeover;
 use super::calls::LINEARIZABLE;
 use super::link::Link;
 use source::Sources;
@@ -59,33 +59,34 @@ struct Progress {
 }
 
 /// Compares until the switch, or until the first difference.
-pub(super) async fn run(border: Rc<Border>) {
-    let (mut progress, file) = (Progress::default(), border.difference_file());
+pub(super) async fn run(takeover: Rc<Takeover>) {
+    let (mut progress, file) = (Progress::default(), takeover.difference_file());
     if file.exists() {
         let saved = fs::read(&file).unwrap_or_default();
         let difference = format!(
             "{:.1000} (found before the last start)",
             String::from_utf8_lossy(&saved).trim()
         );
-        let file = border.data_dir.path().join(DIFFERENCE);
+        let file = takeover.data_dir.path().join(DIFFERENCE);
         error!(difference, file = %file.display(), "{DIFFERS}");
-        border.report(|report| report.difference = difference);
+        takeover.report(|report| report.difference = difference);
     }
-    while border.is_mixed.get() && !border.differs() {
+    while takeover.is_mixed.get() && !takeover.differs() {
         progress.round += 1;
         let (began, is_first) =
-            (Instant::now(), border.report(|it| it.equal_hashes.min(it.equal_tables) == 0));
-        let outcome = match choose(&border, progress.round) {
+            (Instant::now(), takeover.report(|it| it.equal_hashes.min(it.equal_tables) == 0));
+        let outcome = match choose(&takeover, progress.round) {
             Some((etcd, link)) => {
-                let outcome =
-                    Pair { border: &border, link: &link, etcd: &etcd }.compare(&mut progress).await;
+                let outcome = Pair { takeover: &takeover, link: &link, etcd: &etcd }
+                    .compare(&mut progress)
+                    .await;
                 progress.failures = if outcome.is_ok() { 0 } else { progress.failures + 1 };
-                border.report(|report| report.is_outdated = progress.failures >= FAILURES_MAX);
+                takeover.report(|report| report.is_outdated = progress.failures >= FAILURES_MAX);
                 outcome
             }
             None => Err("no voter of etcd is connected".to_owned()),
         };
-        border.report(|report| report.obstacle = outcome.err().unwrap_or_default());
+        takeover.report(|report| report.obstacle = outcome.err().unwrap_or_default());
         sleep(if is_first {
             PAUSE_MIN
         } else {
@@ -95,9 +96,10 @@ pub(super) async fn run(border: Rc<Border>) {
     }
 }
 
-fn choose(border: &Border, round: usize) -> Option<(Member, Rc<Link>)> {
-    let (known, leader) = (border.known.borrow(), border.sessions.borrow().view().status().leader);
-    let etcds = known.voters().filter_map(|voter| Some((voter.clone(), border.etcd(voter.id)?)));
+fn choose(takeover: &Takeover, round: usize) -> Option<(Member, Rc<Link>)> {
+    let (known, leader) =
+        (takeover.known.borrow(), takeover.sessions.borrow().view().status().leader);
+    let etcds = known.voters().filter_map(|voter| Some((voter.clone(), takeover.etcd(voter.id)?)));
     let mut etcds: Vec<_> = etcds.filter(|(_, link)| link.is_connected.get()).collect();
     if etcds.len() > 1 {
         etcds.retain(|(etcd, _)| Some(etcd.id) != leader);
@@ -105,7 +107,7 @@ fn choose(border: &Border, round: usize) -> Option<(Member, Rc<Link>)> {
     etcds.get(round % etcds.len().max(1)).cloned()
 }
 
-impl Border {
+impl Takeover {
     /// Whether a comparison has found a difference.
     pub(super) fn differs(&self) -> bool {
         self.report(|report| !report.difference.is_empty())
@@ -129,20 +131,20 @@ impl Border {
 
 /// This member, and the etcd that it compares itself with.
 struct Pair<'a> {
-    border: &'a Border,
+    takeover: &'a Takeover,
     link: &'a Link,
     etcd: &'a Member,
 }
 
 impl Pair<'_> {
     async fn compare(&self, progress: &mut Progress) -> Result<(), String> {
-        let is_small = machine::stored_bytes(&self.border.current_state().await?) <= SMALL_BYTES;
+        let is_small = machine::stored_bytes(&self.takeover.current_state().await?) <= SMALL_BYTES;
         let of_hashes = if is_small {
             self.compare_hashes().await
         } else {
             progress.compactions.compare(self).await
         };
-        if self.border.differs() {
+        if self.takeover.differs() {
             return Ok(());
         }
         let mut source = progress.sources.take(self)?;
@@ -154,15 +156,15 @@ impl Pair<'_> {
 
     /// This member's state, once the etcd has applied at least as much.
     async fn state_behind_etcd(&self) -> Result<Snapshot, String> {
-        let state = self.border.state();
-        let read = self.link.client.get(self.border, LINEARIZABLE).await;
+        let state = self.takeover.state();
+        let read = self.link.client.get(self.takeover, LINEARIZABLE).await;
         read.map(|_| state)
             .map_err(|why| format!("member {:?} does not answer: {why}", self.etcd.name))
     }
 
     /// All keys were equal at this revision, or at later ones.
     fn keys_are_equal(&self, revision: Revision) {
-        self.border.report(|report| {
+        self.takeover.report(|report| {
             if report.equal_hashes == 0 {
                 info!(revision = revision.0, "this member's keys are equal to etcd's");
             }
@@ -174,13 +176,13 @@ impl Pair<'_> {
     fn differs(&self, revision: Revision, what: &str) {
         let (revision, etcd) = (revision.0, &self.etcd.name);
         let difference = format!("at revision {revision}, compared with {etcd:?}: {what}");
-        let file = self.border.difference_file();
+        let file = self.takeover.difference_file();
         let flush = |()| File::open(&file)?.sync_all().and_then(|()| sync_name(&file));
         if let Err(error) = fs::write(&file, &difference).and_then(flush) {
             error!(%error, "a difference from etcd was not saved, so a restart will forget it");
         }
         error!(revision, etcd, difference = what, "{DIFFERS}");
-        self.border.verified.take();
-        self.border.report(|report| report.difference = difference);
+        self.takeover.verified.take();
+        self.takeover.report(|report| report.difference = difference);
     }
 }

@@ -83,7 +83,7 @@ const WARNING_PAUSE: Duration = Duration::from_secs(5);
 const SCRATCH: &str = "snapshot-from-etcd";
 
 /// One member's side of etcd's peer protocol.
-pub struct Border {
+pub struct Takeover {
     config: Rc<MemberConfig>,
     data_dir: Arc<OpenFolder>,
     tls: Option<TlsFlags>,
@@ -106,15 +106,15 @@ pub struct Border {
     next_warning: Cell<Instant>,
 }
 
-impl Border {
-    /// Attaches a border to a member whose tasks have not run yet. `tls` has the certificates with
+impl Takeover {
+    /// Attaches the take-over to a member whose tasks have not run yet. `tls` has the certificates with
     /// which the member calls etcd's client URLs.
     pub fn start(
         member: &Member<TokioRuntime>,
         data_dir: Arc<OpenFolder>,
         tls: Option<TlsFlags>,
-    ) -> Rc<Border> {
-        let border = Rc::new(Border {
+    ) -> Rc<Takeover> {
+        let takeover = Rc::new(Takeover {
             config: member.config.clone(),
             data_dir,
             tls,
@@ -133,14 +133,14 @@ impl Border {
             next_warning: Instant::now().into(),
         });
         // The folder is left only by a process that has ended during a snapshot.
-        drop(std::fs::remove_dir_all(border.scratch_folder()));
-        border.set_mixed(Mixed::of(&border.state()).is_some());
-        border.update(&machine::membership(&border.state()));
-        member.peers.set_etcd(Rc::new(Attached(border.clone())));
-        border
+        drop(std::fs::remove_dir_all(takeover.scratch_folder()));
+        takeover.set_mixed(Mixed::of(&takeover.state()).is_some());
+        takeover.update(&machine::membership(&takeover.state()));
+        member.peers.set_etcd(Rc::new(Attached(takeover.clone())));
+        takeover
     }
 
-    fn set_mixed(self: &Rc<Border>, is_mixed: bool) {
+    fn set_mixed(self: &Rc<Takeover>, is_mixed: bool) {
         match (self.is_mixed.replace(is_mixed), is_mixed) {
             (false, true) => {
                 info!(
@@ -163,22 +163,22 @@ impl Border {
         }
     }
 
-    fn update(self: &Rc<Border>, known: &Membership) {
+    fn update(self: &Rc<Takeover>, known: &Membership) {
         self.known.replace(known.clone());
         for member in known.members.values() {
             self.link(member.id).inspect(|link| link.set_listed(&member.peer_urls));
         }
         for id in self.links.borrow().keys().copied().filter(|id| known.removed.contains(id)) {
-            let border = self.clone();
+            let takeover = self.clone();
             spawn_local(async move {
                 sleep(FAREWELL).await;
-                border.links.borrow_mut().remove(&id).inspect(|link| link.close());
+                takeover.links.borrow_mut().remove(&id).inspect(|link| link.close());
             });
         }
     }
 
     /// The link to a peer. It is made if the peer may be a member, and there is room.
-    fn link(self: &Rc<Border>, peer: MemberId) -> Option<Rc<Link>> {
+    fn link(self: &Rc<Takeover>, peer: MemberId) -> Option<Rc<Link>> {
         let (known, mut links) = (self.known.borrow(), self.links.borrow_mut());
         let has_room =
             known.members.contains_key(&peer) || links.len() < known.members.len() + UNLISTED_MAX;
@@ -291,7 +291,7 @@ impl Border {
     }
 }
 
-impl EtcdProtocol for Border {
+impl EtcdProtocol for Takeover {
     fn is_joining(&self) -> bool {
         self.is_mixed.get() && !self.known.borrow().members.contains_key(&self.own())
     }
@@ -327,8 +327,8 @@ impl EtcdProtocol for Border {
     }
 }
 
-/// The border, as the member's peers call it.
-struct Attached(Rc<Border>);
+/// The take-over, as the member's peers call it.
+struct Attached(Rc<Takeover>);
 
 impl EtcdLinks for Attached {
     fn may_be_etcd(&self, peer: MemberId) -> bool {
@@ -348,13 +348,13 @@ impl EtcdLinks for Attached {
     }
 
     fn after_turn(&self, driver: &mut Driver) {
-        let border = &self.0;
-        border.set_mixed(driver.node().is_mixed());
-        for (to, is_complete) in border.shipped.take() {
-            driver.shipped_to_etcd(border.runtime.now(), to, is_complete);
+        let takeover = &self.0;
+        takeover.set_mixed(driver.node().is_mixed());
+        for (to, is_complete) in takeover.shipped.take() {
+            driver.shipped_to_etcd(takeover.runtime.now(), to, is_complete);
         }
         for shipment in driver.take_shipments() {
-            spawn_local(snapshots::send(border.clone(), shipment));
+            spawn_local(snapshots::send(takeover.clone(), shipment));
         }
     }
 }

@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::Border;
+use super::Takeover;
 use super::calls::OpenCalls;
 use super::client::{self, CLUSTER_ID, Client, HOLDFAST, SILENCE, within};
 use super::outbox::Outbox;
@@ -63,7 +63,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn start(border: &Rc<Border>, peer: MemberId) -> Rc<Link> {
+    pub fn start(takeover: &Rc<Takeover>, peer: MemberId) -> Rc<Link> {
         let link = Rc::new(Link {
             client: Client::new(peer),
             program: Cell::default(),
@@ -77,10 +77,10 @@ impl Link {
             tasks: RefCell::default(),
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn_local(link.clone().probe(border.clone()));
-        tasks.spawn_local(link.clone().post(border.clone()));
-        tasks.spawn_local(link.clone().follow(border.clone(), Kind::Messages));
-        tasks.spawn_local(link.clone().follow(border.clone(), Kind::Appends));
+        tasks.spawn_local(link.clone().probe(takeover.clone()));
+        tasks.spawn_local(link.clone().post(takeover.clone()));
+        tasks.spawn_local(link.clone().follow(takeover.clone(), Kind::Messages));
+        tasks.spawn_local(link.clone().follow(takeover.clone(), Kind::Appends));
         link.tasks.replace(tasks);
         link
     }
@@ -120,10 +120,10 @@ impl Link {
     }
 
     /// Law 3.
-    async fn probe(self: Rc<Link>, border: Rc<Border>) {
+    async fn probe(self: Rc<Link>, takeover: Rc<Takeover>) {
         loop {
             let answer =
-                within(SILENCE, self.client.call(&border, Method::GET, "/version", whole("")));
+                within(SILENCE, self.client.call(&takeover, Method::GET, "/version", whole("")));
             let found = answer.await.ok().and_then(|answer| {
                 let page: Value =
                     serde_json::from_slice(answer.body().get(..4096).unwrap_or(answer.body()))
@@ -138,7 +138,7 @@ impl Link {
             self.program.set(found.map(|(program, _)| program).or(self.program.get()));
             self.release.set(found.filter(|_| self.is_etcd()).map(|(_, release)| release));
             if found.is_some() {
-                border.raise_cluster_version();
+                takeover.raise_cluster_version();
             } else {
                 self.client.move_on();
             }
@@ -146,10 +146,10 @@ impl Link {
         }
     }
 
-    async fn post(self: Rc<Link>, border: Rc<Border>) {
+    async fn post(self: Rc<Link>, takeover: Rc<Takeover>) {
         while let Some(message) = self.posts.next().await {
             let call =
-                self.client.call(&border, Method::POST, "/raft", whole(message.encode_to_vec()));
+                self.client.call(&takeover, Method::POST, "/raft", whole(message.encode_to_vec()));
             if within(SILENCE * 2, call).await.is_err() {
                 self.posts.clear();
             }
@@ -157,35 +157,35 @@ impl Link {
     }
 
     /// Reads one stream of the etcd, and opens it again whenever it ends.
-    async fn follow(self: Rc<Link>, border: Rc<Border>, kind: Kind) {
+    async fn follow(self: Rc<Link>, takeover: Rc<Takeover>, kind: Kind) {
         let (peer, path) =
-            (self.client.peer, format!("/raft/stream/{}/{:x}", kind.name(), border.own().0));
+            (self.client.peer, format!("/raft/stream/{}/{:x}", kind.name(), takeover.own().0));
         loop {
-            let open = self.client.open(&border, Method::GET, &path, whole(""));
+            let open = self.client.open(&takeover, Method::GET, &path, whole(""));
             if self.is_etcd()
                 && let Ok((answer, _connection)) = within(SILENCE, open).await
             {
-                let is_ours =
-                    client::hex(answer.headers(), CLUSTER_ID) == Some(border.config.boot.cluster.0);
+                let is_ours = client::hex(answer.headers(), CLUSTER_ID)
+                    == Some(takeover.config.boot.cluster.0);
                 match (answer.status(), client::release(answer.headers())) {
                     (StatusCode::GONE, _) if is_ours => {
-                        border.tell(DriverInput::Expelled(PeerRefusal::Removed))
+                        takeover.tell(DriverInput::Expelled(PeerRefusal::Removed))
                     }
                     (StatusCode::OK, Ok(release)) => {
-                        self.set_connected(&border, kind, true);
+                        self.set_connected(&takeover, kind, true);
                         if let Err(why) =
-                            self.read(&border, (kind, release), answer.into_body()).await
+                            self.read(&takeover, (kind, release), answer.into_body()).await
                         {
-                            border.warn(peer, &why);
+                            takeover.warn(peer, &why);
                         }
-                        self.set_connected(&border, kind, false);
+                        self.set_connected(&takeover, kind, false);
                     }
-                    (StatusCode::OK, Err(why)) => border.warn(peer, &why),
+                    (StatusCode::OK, Err(why)) => takeover.warn(peer, &why),
                     (StatusCode::PRECONDITION_FAILED, _) => {
                         if kind == Kind::Messages {
                             self.client.move_on();
                         }
-                        border.warn(peer, "its URL belongs to another member or cluster");
+                        takeover.warn(peer, "its URL belongs to another member or cluster");
                     }
                     // The etcd has not applied this member's addition yet.
                     _ => {}
@@ -197,27 +197,27 @@ impl Link {
 
     async fn read(
         &self,
-        border: &Border,
+        takeover: &Takeover,
         (kind, release): (Kind, Release),
         mut body: Incoming,
     ) -> Result<(), String> {
-        let mut reader = Reader::new(kind, self.client.peer.0, border.own().0);
+        let mut reader = Reader::new(kind, self.client.peer.0, takeover.own().0);
         while let Ok(Some(bytes)) = client::next_piece(&mut body, SILENCE).await {
             reader.push(&bytes);
             while let Some(message) = reader.pop()? {
-                border.receive(message, release);
+                takeover.receive(message, release);
             }
         }
         Ok(())
     }
 
     /// Law 2.
-    fn set_connected(&self, border: &Border, kind: Kind, is_connected: bool) {
+    fn set_connected(&self, takeover: &Takeover, kind: Kind, is_connected: bool) {
         if kind == Kind::Messages {
             let peer = self.client.peer;
             self.is_connected.set(is_connected);
-            log_activity(border.own(), peer, is_connected);
-            border.tell(match is_connected {
+            log_activity(takeover.own(), peer, is_connected);
+            takeover.tell(match is_connected {
                 true => DriverInput::Connected { peer, hello: hello_of_etcd() },
                 false => DriverInput::Disconnected { peer },
             });

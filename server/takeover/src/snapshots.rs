@@ -48,7 +48,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::Border;
+use super::Takeover;
 use super::client::{self, next_piece, within};
 
 /// The longest wait for the next bytes, or for the member's next answer.
@@ -88,30 +88,34 @@ impl Failures {
 }
 
 /// Sends a snapshot, and reports its end to the driver.
-pub(super) async fn send(border: Rc<Border>, shipment: Shipment) {
+pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
     let (to, index, began) = (shipment.to, shipment.state.mark().applied.index.0, Instant::now());
-    let Some(link) = border.etcd(to) else { return border.shipped.borrow_mut().push((to, false)) };
+    let Some(link) = takeover.etcd(to) else {
+        return takeover.shipped.borrow_mut().push((to, false));
+    };
     // The end of the snapshot that is under way also counts for this one.
     let Ok(_only) = link.shipping.try_lock() else { return };
-    if border.differs() && border.known.borrow().voters().any(|it| border.etcd(it.id).is_some()) {
-        border
+    if takeover.differs()
+        && takeover.known.borrow().voters().any(|it| takeover.etcd(it.id).is_some())
+    {
+        takeover
             .warn(to, "it gets no snapshot, because this leader's data differ: use `move-leader`");
-        return border.shipped.borrow_mut().push((to, false));
+        return takeover.shipped.borrow_mut().push((to, false));
     }
     let (maker, mut pieces) = mpsc::channel(32);
     spawn_blocking(move || {
         make(shipment, &maker).map_err(|why| maker.blocking_send(Err(io::Error::other(why))))
     });
     let body = iter(pieces.recv().await).chain(poll_fn(move |context| pieces.poll_recv(context)));
-    let call = link.client.call(&border, Method::POST, "/raft/snapshot", streamed(body));
+    let call = link.client.call(&takeover, Method::POST, "/raft/snapshot", streamed(body));
     let sent = within(SENDING, call).await.and_then(client::success);
     match &sent {
         Ok(_) => {
             info!("snapshot-index" = index, "remote-peer-id" = %Hex(to.0), took = ?began.elapsed(), "sent database snapshot")
         }
-        Err(why) => border.warn(to, &format!("a snapshot was not sent: {why}")),
+        Err(why) => takeover.warn(to, &format!("a snapshot was not sent: {why}")),
     }
-    border.shipped.borrow_mut().push((to, sent.is_ok()));
+    takeover.shipped.borrow_mut().push((to, sent.is_ok()));
 }
 
 /// Makes the body of the request, until nobody takes it.
@@ -133,40 +137,44 @@ fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<
 
 /// Receives a snapshot, and installs it. The work goes on if the request's connection ends.
 pub(super) async fn receive(
-    border: &Rc<Border>,
+    takeover: &Rc<Takeover>,
     (from, release): (MemberId, Release),
     body: Incoming,
 ) -> Result<(), String> {
-    if border.receiving.borrow().is_some() {
+    if takeover.receiving.borrow().is_some() {
         sleep(Duration::from_secs(1)).await;
         return Err("another snapshot is being imported".into());
     }
-    let ((sender, answers), border) = (mpsc::channel(64), border.clone());
-    border.receiving.replace(Some(sender));
+    let ((sender, answers), takeover) = (mpsc::channel(64), takeover.clone());
+    takeover.receiving.replace(Some(sender));
     let task = spawn_local(async move {
-        let (folder, began) = (border.scratch_folder(), Instant::now());
+        let (folder, began) = (takeover.scratch_folder(), Instant::now());
         info!("remote-snapshot-sender-id" = %Hex(from.0), "receiving database snapshot");
-        let done = match import(&border, release, body).await {
-            Ok(imported) => install(&border, from, Arc::new(imported), answers).await,
+        let done = match import(&takeover, release, body).await {
+            Ok(imported) => install(&takeover, from, Arc::new(imported), answers).await,
             Err(why) => Err(why),
         };
         match &done {
             Ok(()) => info!(took = ?began.elapsed(), "imported and installed database snapshot"),
             Err(error) => warn!(
                 error,
-                folder = %border.data_dir.path().join(super::SCRATCH).display(),
+                folder = %takeover.data_dir.path().join(super::SCRATCH).display(),
                 "a snapshot of etcd was not installed, and etcd will send another; if the disk is full, free twice the database's size"
             ),
         }
-        drop(border.apart(|_| fs::remove_dir_all(folder)).await);
-        border.receiving.take();
-        border.failed_snapshots.note(done.is_err());
+        drop(takeover.apart(|_| fs::remove_dir_all(folder)).await);
+        takeover.receiving.take();
+        takeover.failed_snapshots.note(done.is_err());
         done
     });
     within(RECEIVING, async { task.await.map_err(text)? }).await
 }
 
-async fn import(border: &Border, release: Release, mut body: Incoming) -> Result<Imported, String> {
+async fn import(
+    takeover: &Takeover,
+    release: Release,
+    mut body: Incoming,
+) -> Result<Imported, String> {
     let mut reader = Reader::new(Kind::Messages, 0, 0);
     let message = loop {
         match reader.pop()? {
@@ -175,13 +183,13 @@ async fn import(border: &Border, release: Release, mut body: Incoming) -> Result
                 .push(&next_piece(&mut body, PATIENCE).await?.ok_or("its message is incomplete")?),
         }
     };
-    if (message.kind, message.to) != (raftpb::SNAPSHOT, border.own().0) {
+    if (message.kind, message.to) != (raftpb::SNAPSHOT, takeover.own().0) {
         return Err("its message is no snapshot for this member".into());
     }
-    let folder = border.scratch_folder();
-    let file = download(border, &folder, reader.into_rest().into(), body).await?;
-    let owner = EngineIdentity { cluster: border.config.boot.cluster, member: border.own() };
-    let imported = border.apart(move |is_wanted| {
+    let folder = takeover.scratch_folder();
+    let file = download(takeover, &folder, reader.into_rest().into(), body).await?;
+    let owner = EngineIdentity { cluster: takeover.config.boot.cluster, member: takeover.own() };
+    let imported = takeover.apart(move |is_wanted| {
         // A crash loses nothing here, because etcd sends the snapshot again.
         let disk =
             Arc::new(FileDisk::open_with(&folder, FileOptions { no_fsync: true }).map_err(text)?);
@@ -202,7 +210,7 @@ async fn import(border: &Border, release: Release, mut body: Incoming) -> Result
 
 /// Writes the rest of a body to a file without a name. `bytes` are its beginning.
 async fn download(
-    border: &Border,
+    takeover: &Takeover,
     folder: &Path,
     mut bytes: Vec<u8>,
     mut body: Incoming,
@@ -217,7 +225,7 @@ async fn download(
             // Gigabytes of unflushed pages would delay the flushes of every log on this disk.
             let write =
                 move || file.write_all(&full).and_then(|()| file.sync_data()).map(|()| file);
-            file = border.runtime.compute(write).await.map_err(text)?;
+            file = takeover.runtime.compute(write).await.map_err(text)?;
         }
         if piece.is_none() {
             return Ok(file);
@@ -227,15 +235,16 @@ async fn download(
 
 /// Passes the files to the member, and waits until its state includes the snapshot.
 async fn install(
-    border: &Border,
+    takeover: &Takeover,
     from: MemberId,
     imported: Arc<Imported>,
     mut answers: mpsc::Receiver<Transfer>,
 ) -> Result<(), String> {
     let number = identity::random().map_err(text)?;
-    let tell =
-        |transfer| border.tell(DriverInput::Message { from, message: Message::Transfer(transfer) });
-    let is_installed = || border.state().mark().applied.index >= imported.at().index;
+    let tell = |transfer| {
+        takeover.tell(DriverInput::Message { from, message: Message::Transfer(transfer) })
+    };
+    let is_installed = || takeover.state().mark().applied.index >= imported.at().index;
     let (mut heard, mut sent) = (Instant::now(), None);
     tell(imported.offer(number));
     loop {
@@ -245,7 +254,7 @@ async fn install(
                 heard = Instant::now();
                 if sent.replace((file, offset)) != Some((file, offset)) {
                     let files = imported.clone();
-                    border
+                    takeover
                         .runtime
                         .compute(move || files.chunk(number, file, offset))
                         .await?

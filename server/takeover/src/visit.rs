@@ -47,7 +47,7 @@ use super::client::{
     self, CLUSTER_ID, FROM, HOLDFAST, PEER_URLS, RELEASE, SILENCE, TO, hex, within,
 };
 use super::link::Link;
-use super::{Border, snapshots};
+use super::{Takeover, snapshots};
 
 /// The most connections of etcds that stay open. Further ones get one answer, within 5 s.
 const VISITS_MAX: usize = 256;
@@ -69,7 +69,7 @@ type Page = Result<(StatusCode, Body), Refusal>;
 
 /// One connection at a peer URL.
 pub(crate) struct Visit<'a> {
-    border: Rc<Border>,
+    takeover: Rc<Takeover>,
     identified: &'a dyn Fn(),
     place: OnceCell<Rc<()>>,
     is_answering: Cell<bool>,
@@ -96,15 +96,15 @@ impl EtcdVisit for Visit<'_> {
         let path = request.uri().path();
         let starts = ["/raft", "/leases", "/members/", "/version", LINEARIZABLE];
         let has_lost_state =
-            !self.border.is_mixed.get() && self.border.known.borrow().members.is_empty();
-        if has_lost_state && check_cluster(&self.border, request.headers()).is_ok() {
-            self.border.warn(MemberId(hex(request.headers(), FROM).unwrap_or(0)), LOST_STATE);
+            !self.takeover.is_mixed.get() && self.takeover.known.borrow().members.is_empty();
+        if has_lost_state && check_cluster(&self.takeover, request.headers()).is_ok() {
+            self.takeover.warn(MemberId(hex(request.headers(), FROM).unwrap_or(0)), LOST_STATE);
         }
-        match self.border.is_mixed.get() {
+        match self.takeover.is_mixed.get() {
             true => path != "/raft/probing" && starts.iter().any(|start| path.starts_with(start)),
             false => {
                 path.starts_with("/raft/stream/")
-                    && takeover::switched_at(&self.border.state()).is_some()
+                    && takeover::switched_at(&self.takeover.state()).is_some()
             }
         }
     }
@@ -123,8 +123,8 @@ impl EtcdVisit for Visit<'_> {
                 page.unwrap_or_else(|(status, why)| (status, Body::whole((why + "\n").into())));
             let head = Response::builder()
                 .status(status)
-                .header(CLUSTER_ID, format!("{:x}", self.border.config.boot.cluster.0))
-                .header(RELEASE, self.border.release().to_string())
+                .header(CLUSTER_ID, format!("{:x}", self.takeover.config.boot.cluster.0))
+                .header(RELEASE, self.takeover.release().to_string())
                 .header(HOLDFAST, "1");
             head.body(body).expect("the headers are numbers")
         })
@@ -132,9 +132,9 @@ impl EtcdVisit for Visit<'_> {
 }
 
 impl<'a> Visit<'a> {
-    pub fn new(border: Rc<Border>, identified: &'a dyn Fn()) -> Visit<'a> {
+    pub fn new(takeover: Rc<Takeover>, identified: &'a dyn Fn()) -> Visit<'a> {
         Visit {
-            border,
+            takeover,
             identified,
             place: OnceCell::new(),
             is_answering: Cell::new(false),
@@ -143,36 +143,36 @@ impl<'a> Visit<'a> {
     }
 
     async fn page(&self, request: Request<Incoming>, members: impl Fn() -> String) -> Page {
-        let ((head, body), border) = (request.into_parts(), &self.border);
+        let ((head, body), takeover) = (request.into_parts(), &self.takeover);
         let small = async |body| within(SILENCE, collect(body, 64 << 10)).await.map_err(bad);
         let text = match (head.method.as_str(), head.uri.path()) {
             (method, path) if path.starts_with("/raft") => {
                 return self.raft((method, path), &head.headers, body).await;
             }
-            (_, path) if !OPEN.contains(&path) && !is_member(border, &head.headers) => {
+            (_, path) if !OPEN.contains(&path) && !is_member(takeover, &head.headers) => {
                 return Err((StatusCode::FORBIDDEN, "this page is only for members".into()));
             }
             ("POST", path @ ("/leases" | "/leases/internal")) => {
-                let answer = lease(border, path == "/leases", small(body).await?).await?;
+                let answer = lease(takeover, path == "/leases", small(body).await?).await?;
                 // etcd names no cluster here. A lease that exists shows that the other end knows this one.
                 self.identify(LEASE_VISITS_MAX);
                 return Ok((StatusCode::OK, Body::whole(answer.into())));
             }
             ("GET", "/version") => {
                 let cluster =
-                    machine::cluster_version(&border.state()).map(|version| version.to_string());
+                    machine::cluster_version(&takeover.state()).map(|version| version.to_string());
                 let (server, cluster) =
-                    (border.release().to_string(), cluster.as_deref().unwrap_or("not_decided"));
+                    (takeover.release().to_string(), cluster.as_deref().unwrap_or("not_decided"));
                 json!({ "etcdserver": server, "etcdcluster": cluster, "storage": cluster })
                     .to_string()
             }
             ("GET", LINEARIZABLE) => {
-                let state = border.current_state().await.map_err(unavailable)?;
+                let state = takeover.current_state().await.map_err(unavailable)?;
                 Mixed::of(&state).is_some_and(|mixed| mixed.downgrade.is_some()).to_string()
             }
-            ("GET", "/members/hashkv") => hash(border, &head.headers, &small(body).await?)?,
+            ("GET", "/members/hashkv") => hash(takeover, &head.headers, &small(body).await?)?,
             ("POST", path) if path.starts_with("/members/promote/") => {
-                promote(border, &path["/members/promote/".len()..], &head.headers).await?;
+                promote(takeover, &path["/members/promote/".len()..], &head.headers).await?;
                 members()
             }
             _ => return Err((StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed".into())),
@@ -186,19 +186,19 @@ impl<'a> Visit<'a> {
         headers: &HeaderMap,
         body: Incoming,
     ) -> Page {
-        let border = &self.border;
-        check_cluster(border, headers)?;
+        let takeover = &self.takeover;
+        check_cluster(takeover, headers)?;
         let from = MemberId(hex(headers, FROM).ok_or_else(|| bad("invalid from"))?);
-        let release = client::release(headers).inspect_err(|why| border.warn(from, why));
+        let release = client::release(headers).inspect_err(|why| takeover.warn(from, why));
         let release = release
             .map_err(|_| (StatusCode::PRECONDITION_FAILED, "incompatible version".into()))?;
-        let link = sender(border, from, headers)?;
+        let link = sender(takeover, from, headers)?;
         self.identify(VISITS_MAX);
         let stream = [Kind::Messages, Kind::Appends]
             .into_iter()
             .find(|kind| path == format!("/raft/stream/{}/{:x}", kind.name(), from.0));
         match (method, path, stream) {
-            ("GET", _, Some(kind)) if hex(headers, TO) == Some(border.own().0) => {
+            ("GET", _, Some(kind)) if hex(headers, TO) == Some(takeover.own().0) => {
                 return Ok((StatusCode::OK, self.stream(&link, kind)));
             }
             ("GET", _, Some(_)) => {
@@ -206,10 +206,10 @@ impl<'a> Visit<'a> {
             }
             ("POST", "/raft", _) => {
                 let bytes = within(SILENCE * 6, collect(body, MESSAGE_BYTES_MAX)).await;
-                border.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
+                takeover.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
             }
             ("POST", "/raft/snapshot", _) => {
-                snapshots::receive(border, (from, release), body).await.map_err(unavailable)?
+                snapshots::receive(takeover, (from, release), body).await.map_err(unavailable)?
             }
             _ => return Err(bad("invalid path")),
         }
@@ -228,37 +228,41 @@ impl<'a> Visit<'a> {
     }
 
     fn identify(&self, visits_max: usize) {
-        let visits = &self.border.visits;
+        let visits = &self.takeover.visits;
         if Rc::strong_count(visits) <= visits_max && self.place.set(visits.clone()).is_ok() {
             (self.identified)();
         }
     }
 }
 
-fn check_cluster(border: &Border, headers: &HeaderMap) -> Result<(), Refusal> {
-    match hex(headers, CLUSTER_ID) == Some(border.config.boot.cluster.0) {
+fn check_cluster(takeover: &Takeover, headers: &HeaderMap) -> Result<(), Refusal> {
+    match hex(headers, CLUSTER_ID) == Some(takeover.config.boot.cluster.0) {
         true => Ok(()),
         false => Err((StatusCode::PRECONDITION_FAILED, "cluster ID mismatch".into())),
     }
 }
 
 /// Law 5.
-fn is_member(border: &Border, headers: &HeaderMap) -> bool {
-    let members = &border.known.borrow().members;
+fn is_member(takeover: &Takeover, headers: &HeaderMap) -> bool {
+    let members = &takeover.known.borrow().members;
     match headers.contains_key(FROM) {
         true => hex(headers, FROM).is_some_and(|from| members.contains_key(&MemberId(from))),
-        false => members.keys().any(|id| *id != border.own() && border.may_be_etcd(*id)),
+        false => members.keys().any(|id| *id != takeover.own() && takeover.may_be_etcd(*id)),
     }
 }
 
 /// The link to the etcd that has made a request.
-fn sender(border: &Rc<Border>, from: MemberId, headers: &HeaderMap) -> Result<Rc<Link>, Refusal> {
-    let known = border.known.borrow();
-    let is_voter = known.voters().any(|voter| voter.id == border.own());
+fn sender(
+    takeover: &Rc<Takeover>,
+    from: MemberId,
+    headers: &HeaderMap,
+) -> Result<Rc<Link>, Refusal> {
+    let known = takeover.known.borrow();
+    let is_voter = known.voters().any(|voter| voter.id == takeover.own());
     if known.removed.contains(&from) && is_voter && known.history == History::default() {
         return Err((StatusCode::GONE, "removed member".into()));
     }
-    let link = border.link(from).filter(|_| !headers.contains_key(HOLDFAST));
+    let link = takeover.link(from).filter(|_| !headers.contains_key(HOLDFAST));
     let link = link.ok_or((StatusCode::NOT_FOUND, "error sender not found".into()))?;
     link.program.set(Some(Program::Etcd));
     if let Some(Ok(urls)) = headers.get(PEER_URLS).map(|urls| urls.to_str()) {
@@ -268,10 +272,11 @@ fn sender(border: &Rc<Border>, from: MemberId, headers: &HeaderMap) -> Result<Rc
 }
 
 /// Law 1.
-fn hash(border: &Border, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
-    check_cluster(border, headers)?;
+fn hash(takeover: &Takeover, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
+    check_cluster(takeover, headers)?;
     let asked = serde_json::from_slice::<Value>(body).map_err(bad)?["revision"].as_i64();
-    let found = border.verified.borrow().iter().find(|one| Some(one.revision.0) == asked).copied();
+    let found =
+        takeover.verified.borrow().iter().find(|one| Some(one.revision.0) == asked).copied();
     let found = found.ok_or_else(|| {
         unavailable("this member of Holdfast has not compared that revision with an etcd")
     })?;
@@ -285,7 +290,7 @@ fn hash(border: &Border, headers: &HeaderMap, body: &[u8]) -> Result<String, Ref
     Ok(page.to_string())
 }
 
-async fn lease(border: &Border, renews: bool, body: Bytes) -> Result<Vec<u8>, Refusal> {
+async fn lease(takeover: &Takeover, renews: bool, body: Bytes) -> Result<Vec<u8>, Refusal> {
     let query = match renews {
         true => Query::LeaseKeepAlive {
             id: LeaseId(pb::LeaseKeepAliveRequest::decode(body).map_err(bad)?.id),
@@ -295,11 +300,11 @@ async fn lease(border: &Border, renews: bool, body: Bytes) -> Result<Vec<u8>, Re
             Query::LeaseTimeToLive { id: LeaseId(asked.id), keys: asked.keys }
         }
     };
-    if border.role() != Role::Leader {
+    if takeover.role() != Role::Leader {
         return Err(bad("not a primary lessor"));
     }
     let header = Some(pb::ResponseHeader::default());
-    match border.query(Credential::System, query).await.map_err(unavailable)?.body {
+    match takeover.query(Credential::System, query).await.map_err(unavailable)?.body {
         AnswerBody::LeaseKeepAlive { id, ttl: ttl @ 1.. } => {
             Ok(pb::LeaseKeepAliveResponse { header, id: id.0, ttl }.encode_to_vec())
         }
@@ -314,9 +319,9 @@ async fn lease(border: &Border, renews: bool, body: Bytes) -> Result<Vec<u8>, Re
     }
 }
 
-async fn promote(border: &Border, id: &str, headers: &HeaderMap) -> Result<(), Refusal> {
+async fn promote(takeover: &Takeover, id: &str, headers: &HeaderMap) -> Result<(), Refusal> {
     let change = MemberChange::Promote { id: MemberId(id.parse().map_err(bad)?) };
-    if border.role() != Role::Leader {
+    if takeover.role() != Role::Leader {
         return Err(unavailable("etcdserver: not leader"));
     }
     let token = headers
@@ -326,7 +331,7 @@ async fn promote(border: &Border, id: &str, headers: &HeaderMap) -> Result<(), R
     let by = token.map_or(Credential::None, |token| {
         Credential::Token(Token(token.trim_start_matches("Bearer ").into()))
     });
-    let promoted = border.query(by, Query::Write(Write::MemberChange(change))).await;
+    let promoted = takeover.query(by, Query::Write(Write::MemberChange(change))).await;
     // etcd recognises these refusals by their texts.
     promoted.map(drop).map_err(|why| match why {
         Rejection::MemberNotFound => (StatusCode::NOT_FOUND, "membership: ID not found".into()),

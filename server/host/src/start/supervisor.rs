@@ -26,7 +26,7 @@ use holdfast_recovery::restore::archived_values::ArchivedValues;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
 use holdfast_settings::disk_backend::DiskBackend;
 use holdfast_storage::disk::{FileDisk, OpenFolder};
-use holdfast_takeover::Border;
+use holdfast_takeover::Takeover;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -150,7 +150,7 @@ pub(super) async fn run_until_stopped(
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let takeover = Border::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
+    let takeover = Takeover::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
     let sessions = member.sessions.clone();
     let history =
         Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();

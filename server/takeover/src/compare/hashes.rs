@@ -38,9 +38,11 @@ impl Compactions {
             return Ok(());
         }
         let own =
-            pair.border.query(Credential::System, Query::HashKv { revision: earlier.0 }).await;
-        match (own.map(|answer| answer.body), calls::hash(pair.border, pair.link, earlier).await?.0)
-        {
+            pair.takeover.query(Credential::System, Query::HashKv { revision: earlier.0 }).await;
+        match (
+            own.map(|answer| answer.body),
+            calls::hash(pair.takeover, pair.link, earlier).await?.0,
+        ) {
             (Ok(AnswerBody::HashKv(own)), HashOutcome::Hash(theirs)) if own == theirs => {
                 pair.keys_are_equal(earlier)
             }
@@ -62,7 +64,7 @@ impl Pair<'_> {
         let (revision, compacted) = (state.mark().revision, state.mark().compacted);
         // At the revision of a compaction, etcd answers a hash of the data from before that compaction.
         let asked = if revision == compacted { Revision(0) } else { revision };
-        let (theirs, _) = calls::hash(self.border, self.link, asked).await?;
+        let (theirs, _) = calls::hash(self.takeover, self.link, asked).await?;
         match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
             (None, false) if compacted.0 > 0 => Err(
                 "etcd's hash is not reliable for a store without older keys: write a key, or wait"
@@ -73,7 +75,7 @@ impl Pair<'_> {
                 self.find_first(&state).await
             }
             (Some(equal), has_keys) => {
-                let mut verified = self.border.verified.borrow_mut();
+                let mut verified = self.takeover.verified.borrow_mut();
                 if has_keys {
                     verified.push_front(equal);
                     verified.truncate(VERIFIED_MAX);
@@ -104,7 +106,7 @@ impl Pair<'_> {
             }
         };
         let state = state.clone();
-        let own = self.border.apart(move |is_wanted| {
+        let own = self.takeover.apart(move |is_wanted| {
             let mut hash = HashKv::new(&state, revision.0).map_err(|why| why.to_string())?;
             let unreadable = |why| format!("this member cannot read its data: {why:?}");
             while is_wanted()
@@ -119,10 +121,10 @@ impl Pair<'_> {
     /// Bisects the revisions since the last equal hash.
     async fn find_first(&self, state: &Snapshot) -> Result<(), String> {
         let (mut equal, mut different) = (state.mark().compacted.0.max(0), state.mark().revision.0);
-        equal = equal.max(self.border.report(|report| report.equal_revision));
+        equal = equal.max(self.takeover.report(|report| report.equal_revision));
         while equal + 1 < different {
             let middle = Revision(equal.midpoint(different));
-            let (theirs, _) = calls::hash(self.border, self.link, middle).await?;
+            let (theirs, _) = calls::hash(self.takeover, self.link, middle).await?;
             match self.confirmed(state, middle, theirs).await? {
                 Some(_) => equal = middle.0,
                 None => different = middle.0,

@@ -38,10 +38,10 @@ pub(super) struct Pass(Option<(Revision, Bytes, usize)>);
 
 impl Pass {
     pub async fn go_on(&mut self, pair: &Pair<'_>, source: &Source) -> Result<(), String> {
-        let is_first = pair.border.report(|report| report.equal_hashes == 0);
+        let is_first = pair.takeover.report(|report| report.equal_hashes == 0);
         let end = Instant::now() + if is_first { FIRST_WORK } else { WORK };
         loop {
-            let state = pair.border.state();
+            let state = pair.takeover.state();
             let revision = state.mark().revision;
             let (began, key, count) = self.0.clone().unwrap_or((revision, ZERO, 0));
             if Instant::now() >= end {
@@ -52,7 +52,7 @@ impl Pass {
                 };
             }
             let start = key.clone();
-            let (own, next) = pair.border.apart(move |_| read(&state, start)).await?;
+            let (own, next) = pair.takeover.apart(move |_| read(&state, start)).await?;
             let (range_end, limit) = (next.clone().unwrap_or(ZERO), own.len() as i64 + 1);
             let request = pb::RangeRequest {
                 key,

@@ -40,7 +40,7 @@ pub(super) struct Source {
 
 impl Sources {
     pub fn take(&mut self, pair: &Pair<'_>) -> Result<Source, String> {
-        self.0.retain(|id, _| pair.border.etcd(*id).is_some());
+        self.0.retain(|id, _| pair.takeover.etcd(*id).is_some());
         let (made, kept) = self.0.entry(pair.etcd.id).or_default();
         if let Some(source) = kept.take() {
             return Ok(source);
@@ -82,7 +82,7 @@ impl Source {
 /// A client with the certificate of this member's client URLs, or with that of its peer URLs.
 fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
     let tls: Option<&TlsOptions> =
-        pair.border.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);
+        pair.takeover.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);
     let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
     let text =
         |path: Option<&PathBuf>| path.map(|path| path.display().to_string()).unwrap_or_default();
@@ -91,7 +91,7 @@ fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
         cert: text(files.map(|files| &files.certificate)),
         key: text(files.map(|files| &files.key)),
         insecure_transport: true,
-        skip_verify: pair.border.tls.as_ref().is_some_and(|tls| tls.clients.auto),
+        skip_verify: pair.takeover.tls.as_ref().is_some_and(|tls| tls.clients.auto),
         report: |error| tracing::warn!(error, "no TLS with a client URL of etcd"),
     });
     let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {

@@ -43,10 +43,10 @@ pub(super) async fn compare(
     for _ in 0..ATTEMPTS {
         let before = pair.state_behind_etcd().await?;
         let mut theirs =
-            member_rows(members::parse(&pair.link.client.get(pair.border, "/members").await?)?);
+            member_rows(members::parse(&pair.link.client.get(pair.takeover, "/members").await?)?);
         let (header, leases) = source.read(round, &mut sample, &mut theirs).await?;
         if (header.cluster_id, header.member_id)
-            != (pair.border.config.boot.cluster.0, pair.etcd.id.0)
+            != (pair.takeover.config.boot.cluster.0, pair.etcd.id.0)
         {
             return Err(format!(
                 "another member answers at the client URLs of {:?}: correct its --advertise-client-urls",
@@ -54,10 +54,10 @@ pub(super) async fn compare(
             ));
         }
         let (after, sample) =
-            (pair.border.current_state().await?, sample.clone().unwrap_or_default());
+            (pair.takeover.current_state().await?, sample.clone().unwrap_or_default());
         let own = before.mark().revision.0..=after.mark().revision.0;
         let mut found = pair
-            .border
+            .takeover
             .apart(move |_| differences([before, after], (theirs, leases), &sample))
             .await;
         if !own.contains(&header.revision) {
@@ -73,9 +73,9 @@ pub(super) async fn compare(
     }
     match suspects.unwrap_or_default().pop_first() {
         Some((name, how)) => {
-            pair.differs(pair.border.state().mark().revision, &format!("{name} {how}"))
+            pair.differs(pair.takeover.state().mark().revision, &format!("{name} {how}"))
         }
-        None => pair.border.report(|report| report.equal_tables += 1),
+        None => pair.takeover.report(|report| report.equal_tables += 1),
     }
     Ok(())
 }
