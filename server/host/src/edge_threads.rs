@@ -17,10 +17,10 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_member::edge::HelperThreads;
-use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeSeed, EdgeWorker};
+use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeSeed, FurtherEdge};
 use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
-use holdfast_member::services::SessionCounts;
+use holdfast_member::services::ServiceCounts;
 use holdfast_member::telemetry::delays::Delays;
 use holdfast_member::telemetry::load::EdgeLoad;
 use holdfast_net::grpc::tally::CallStatistics;
@@ -57,7 +57,7 @@ pub fn cores() -> usize {
 
 enum Order {
     Serve(Accepted<Detached>, Counted),
-    Count(oneshot::Sender<SessionCounts>),
+    Count(oneshot::Sender<ServiceCounts>),
     Delays(oneshot::Sender<Delays>),
     Load(oneshot::Sender<EdgeLoad>),
 }
@@ -116,11 +116,11 @@ impl EdgeThreads {
         let handle = thread.spawn(move || {
             let _guard = guard;
             LocalSet::new().block_on(&tokio, async move {
-                let worker = EdgeWorker::new(seed, runtime, helpers.into());
+                let edge = FurtherEdge::new(seed, runtime, helpers.into());
                 tokio::select! {
                     biased;
-                    () = obey(taken, &worker, runtime) => {}
-                    () = worker.run() => {}
+                    () = obey(taken, &edge, runtime) => {}
+                    () = edge.run() => {}
                 }
             });
         })?;
@@ -144,7 +144,7 @@ impl EdgeThreads {
 
     /// Adds the counters of the threads, for metrics. A thread that does not answer in time is left
     /// out.
-    pub async fn add_counts(&self, mut counts: SessionCounts) -> SessionCounts {
+    pub async fn add_counts(&self, mut counts: ServiceCounts) -> ServiceCounts {
         for own in self.ask(Order::Count).await {
             counts.edge = counts.edge.with(own.edge);
             counts.heat.extend(own.heat);
@@ -179,7 +179,7 @@ impl EdgeThreads {
 }
 
 impl EdgeReports for EdgeThreads {
-    fn add_counts(&self, counts: SessionCounts) -> LocalBoxFuture<'_, SessionCounts> {
+    fn add_counts(&self, counts: ServiceCounts) -> LocalBoxFuture<'_, ServiceCounts> {
         Box::pin(EdgeThreads::add_counts(self, counts))
     }
 
@@ -235,7 +235,7 @@ impl Drop for EdgeThreads {
 /// Carries out a thread's orders until the sender is dropped.
 async fn obey(
     mut orders: mpsc::Receiver<Order>,
-    worker: &std::rc::Rc<EdgeWorker<TokioRuntime>>,
+    edge: &std::rc::Rc<FurtherEdge<TokioRuntime>>,
     runtime: TokioRuntime,
 ) {
     while let Some(order) = orders.recv().await {
@@ -243,16 +243,16 @@ async fn obey(
             Order::Serve(Accepted { io, tls, first, place }, counted) => {
                 // A socket that the event loop does not accept is closed.
                 let Ok(io) = io.attach() else { continue };
-                let worker = worker.clone();
+                let edge = edge.clone();
                 runtime.spawn(async move {
-                    worker.serve_through(Accepted { io, tls, first, place }, |own| own).await;
+                    edge.serve_through(Accepted { io, tls, first, place }, |own| own).await;
                     drop(counted);
                 });
             }
             // Sending fails if the scraper has gone.
-            Order::Count(asker) => drop(asker.send(worker.counts())),
-            Order::Delays(asker) => drop(asker.send(worker.services().borrow().delays())),
-            Order::Load(asker) => drop(asker.send(worker.services().borrow_mut().take_load())),
+            Order::Count(asker) => drop(asker.send(edge.counts())),
+            Order::Delays(asker) => drop(asker.send(edge.services().borrow().delays())),
+            Order::Load(asker) => drop(asker.send(edge.services().borrow_mut().take_load())),
         }
     }
 }

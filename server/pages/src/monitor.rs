@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 
@@ -31,7 +31,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 /// The parts of a member that the monitor reads.
 pub struct Monitor {
-    pub sessions: Rc<RefCell<Sessions>>,
+    pub services: Rc<RefCell<EdgeServices>>,
     pub threads: Rc<dyn EdgeReports>,
     pub metrics: Rc<Metrics>,
     pub runtime: TokioRuntime,
@@ -50,7 +50,7 @@ impl Monitor {
         loop {
             self.publish(&reporter);
             tokio::time::sleep(PERIOD).await;
-            let own = self.sessions.borrow_mut().take_load();
+            let own = self.services.borrow_mut().take_load();
             let mut loads = self.threads.take_loads().await;
             loads.push(own);
             let now = self.runtime.now();
@@ -61,8 +61,8 @@ impl Monitor {
     }
 
     fn publish(&self, reporter: &Reporter) {
-        let sessions = self.sessions.borrow();
-        let json = reporter.report(sessions.view().snapshot()).to_string();
-        *sessions.load_report().lock().expect("nothing panics with the lock") = json.into();
+        let services = self.services.borrow();
+        let json = reporter.report(services.view().snapshot()).to_string();
+        *services.load_report().lock().expect("nothing panics with the lock") = json.into();
     }
 }

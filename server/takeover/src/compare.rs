@@ -98,7 +98,7 @@ pub(super) async fn run(takeover: Rc<Takeover>) {
 
 fn choose(takeover: &Takeover, round: usize) -> Option<(Member, Rc<Link>)> {
     let (known, leader) =
-        (takeover.known.borrow(), takeover.sessions.borrow().view().status().leader);
+        (takeover.known.borrow(), takeover.services.borrow().view().status().leader);
     let etcds = known.voters().filter_map(|voter| Some((voter.clone(), takeover.etcd(voter.id)?)));
     let mut etcds: Vec<_> = etcds.filter(|(_, link)| link.is_connected.get()).collect();
     if etcds.len() > 1 {
@@ -120,7 +120,7 @@ impl Takeover {
     fn report<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {
         change(
             &mut self
-                .sessions
+                .services
                 .borrow_mut()
                 .comparisons()
                 .lock()

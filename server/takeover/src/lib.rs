@@ -55,7 +55,7 @@ use holdfast_member::driver::{Driver, DriverInput};
 use holdfast_member::identity::Hex;
 use holdfast_member::member::Member;
 use holdfast_member::peers::Peers;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_member::takeover::EtcdLinks;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -89,7 +89,7 @@ pub struct Takeover {
     tls: Option<TlsFlags>,
     runtime: TokioRuntime,
     peers: Weak<Peers>,
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     is_mixed: Cell<bool>,
     known: RefCell<Membership>,
     links: RefCell<BTreeMap<MemberId, Rc<Link>>>,
@@ -120,7 +120,7 @@ impl Takeover {
             tls,
             runtime: member.runtime,
             peers: Rc::downgrade(&member.peers),
-            sessions: member.sessions.clone(),
+            services: member.sessions.clone(),
             is_mixed: Cell::new(false),
             known: RefCell::default(),
             links: RefCell::default(),
@@ -229,12 +229,12 @@ impl Takeover {
         let is_due = machine::cluster_version(&state) < Some(oldest.version())
             && Mixed::of(&state).is_some_and(|mixed| mixed.downgrade.is_none());
         if is_due && self.role() == Role::Leader {
-            drop(self.sessions.borrow_mut().propose(Op::ClusterVersion(oldest.version())));
+            drop(self.services.borrow_mut().propose(Op::ClusterVersion(oldest.version())));
         }
     }
 
     async fn query(&self, by: Credential, query: Query) -> Answered {
-        let answer = self.sessions.borrow_mut().query_as(by, query);
+        let answer = self.services.borrow_mut().query_as(by, query);
         answer.await.unwrap_or(Err(Rejection::Timeout))
     }
 
@@ -268,11 +268,11 @@ impl Takeover {
     }
 
     fn role(&self) -> Role {
-        self.sessions.borrow().view().status().role
+        self.services.borrow().view().status().role
     }
 
     fn state(&self) -> Snapshot {
-        self.sessions.borrow().view().snapshot().clone()
+        self.services.borrow().view().snapshot().clone()
     }
 
     fn scratch_folder(&self) -> PathBuf {

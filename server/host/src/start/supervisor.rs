@@ -151,9 +151,9 @@ pub(super) async fn run_until_stopped(
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
     let takeover = Takeover::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
-    let sessions = member.sessions.clone();
+    let services = member.sessions.clone();
     let history =
-        Monitor { sessions, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
+        Monitor { services, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
     let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), &disk));
     let times = flags
         .and_then(|flags| flags.archive.clone())

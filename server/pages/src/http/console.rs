@@ -26,7 +26,7 @@ use holdfast_core::api::query::{AnswerBody, Query};
 use holdfast_core::id::LeaseId;
 use holdfast_member::member::Member;
 use holdfast_member::reception::Readiness;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::Config;
 use http::{Request, StatusCode, header};
@@ -94,7 +94,7 @@ pub struct Console {
     /// `None` if only `ctl console` is served.
     policy: Option<Policy>,
     name: String,
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     ready: Readiness,
     /// Makes the calls of watches, and has the memory for large questions and answers.
     gateway: Gateway,
@@ -138,7 +138,7 @@ impl Console {
         Rc::new(Console {
             policy: Policy::of(config),
             name: config.name.clone(),
-            sessions: member.sessions.clone(),
+            services: member.sessions.clone(),
             ready: member.readiness(),
             gateway: client_ports::gateway(member),
             overview,
@@ -194,7 +194,7 @@ impl Console {
         request: Request<RequestBody>,
         line: HangUp,
     ) -> Result<Reply, Status> {
-        let viewer = Viewer::of(&request, self.sessions.clone());
+        let viewer = Viewer::of(&request, self.services.clone());
         if name == "login" {
             let (question, _room) = self.read(request, LOGIN_BYTES_MAX).await?;
             return Ok(reply(
@@ -257,7 +257,7 @@ impl Console {
                 return self.apart(move || leases::keys(&state, id, &from)).await;
             }
             ("load", _) => {
-                let report = self.sessions.borrow_mut().load_report().clone();
+                let report = self.services.borrow_mut().load_report().clone();
                 return Ok(reply(report.lock().expect("nothing panics with the lock").clone()));
             }
             _ => {

@@ -16,7 +16,7 @@ use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
 use holdfast_member::auth::Credential;
 use holdfast_member::reception::{ConnectionLimit, Gate, Readiness, serve_only_pages};
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::runtime::Runtime;
@@ -41,7 +41,7 @@ use crate::metrics::{Check, Metrics, StoreFacts, largest};
 
 /// The access of health checks and metrics to a member.
 pub struct MemberProbe {
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     threads: Rc<dyn EdgeReports>,
     metrics: Rc<Metrics>,
     /// When to search for the largest prefixes again.
@@ -54,14 +54,14 @@ pub struct MemberProbe {
 const PARTS_PERIOD: Duration = Duration::from_secs(30);
 
 impl MemberProbe {
-    /// A probe of the member behind `sessions`. `threads` serve some of its clients.
+    /// A probe of the member behind `services`. `threads` serve some of its clients.
     pub fn new(
-        sessions: Rc<RefCell<Sessions>>,
+        services: Rc<RefCell<EdgeServices>>,
         threads: Rc<impl EdgeReports + 'static>,
         metrics: Rc<Metrics>,
     ) -> MemberProbe {
         let ready = Readiness::at_once();
-        MemberProbe { sessions, threads, metrics, parts_due: Cell::default(), ready, console: None }
+        MemberProbe { services, threads, metrics, parts_due: Cell::default(), ready, console: None }
     }
 
     /// The same probe for a member that serves calls only when `ready` says so.
@@ -76,7 +76,7 @@ impl MemberProbe {
 
     /// The members in this member's state, in the order of their ids.
     pub(super) fn members(&self) -> Vec<Member> {
-        machine::members(self.sessions.borrow().view().snapshot())
+        machine::members(self.services.borrow().view().snapshot())
     }
 
     /// Why the member does not serve calls yet.
@@ -99,7 +99,7 @@ impl MemberProbe {
         if due {
             self.parts_due.set(Some(now + PARTS_PERIOD));
         }
-        let snapshot = due.then(|| self.sessions.borrow().view().snapshot().clone());
+        let snapshot = due.then(|| self.services.borrow().view().snapshot().clone());
         let rest = self.metrics.rest();
         let work = tokio::task::spawn_blocking(move || {
             let mut page = String::new();
@@ -118,7 +118,7 @@ impl MemberProbe {
 impl Probe for MemberProbe {
     async fn range(&self, serializable: bool) -> Result<(), String> {
         if let Some(finding) =
-            self.sessions.borrow().view().status().fence.filter(|_| !serializable)
+            self.services.borrow().view().status().fence.filter(|_| !serializable)
         {
             return Err(format!("this member is fenced: {}", finding.message()));
         }
@@ -128,7 +128,7 @@ impl Probe for MemberProbe {
         // A count needs no value. So a liveness probe does not end a member that repairs this key.
         let keys = KeyRange::single(Bytes::from_static(b"a"));
         let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
-        let answer = self.sessions.borrow_mut().query_as(Credential::System, query);
+        let answer = self.services.borrow_mut().query_as(Credential::System, query);
         let answered: Answered = answer.await.unwrap_or(Err(Rejection::Stopped));
         answered.map(drop).map_err(|rejection| rejection.to_string())
     }
@@ -138,16 +138,16 @@ impl Probe for MemberProbe {
     }
 
     fn has_leader(&self) -> bool {
-        self.sessions.borrow().view().status().leader.is_some()
+        self.services.borrow().view().status().leader.is_some()
     }
 
     fn is_learner(&self) -> bool {
-        self.sessions.borrow().view().status().role == Role::Learner
+        self.services.borrow().view().status().role == Role::Learner
     }
 
     fn alarms(&self) -> Vec<AlarmKind> {
-        let sessions = self.sessions.borrow();
-        let alarms = machine::alarms(sessions.view().snapshot());
+        let services = self.services.borrow();
+        let alarms = machine::alarms(services.view().snapshot());
         alarms.into_iter().map(|alarm| alarm.kind).collect()
     }
 
@@ -160,24 +160,24 @@ impl Probe for MemberProbe {
     }
 
     fn is_auth_enabled(&self) -> bool {
-        machine::auth_state(self.sessions.borrow().view().snapshot()).enabled
+        machine::auth_state(self.services.borrow().view().snapshot()).enabled
     }
 
     fn versions(&self) -> Versions {
-        let sessions = self.sessions.borrow();
-        let cluster = machine::cluster_version(sessions.view().snapshot());
+        let services = self.services.borrow();
+        let cluster = machine::cluster_version(services.view().snapshot());
         let cluster = cluster.map(|version| version.to_string());
         Versions { cluster, storage: Some(STORAGE_VERSION.into()) }
     }
 
     async fn metrics(&self, surface: Surface) -> String {
-        let counts = self.sessions.borrow().counts();
+        let counts = self.services.borrow().counts();
         let counts = self.threads.add_counts(counts).await;
-        let delays = self.sessions.borrow().delays();
+        let delays = self.services.borrow().delays();
         self.metrics.set_delays(self.threads.add_delays(delays).await);
         let mut page = self.work_elsewhere().await;
-        let sessions = self.sessions.borrow();
-        let snapshot = sessions.view().snapshot();
+        let services = self.services.borrow();
+        let snapshot = services.view().snapshot();
         let mark = snapshot.mark();
         let size_bytes = machine::stored_bytes(snapshot);
         let all = KeyRange::from_wire(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
@@ -187,7 +187,7 @@ impl Probe for MemberProbe {
             keys: snapshot.count(&all),
             size_bytes,
             size_in_use_bytes: size_bytes,
-            quota_bytes: sessions.view().quota(),
+            quota_bytes: services.view().quota(),
             auth_revision: machine::auth_state(snapshot).revision,
             index_bytes: snapshot.index_bytes(),
             unsaved_bytes: snapshot.unsaved_bytes(),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use holdfast_core::limits::Limits;
 use holdfast_core::store::View;
 use holdfast_member::member::Member;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::ArchiveFlags;
 use holdfast_storage::disk::{Disk, OpenFolder};
@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The repair of one member's values.
 pub struct ArchivedValues {
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     disk: Arc<dyn Disk>,
     flags: ArchiveFlags,
     data_dir: Arc<OpenFolder>,
@@ -50,8 +50,8 @@ impl ArchivedValues {
         data_dir: Arc<OpenFolder>,
         flags: ArchiveFlags,
     ) -> ArchivedValues {
-        let (sessions, limits) = (member.sessions.clone(), member.config.boot.limits.clone());
-        ArchivedValues { sessions, disk, flags, data_dir, limits }
+        let (services, limits) = (member.sessions.clone(), member.config.boot.limits.clone());
+        ArchivedValues { services, disk, flags, data_dir, limits }
     }
 
     /// Starts the task, which runs until the member's event loop ends.
@@ -101,7 +101,7 @@ impl ArchivedValues {
     }
 
     fn state(&self) -> Snapshot {
-        self.sessions.borrow().view().snapshot().clone()
+        self.services.borrow().view().snapshot().clone()
     }
 }
 

@@ -26,7 +26,7 @@ use holdfast_core::takeover::Mixed;
 use holdfast_http::takeover::EtcdProtocol;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::member::Member;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::disk::{Disk, FileDisk};
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ const OLDER_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct Overview {
     config: Rc<MemberConfig>,
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
     metrics: Rc<Metrics>,
     takeover: Rc<dyn EtcdProtocol>,
     disk: Background,
@@ -71,7 +71,7 @@ impl Overview {
         };
         Overview {
             config: member.config.clone(),
-            sessions: member.sessions.clone(),
+            services: member.sessions.clone(),
             metrics,
             takeover,
             disk: Background::new(DISK_AGE, space),
@@ -83,9 +83,9 @@ impl Overview {
     /// The summary of this member. `docs/HTTP.md` describes it.
     pub async fn summary(&self) -> Value {
         let disk = self.disk.get().await;
-        let sessions = self.sessions.borrow();
-        let report = sessions.comparisons().lock().expect("nothing panics with the lock").clone();
-        let (edge, damage) = (sessions.view(), &self.metrics.damage);
+        let services = self.services.borrow();
+        let report = services.comparisons().lock().expect("nothing panics with the lock").clone();
+        let (edge, damage) = (services.view(), &self.metrics.damage);
         let budget = self.metrics.memory.as_ref().map_or(0, |memory| memory.budget_bytes);
         json!({
             "id": hex(self.config.boot.member), "version": env!("CARGO_PKG_VERSION"),
@@ -109,9 +109,9 @@ impl Overview {
             }
             last.as_ref().map(|(_, members)| members.clone())
         };
-        let sessions = self.sessions.borrow();
-        let report = sessions.comparisons().lock().expect("nothing panics with the lock").clone();
-        let (state, status) = (sessions.view().snapshot(), sessions.view().status());
+        let services = self.services.borrow();
+        let report = services.comparisons().lock().expect("nothing panics with the lock").clone();
+        let (state, status) = (services.view().snapshot(), services.view().status());
         let alarms = machine::alarms(state).into_iter();
         let alarms =
             alarms.map(|alarm| json!({ "member": hex(alarm.member), "kind": alarm.kind.name() }));
@@ -130,8 +130,8 @@ impl Overview {
     }
 
     async fn survey(&self) -> Value {
-        let status = || self.sessions.borrow().view().status();
-        let mut members = machine::members(self.sessions.borrow().view().snapshot());
+        let status = || self.services.borrow().view().status();
+        let mut members = machine::members(self.services.borrow().view().snapshot());
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let before = status().commit.0;
         let mut rows = join_all(members.iter().map(|member| self.member(member))).await;

@@ -16,7 +16,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::Act;
 use holdfast_member::auth::Credential;
-use holdfast_member::services::Sessions;
+use holdfast_member::services::EdgeServices;
 use holdfast_net::call::Metadata;
 use holdfast_net::wire::status_of;
 use holdfast_storage::snapshot::Snapshot;
@@ -31,11 +31,11 @@ use crate::http::Visitor;
 pub(super) struct Viewer {
     pub by: Credential,
     pub visitor: Visitor,
-    sessions: Rc<RefCell<Sessions>>,
+    services: Rc<RefCell<EdgeServices>>,
 }
 
 impl Viewer {
-    pub fn of<B>(request: &Request<B>, sessions: Rc<RefCell<Sessions>>) -> Viewer {
+    pub fn of<B>(request: &Request<B>, services: Rc<RefCell<EdgeServices>>) -> Viewer {
         let visitor = request.extensions().get::<Visitor>().cloned().unwrap_or_default();
         let field = request.headers().get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
         let token = field.and_then(|field| field.strip_prefix("Bearer ")).map(str::to_owned);
@@ -44,16 +44,16 @@ impl Viewer {
             certified_user: visitor.certified_user.clone(),
             ..Metadata::default()
         };
-        Viewer { by: Credential::of(metadata), visitor, sessions }
+        Viewer { by: Credential::of(metadata), visitor, services }
     }
 
     pub async fn query(&self, query: Query) -> Result<AnswerBody, Status> {
-        let answer = self.sessions.borrow_mut().query_as(self.by.clone(), query);
+        let answer = self.services.borrow_mut().query_as(self.by.clone(), query);
         answer.await.unwrap_or(Err(Rejection::Stopped)).map(|answer| answer.body).map_err(refusal)
     }
 
     pub async fn log_in(&self, name: &str, password: &str) -> Result<Value, Status> {
-        if self.sessions.borrow().view().status().leader.is_none() {
+        if self.services.borrow().view().status().leader.is_none() {
             return Err(Status::unavailable(
                 "this member has no leader, and a login needs one. /metrics needs no login",
             ));
@@ -69,7 +69,7 @@ impl Viewer {
 
     /// Empty while authentication is off.
     pub fn name(&self) -> Bytes {
-        self.sessions.borrow_mut().edge().user(&self.by)
+        self.services.borrow_mut().edge().user(&self.by)
     }
 
     pub fn is_local_or_named(&self) -> bool {
@@ -83,7 +83,7 @@ impl Viewer {
 
     /// The newest state, whatever the viewer may see of it.
     pub fn state(&self) -> Snapshot {
-        self.sessions.borrow().view().snapshot().clone()
+        self.services.borrow().view().snapshot().clone()
     }
 
     /// The keys with a prefix that the viewer may read.
@@ -107,7 +107,7 @@ impl Viewer {
     }
 
     fn permit(&self, act: Act<'_>) -> Result<(), Rejection> {
-        self.sessions.borrow_mut().edge().permit(&self.by, act)
+        self.services.borrow_mut().edge().permit(&self.by, act)
     }
 }
 
