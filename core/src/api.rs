@@ -7,6 +7,7 @@
 pub mod advice;
 pub mod alarm;
 pub mod answer_memory;
+pub mod audit;
 pub mod auth;
 #[doc(hidden)]
 pub mod duties;

@@ -5,7 +5,6 @@
 //! code runs in a real server and in a simulator that controls time, network and disk.
 
 pub mod api;
-pub mod audit;
 pub mod entry;
 pub mod history;
 pub mod id;

@@ -1,8 +1,8 @@
 //! Earlier paths of public items, so that programs that use these paths keep compiling.
 
 pub use crate::api::{
-    alarm, answer_memory, auth, key_range, kv, membership, query, rejection, request, response,
-    status,
+    alarm, answer_memory, audit, auth, key_range, kv, membership, query, rejection, request,
+    response, status,
 };
 pub use crate::entry::{codec, command};
 pub use crate::mvcc::{compactor, state_hash};

@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::audit::Audit;
 use holdfast_core::api::auth::{AuthOp, Permission};
 use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Identity, KeyRange, LeaseNote, Op, Put,
     Txn, TxnOp,
 };
 use holdfast_core::api::response::{AlarmKind, Member};
-use holdfast_core::audit::Audit;
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState, codec};
 use holdfast_core::id::{

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use crate::api::alarm::AlarmOp;
 use crate::api::auth::AuthOp;
 // Requests contain key ranges, so whoever makes a request finds both here.
+use crate::api::audit::Audit;
 pub use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::membership::{MemberChange, Started, Version};
-use crate::audit::Audit;
 use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
 use crate::time::Instant;
 

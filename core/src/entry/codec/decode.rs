@@ -12,13 +12,13 @@ use bytes::Bytes;
 
 use super::{CodecError, Problem, TXN_DEPTH_MAX, takeover};
 use crate::api::alarm::AlarmOp;
+use crate::api::audit::Audit;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Identity, LeaseNote, Op, Put, Range,
     SortOrder, SortTarget, Txn, TxnOp,
 };
 use crate::api::response::AlarmKind;
-use crate::audit::Audit;
 use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
 use crate::support::varint::take_varint;

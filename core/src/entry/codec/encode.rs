@@ -5,12 +5,12 @@
 
 use super::takeover;
 use crate::api::alarm::AlarmOp;
+use crate::api::audit::Audit;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, LeaseNote, Op, Put, Range, SortOrder,
     SortTarget, Txn, TxnOp,
 };
-use crate::audit::Audit;
 use crate::entry::command::Command;
 use crate::support::varint::{put_varint, varint_len};
 

@@ -9,9 +9,9 @@
 //!   Nothing          none, or any others
 //! ```
 
+use crate::api::audit::Audit;
 use crate::api::membership::Version;
 use crate::api::request::{Op, TakeoverOp};
-use crate::audit::Audit;
 use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, MemberId, RequestId};
 use crate::takeover::Release;

@@ -94,7 +94,7 @@ fn a_time_is_an_audit_without_digests() {
     let commands = vec![put(b"a", b"b"); 127];
     let plain = encode_entry(&commands);
     let id = RequestId { member: MemberId(0), incarnation: Incarnation(1 << 40), sequence: 0 };
-    let audit = crate::audit::Audit { from: crate::id::Index(0), digests: Vec::new() };
+    let audit = crate::api::audit::Audit { from: crate::id::Index(0), digests: Vec::new() };
     let date = Command::new(id, Identity::default(), Op::Audit(audit));
     let dated = with_time(&plain, 1 << 40);
     assert_eq!(dated, encode_entry(&[vec![date], commands].concat()));

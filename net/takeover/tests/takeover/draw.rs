@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_core::api::alarm::AlarmOp;
+use holdfast_core::api::audit::Audit;
 use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
 use holdfast_core::api::membership::{MemberChange, Started, Version};
 use holdfast_core::api::request::{
@@ -9,7 +10,6 @@ use holdfast_core::api::request::{
     Range, RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
 };
 use holdfast_core::api::response::AlarmKind;
-use holdfast_core::audit::Audit;
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, RequestId, Revision};
