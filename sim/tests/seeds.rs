@@ -176,7 +176,7 @@ fn the_same_seed_leaves_the_same_trace() {
         });
         assert_eq!(twice, [first, first], "seed {seed}, side by side");
         for _ in 0..2 {
-            let program = env!("CARGO_BIN_EXE_holdfast-sim");
+            let program = std::env::var("CARGO_BIN_EXE_holdfast-sim").expect("cargo sets it");
             let mut replay = std::process::Command::new(program);
             let output = replay.args(["replay", &seed.to_string()]).output();
             let text = output.expect("the program is there").stdout;

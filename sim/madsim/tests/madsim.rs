@@ -6,7 +6,8 @@ use std::process::Command;
 
 /// Returns the standard output of a command that must succeed.
 fn madsim(arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-madsim"));
+    let mut command =
+        Command::new(std::env::var("CARGO_BIN_EXE_holdfast-madsim").expect("cargo sets it"));
     let output = command.args(arguments).args(["--out", env!("CARGO_TARGET_TMPDIR")]).output();
     let output = output.expect("the program is there");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
-    let program = env!("CARGO_BIN_EXE_holdfast-sim");
+    let program = std::env::var("CARGO_BIN_EXE_holdfast-sim").expect("cargo sets it");
     Command::new(program).args(arguments).output().expect("the program is there")
 }
 
