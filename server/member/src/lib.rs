@@ -24,5 +24,3 @@ pub mod services;
 #[doc(hidden)]
 pub mod takeover;
 pub mod telemetry;
-
-mod old_paths;

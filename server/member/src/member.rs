@@ -2,6 +2,8 @@
 //! a real process and a simulated network. They differ in the [`Runtime`], the disk and the
 //! [`Gate`].
 
+mod old_paths;
+
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
