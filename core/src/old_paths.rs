@@ -72,6 +72,6 @@ mod node_methods {
 impl crate::history::History {
     #[doc(hidden)]
     pub fn of(known: &membership::Membership) -> Self {
-        Self::decode(&known.removed)
+        known.history()
     }
 }

@@ -175,13 +175,16 @@ pub struct Membership {
     pub removed: BTreeSet<MemberId>,
     /// The births that started members have announced.
     pub births: BTreeMap<MemberId, u64>,
-    pub history: History,
 }
 
 impl Membership {
     /// Members with a vote.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
+    }
+
+    pub fn history(&self) -> History {
+        History::decode(&self.removed)
     }
 
     pub fn removed_members(&self) -> impl Iterator<Item = MemberId> {

@@ -64,7 +64,7 @@ impl OwnView {
     /// This member's history, if its state shows it. A joining member applies the log from its
     /// beginning, and has passed all markers only when it finds itself in the list.
     pub fn history(&self) -> Option<History> {
-        let history = self.known.history;
+        let history = self.known.history();
         let is_unused = self.known.births.is_empty() && !self.log.has_entries;
         let is_open = self.log.is_forcing || (is_unused && history == History::default());
         (self.lists(self.member) && !is_open).then_some(history)
@@ -115,7 +115,7 @@ impl OwnView {
     /// Whether a peer that the state does not list must connect again when it can show its history.
     /// The only voter needs that to notice that it is an old copy.
     fn awaits_history(&self, intro: &Introduction) -> bool {
-        let is_forced = self.known.history.forced != 0;
+        let is_forced = self.known.history().forced != 0;
         let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
         asks && intro.history().is_none() && !self.lists(intro.peer) && self.lists(self.member)
     }
@@ -264,7 +264,7 @@ impl Admission {
     /// history before it knew its own.
     fn birth_met(&self, peer: MemberId) -> Option<u64> {
         let (birth, history) = self.met.get(&peer)?;
-        let restored = self.own.known.history.restored;
+        let restored = self.own.known.history().restored;
         history.is_none_or(|history| history.restored == restored).then_some(*birth)
     }
 }
@@ -283,7 +283,6 @@ mod tests {
         let removed = removed.iter().copied().collect();
         admission.set_membership(Membership {
             members: voters.iter().map(listed).collect(),
-            history: History::decode(&removed),
             removed,
             ..Membership::default()
         });

@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use super::cluster::{encode, key_of, members};
 use super::draft::Draft;
-use crate::api::marker::{History, Marker};
+use crate::api::marker::Marker;
 use crate::api::membership::{MemberChange, Membership, Started, Version};
 use crate::api::rejection::Rejection;
 use crate::api::response::{Body, Member};
@@ -43,7 +43,6 @@ pub fn membership(view: &dyn View) -> Membership {
         known.removed.extend(id_of(key));
         ControlFlow::Continue(())
     });
-    known.history = History::decode(&known.removed);
     let births = started(view).into_iter().map(|(id, started)| (id, started.birth));
     known.births = births.collect();
     known

@@ -173,7 +173,7 @@ impl Archive {
             return;
         }
         let mark = state().mark();
-        let history = machine::membership(&state()).history;
+        let history = machine::membership(&state()).history();
         self.archiver.forced(Some(history.forced).filter(|id| *id != 0));
         self.archiver.restored(Some(history.restored).filter(|id| *id != 0));
         let seen = Seen {

@@ -259,7 +259,7 @@ fn sender(
 ) -> Result<Rc<Link>, Refusal> {
     let known = takeover.known.borrow();
     let is_voter = known.voters().any(|voter| voter.id == takeover.own());
-    if known.removed.contains(&from) && is_voter && known.history == History::default() {
+    if known.removed.contains(&from) && is_voter && known.history() == History::default() {
         return Err((StatusCode::GONE, "removed member".into()));
     }
     let link = takeover.link(from).filter(|_| !headers.contains_key(HOLDFAST));

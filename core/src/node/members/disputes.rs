@@ -341,7 +341,7 @@ impl Disputes {
     /// Law 4. A member that founded its cluster alone has only its own word for its birth.
     fn has_lost_its_data(&self, leads_alone: bool) -> bool {
         let own = &self.own;
-        let began_empty = !own.log.is_imported && own.known.history == History::default();
+        let began_empty = !own.log.is_imported && own.known.history() == History::default();
         let is_founder = leads_alone && !own.known.has_past();
         let is_unconfirmed = own.birth != 0 && own.birth_of(own.member) != Some(own.birth);
         let objects = |contact: &Contact| {
@@ -363,7 +363,7 @@ impl Disputes {
         let Some(intro) = contact.intro.as_ref().filter(|intro| !own.is_mistaken_by(intro)) else {
             return false;
         };
-        let (history, Some(other)) = (own.known.history, intro.history()) else {
+        let (history, Some(other)) = (own.known.history(), intro.history()) else {
             return false;
         };
         // A forced cluster that knows this member's birth was forced from a later state of it.
@@ -384,7 +384,7 @@ impl Disputes {
         let dispute = |peer: &MemberId| Some((*peer, self.dispute(node, peer)?));
         let disputes: BTreeMap<MemberId, Dispute> =
             self.contacts.keys().filter_map(dispute).collect();
-        let history = self.own.known.history;
+        let history = self.own.known.history();
         let is_led = self.led_at.is_some_and(|at| node.now.since(at) < timeout);
         if is_led || node.role == Role::Leader {
             let is_forced = |peer: &&MemberId| {
@@ -473,7 +473,7 @@ impl Disputes {
             return Some(Dispute::Foreign { is_restored });
         }
         // After a restore, a peer whose birth is unknown may be from before the restore.
-        let began_empty = own.known.history.restored == 0 && !own.log.is_imported;
+        let began_empty = own.known.history().restored == 0 && !own.log.is_imported;
         let is_trusted = has_known_birth.unwrap_or(began_empty) && !self.overruled.contains(peer);
         (refusal == Some(PeerRefusal::Removed)).then_some(Dispute::Removed { is_trusted })
     }
