@@ -1,6 +1,6 @@
-//! Runs 200 seeds of the simulator with all checkers, and checks that they have tested enough.
+//! Runs 20 seeds of the simulator with all checkers.
 //!
-//! `SIM_SEEDS=A..B` runs other seeds.
+//! `SIM_SEEDS=A..B` runs other seeds. `.ci/run` takes 200, which must also have tested enough.
 
 use std::io::Write;
 use std::sync::Mutex;
@@ -12,7 +12,10 @@ use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
 
 /// The number of seeds without `SIM_SEEDS`.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 20;
+
+/// So many seeds must have met each kind of fault.
+const SEEDS_FOR_COVERAGE: u64 = 200;
 
 fn range() -> (u64, u64) {
     let Ok(text) = std::env::var("SIM_SEEDS") else { return (0, SEEDS) };
@@ -51,7 +54,7 @@ fn seeds_break_no_law_and_do_enough() {
     assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
     assert_eq!(totals.seeds, to - from);
     assert!(totals.bytes_lost_median() > 0, "the median seed loses no unsynced byte");
-    if totals.seeds >= SEEDS {
+    if totals.seeds >= SEEDS_FOR_COVERAGE {
         assert!(totals.seeds_chunked >= 50, "{} seeds ship a snapshot", totals.seeds_chunked);
         let interrupted = totals.sum.crashes_in_snapshot;
         assert!(interrupted > 0, "no member crashes while it receives a snapshot");
