@@ -22,7 +22,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
-/// Calls in flight.
 const IN_FLIGHT: [u64; 2] = [1, 256];
 
 /// Bytes of a request: about a small put.
@@ -112,7 +111,6 @@ impl Rig {
         Rig { runtime, tasks, sender, server, message: framed(&[7; REQUEST_BYTES]) }
     }
 
-    /// Makes `calls` calls, `in_flight` at a time.
     fn calls(&self, calls: u64, in_flight: u64) {
         self.tasks.block_on(&self.runtime, async {
             let each = |at| calls / in_flight + u64::from(at < calls % in_flight);

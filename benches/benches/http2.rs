@@ -92,7 +92,6 @@ fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// A server that answers calls.
 trait Server {
     fn new() -> Self;
     /// Returns the number of answered calls.

@@ -18,7 +18,6 @@ use criterion::{Criterion, criterion_group, criterion_main};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::tree::{Root, Tree};
 
-/// Writes of one batch.
 const BATCH: usize = 64;
 
 /// Measurements from which the ratio's medians are taken.

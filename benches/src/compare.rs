@@ -247,9 +247,6 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
 }
 
 /// Runs the command. Returns whether every run was right.
-///
-/// # Errors
-/// The comparison cannot run at all.
 pub fn run(options: &Options) -> Result<bool, String> {
     let setting = Setting::of(options)?;
     if setting.disk.is_memory {

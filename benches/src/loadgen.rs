@@ -206,7 +206,6 @@ impl Config {
         std::array::from_fn(|nth| self.mix.get(nth).copied().unwrap_or(0))
     }
 
-    /// The number of events that this number of changes makes.
     fn events_expected(&self, changes: u64) -> u64 {
         if self.watch_prefix.is_some() { 0 } else { changes * self.watchers as u64 }
     }

@@ -28,9 +28,7 @@ pub struct Entry {
 /// Raft's persistent state (thesis figure 3.1), and the commit index, which may be too low.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The latest term this member has seen.
     pub term: Term,
-    /// The candidate that this member has voted for in that term.
     pub vote: Option<MemberId>,
     /// Highest index known to be committed. Recovery limits it to the last index of the log.
     pub commit: Index,

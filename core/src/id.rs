@@ -95,14 +95,12 @@ impl Revision {
 /// and sub).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevSub {
-    /// The request's revision.
     pub main: Revision,
     /// The order of this change within the request.
     pub sub: u32,
 }
 
 impl RevSub {
-    /// Shorthand for tests and literals.
     pub const fn new(main: i64, sub: u32) -> RevSub {
         RevSub { main: Revision(main), sub }
     }
@@ -139,9 +137,7 @@ impl fmt::Display for Position {
 /// it, so the member that received the request recognises it when the entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
-    /// The member that received the request.
     pub member: MemberId,
-    /// The run of that member's process.
     pub incarnation: Incarnation,
     /// Counts up from 1 within the run, for each edge of the member separately. 0 marks a command
     /// that the node issued by itself.
@@ -152,7 +148,6 @@ pub struct RequestId {
     pub sequence: u64,
 }
 
-/// Most edges that one member can have.
 pub const EDGES_MAX: usize = 128;
 
 const COUNT_BITS: u32 = 48;
@@ -169,7 +164,6 @@ impl RequestId {
         (sequence >> COUNT_BITS) as usize
     }
 
-    /// The edge that made this request.
     pub const fn edge(self) -> usize {
         RequestId::edge_of(self.sequence)
     }

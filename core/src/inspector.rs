@@ -38,7 +38,6 @@ pub use judge::Accusation;
 /// What is checked, and how long to wait for peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InspectorRules {
-    /// This member.
     pub member: MemberId,
     /// `--corrupt-check-time`; `None` never checks.
     pub every: Option<Duration>,
@@ -51,18 +50,19 @@ pub struct InspectorRules {
     pub repeat: Duration,
 }
 
-/// What the member must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InspectorOrder {
     /// Hash the newest revision, and report it to [`Inspector::hashed`].
     Hash,
     /// Ask a peer, and report its answer to [`Inspector::answered`]. There may be none.
-    Ask { to: MemberId, ask: HashAsk },
+    Ask {
+        to: MemberId,
+        ask: HashAsk,
+    },
     /// Take a read index, and report its outcome to [`Inspector::confirmed`].
     Confirm,
     /// Raise the CORRUPT alarm of a member.
     Accuse(Accusation),
-    /// Show this to the operator.
     Warn(String),
     /// The initial check has ended. If the data differ, the member must not serve clients.
     Concluded(Result<(), String>),
@@ -109,11 +109,9 @@ enum Kind {
     Compactions,
 }
 
-/// A check in progress.
 #[derive(Clone, Debug)]
 struct Round {
     kind: Kind,
-    /// All members but this one.
     others: BTreeSet<MemberId>,
     /// Older compactions, ascending. The last of them is compared next if not all peers answer for
     /// the present one.
@@ -167,7 +165,6 @@ impl Inspector {
         self.initial = true;
     }
 
-    /// When [`Inspector::turn`] has something to do.
     pub fn deadline(&self) -> Instant {
         match &self.round {
             Some(Round { stage: Stage::Asking(asking), .. }) => {
@@ -323,7 +320,6 @@ impl Inspector {
         self.round = Some(round);
     }
 
-    /// Whether every peer has answered.
     fn has_all(&self) -> bool {
         self.round.as_ref().is_some_and(|round| match &round.stage {
             Stage::Asking(asking) => asking.answers.len() == round.others.len(),

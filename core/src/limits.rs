@@ -13,7 +13,6 @@ pub struct Limits {
     pub request_timeout: Duration,
     /// Largest log entry of several commands, in bytes. A larger command is an entry of its own.
     pub entry_bytes_max: usize,
-    /// Most commands in one entry.
     pub entry_commands_max: usize,
     /// Most log batches that are on their way to the disk at the same time.
     pub batches_in_flight_max: usize,

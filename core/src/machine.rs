@@ -85,7 +85,6 @@ pub use ledger::{RECORD_OVERHEAD, applied_digest, stored_bytes};
 pub use member::{cluster_version, is_removed, mark_restored, membership, started};
 pub(crate) use task::keys_max;
 
-/// The outcome of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The answer, the same on every member.
@@ -94,9 +93,7 @@ pub struct Applied {
     pub revision: Revision,
     /// Events for watchers, in order.
     pub events: Vec<Event>,
-    /// Changes for the lessor.
     pub leases: Vec<LeaseChange>,
-    /// Changes of tokens, for the edges.
     pub tokens: Vec<TokenChange>,
 }
 
@@ -139,7 +136,6 @@ pub struct Machine {
     ledger: Ledger,
     /// Bytes that commands have stored since [`Machine::take_written_bytes`].
     written_bytes: u64,
-    /// The command in progress.
     task: Option<Task>,
     /// The form in which a mixed state applies the command in progress, if that is another one.
     substitute: Option<takeover::Substitute>,
@@ -366,7 +362,6 @@ impl Machine {
         store.absorb(&mut Batch::new(mark));
     }
 
-    /// Whether [`Machine::compact_slice`] has work.
     pub fn compaction_pending(&self) -> bool {
         self.compaction.pending()
     }

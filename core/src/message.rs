@@ -47,7 +47,6 @@ pub enum RaftKind {
 }
 
 impl RaftKind {
-    /// The kind numbered `number`, if there is one.
     pub fn from_wire(number: u8) -> Option<RaftKind> {
         use RaftKind::*;
         [
@@ -83,7 +82,6 @@ pub struct RaftMessage {
     pub log: Position,
     /// Consecutive entries after `log`.
     pub entries: Vec<Entry>,
-    /// The sender's commit index.
     pub commit: Index,
     /// The term of the entry at `commit`, in votes and in heartbeats. The receiver of a heartbeat
     /// commits only an entry with this term.
@@ -179,7 +177,6 @@ pub struct SnapshotMeta {
 /// What a member sends when a connection to a peer opens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerHello {
-    /// The run of the member's process.
     pub incarnation: Incarnation,
     /// The end of its durable log.
     pub last: Position,
@@ -228,11 +225,9 @@ pub struct HashAsk {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashAnswer {
-    /// The question's number.
     pub number: u64,
     /// The newest revision of the answering member.
     pub revision: Revision,
-    /// The hash, or why there is none.
     pub outcome: HashOutcome,
 }
 
@@ -275,12 +270,10 @@ pub struct LeaseAsk {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseAnswer {
-    /// The question's number.
     pub number: u64,
     pub outcome: LeaseOutcome,
 }
 
-/// What a leader answers about a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseOutcome {
     /// The lease exists. After a renewal both times are the granted one.
@@ -293,7 +286,6 @@ pub enum LeaseOutcome {
         /// have applied it, too.
         applied: Index,
     },
-    /// There is no such lease.
     Missing,
     /// The asked member does not lead, or cannot confirm that it still leads: ask again.
     NotLeader,
@@ -307,19 +299,16 @@ pub enum Transfer {
     Offer {
         /// Numbers the transfer within the sender's run.
         number: u64,
-        /// The snapshot's last entry and members.
         meta: SnapshotMeta,
         /// The sender's term, for the Raft message that installs the snapshot.
         term: Term,
         /// The files: name and length, in the order they will be sent.
         files: Vec<(String, u64)>,
     },
-    /// Bytes of one file.
     Chunk {
         number: u64,
         /// Index into the offer's files.
         file: u32,
-        /// The offset of the bytes in the file.
         offset: u64,
         /// At most the configured chunk size.
         data: Bytes,

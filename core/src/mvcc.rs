@@ -154,12 +154,10 @@ pub(crate) fn read_within(
     Ok(())
 }
 
-/// The pair in a record.
 pub(crate) fn decode(record: &Record) -> Result<KeyValue<'_>, Fault> {
     decode_pair(record.at, &record.kv)
 }
 
-/// The pair of the record at a revision.
 pub(crate) fn decode_pair(at: RevSub, pair: &[u8]) -> Result<KeyValue<'_>, Fault> {
     KeyValue::decode(pair)
         .ok_or_else(|| Fault::new("decode a record", at.to_string(), "it holds no mvccpb.KeyValue"))

@@ -111,15 +111,12 @@ use space::Space;
 use takeover::Mode;
 use turn::{LastTurn, NextPublication};
 
-/// Identity and settings of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     pub member: MemberId,
-    /// This run of the member's process.
     pub incarnation: Incarnation,
     /// Bounds and periods, validated.
     pub limits: Limits,
-    /// Seeds the node's generators.
     pub seed: u64,
     /// Birth and version that the member publishes to the cluster; `None` publishes nothing.
     pub started: Option<Started>,
@@ -146,7 +143,6 @@ impl Recovered {
     }
 }
 
-/// A reader that waits for a read index.
 #[derive(Clone, Debug)]
 enum IndexWaiter {
     /// A request of a client of this member.
@@ -381,7 +377,6 @@ impl Node {
         self.raft.is_installing()
     }
 
-    /// The conditions that this member is in.
     #[doc(hidden)]
     pub fn conditions(&self) -> Conditions {
         self.raft
@@ -392,13 +387,11 @@ impl Node {
             .with(Condition::Mixed, self.is_mixed())
     }
 
-    /// Whether this member may do a duty now.
     #[doc(hidden)]
     pub fn may(&self, duty: Duty) -> bool {
         self.conditions().allow(duty)
     }
 
-    /// The node's public state.
     pub fn status(&self) -> Status {
         let conditions = self.conditions();
         let leader = self.raft.leader().or(self.leadership.leader_in_replacement());

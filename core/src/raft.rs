@@ -85,7 +85,6 @@ struct UnsyncedReady {
     messages: Vec<RaftMessage>,
 }
 
-/// One member's consensus.
 pub struct Raft {
     raw: Raw,
     rng: Rng,
@@ -437,7 +436,6 @@ impl Raft {
         self.raw.committed()
     }
 
-    /// The conditions that consensus knows of.
     pub(crate) fn conditions(&self) -> Conditions {
         // Each request asks for the conditions, and the last term needs a search.
         let defers =

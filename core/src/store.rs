@@ -39,18 +39,15 @@ pub struct Row {
     pub version: i64,
     /// The lease it is attached to; `NONE` for a tombstone.
     pub lease: LeaseId,
-    /// Length of the value in bytes.
     pub value_len: u32,
 }
 
 impl Row {
-    /// The row of a key that the change `modified` has deleted.
     pub fn tombstone(modified: RevSub) -> Row {
         let (created, lease) = (Revision(0), LeaseId::NONE);
         Row { modified, created, version: 0, lease, value_len: 0 }
     }
 
-    /// Whether the newest change deleted the key.
     pub fn is_tombstone(&self) -> bool {
         self.version == 0
     }
@@ -59,11 +56,9 @@ impl Row {
 /// One change, as the value files hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The revision of the change.
     pub at: RevSub,
     /// The previous change of the same key, if it is known. A tombstone counts as a change.
     pub prev: Option<RevSub>,
-    /// Whether it deleted the key.
     pub tombstone: bool,
     /// The bytes that etcd would store: an encoded `mvccpb.KeyValue`, for a tombstone only its key.
     pub kv: Bytes,
@@ -95,7 +90,6 @@ pub enum Table {
 }
 
 impl Table {
-    /// All tables, in order.
     pub const ALL: [Table; 9] = [
         Table::Leases,
         Table::LeaseKeys,
@@ -114,14 +108,12 @@ impl Table {
 pub struct Mark {
     /// The last log entry whose effects are included.
     pub applied: Position,
-    /// The newest revision.
     pub revision: Revision,
     /// Revisions below this cannot be read; -1 before the first compaction (etcd's marker).
     pub compacted: Revision,
 }
 
 impl Mark {
-    /// The state of an empty store.
     pub const EMPTY: Mark =
         Mark { applied: Position::new(0, 0), revision: Revision::EMPTY, compacted: Revision(-1) };
 }
@@ -129,15 +121,12 @@ impl Mark {
 /// Called for each visited row of a table, with its key and its value.
 pub type VisitTable<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// Called for each visited key, with its row.
 pub type VisitRow<'v> = dyn FnMut(&[u8], &Row) + 'v;
 
-/// Called for each visited pair.
 pub type VisitPair<'v> = dyn FnMut(Pair<'_>) -> ControlFlow<()> + 'v;
 
 /// Reads one consistent state.
 pub trait View {
-    /// The log position and the revisions of this state.
     fn mark(&self) -> Mark;
 
     /// The newest version of `key`, tombstones included.
@@ -227,7 +216,6 @@ pub trait View {
         false
     }
 
-    /// One row of a table.
     fn table(&self, table: Table, key: &[u8]) -> Option<Bytes>;
 
     /// Visits the rows of a table whose key is at least `from`, in order, until `visit` breaks.
@@ -260,7 +248,6 @@ pub trait Store: View {
     }
 }
 
-/// One change of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A key has a new version or a tombstone. Records arrive in ascending order of `at`.
@@ -316,7 +303,6 @@ impl Batch {
         &self.changes
     }
 
-    /// Takes the changes out, for an engine.
     pub fn drain(&mut self) -> impl Iterator<Item = Change> + '_ {
         self.changes.drain(..)
     }

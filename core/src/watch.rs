@@ -45,18 +45,17 @@ impl fmt::Display for WatchStreamId {
     }
 }
 
-/// One message from the client of a Watch stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchRequest {
-    /// Starts a watcher.
     Create(WatchCreate),
     /// Ends a watcher. Unknown ids are ignored.
-    Cancel { id: i64 },
+    Cancel {
+        id: i64,
+    },
     /// Asks for the revision up to which all watchers of the stream have their events.
     Progress,
 }
 
-/// The options of a new watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchCreate {
     /// Its id; 0 lets the server choose.
@@ -117,10 +116,8 @@ impl WatchResponse {
     }
 }
 
-/// One event as it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
-    /// Whether the key was deleted.
     pub delete: bool,
     /// The encoded pair; for a delete only key and mod_revision.
     pub kv: Bytes,

@@ -7,7 +7,6 @@
 pub(crate) struct Choices<'a>(&'a [u8]);
 
 impl<'a> Choices<'a> {
-    /// Begins with the first of these bytes.
     pub(crate) fn new(bytes: &'a [u8]) -> Choices<'a> {
         Choices(bytes)
     }
@@ -17,7 +16,6 @@ impl<'a> Choices<'a> {
         self.0.is_empty()
     }
 
-    /// The next byte.
     pub(crate) fn byte(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;

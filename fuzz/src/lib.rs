@@ -46,7 +46,6 @@ const PAGE: usize = 4096;
 /// A fuzz target: its name and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All targets.
 pub const TARGETS: [Target; 18] = [
     ("wal_replay", wal_replay),
     ("checkpoint", checkpoint),

@@ -59,7 +59,6 @@ struct Rig {
     halted: bool,
 }
 
-/// See the module.
 pub fn node_inputs(data: &[u8]) {
     play(data);
 }

@@ -343,7 +343,6 @@ pub fn empty() -> &'static Image {
     })
 }
 
-/// The members of the cluster.
 pub(crate) fn members() -> [Member; 2] {
     [1, 2].map(|id| Member { id: MemberId(id), ..Member::default() })
 }

@@ -64,7 +64,6 @@ struct Pair {
     due: Vec<Due>,
 }
 
-/// See the module.
 pub fn txn_vs_model(data: &[u8]) {
     let mut choices = Choices::new(data);
     let mut pair = Pair::new();

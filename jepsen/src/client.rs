@@ -101,9 +101,6 @@ impl Client {
     }
 
     /// Reads a key with a linearizable read.
-    ///
-    /// # Errors
-    /// The call has failed.
     pub async fn get(&mut self, key: Bytes) -> Result<Found, Status> {
         let request = RangeRequest { key, ..Default::default() };
         let mut answer = self.kv.range(request).await?.into_inner();

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 
-/// A source of choices.
 #[derive(Clone, Debug)]
 pub struct Dice(Rng);
 
 impl Dice {
-    /// A source for a seed.
     pub fn new(seed: u64) -> Dice {
         Dice(Rng::new(seed))
     }
@@ -22,7 +20,6 @@ impl Dice {
         Dice(self.0.fork(part))
     }
 
-    /// Any number.
     pub fn any(&mut self) -> u64 {
         self.0.next()
     }
@@ -32,7 +29,6 @@ impl Dice {
         self.0.below(bound)
     }
 
-    /// True once in `times` times.
     pub fn once_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }

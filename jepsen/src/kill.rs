@@ -46,25 +46,20 @@ pub const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// The number of connections to each member.
 const CONNECTIONS: usize = 4;
 
-/// The number of registers.
 const REGISTERS: usize = 12;
 
-/// The options of a test.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The program under test.
     pub binary: PathBuf,
     /// The directory for the members' data directories and logs.
     pub dir: PathBuf,
-    /// The number of members.
     pub members: usize,
-    /// The number of rounds.
     pub rounds: u64,
     /// The number of acknowledged writes that the test should reach.
     pub writes: u64,
     /// All members are killed in every round whose number is a multiple of this.
     pub all_every: u64,
-    /// The seed of all random choices.
     pub seed: u64,
     /// No round begins after this time.
     pub time: Duration,
@@ -92,7 +87,6 @@ impl Options {
 /// The report of a successful test.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The number of rounds.
     pub rounds: u64,
     /// The number of killed processes.
     pub kills: u64,
@@ -106,7 +100,6 @@ pub struct Report {
     pub totals: Totals,
     /// The number of pairs that every member has at the end.
     pub pairs: usize,
-    /// The last revision.
     pub revision: i64,
 }
 
@@ -118,7 +111,6 @@ pub async fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Re
     LocalSet::new().run_until(Test::run(options, progress)).await
 }
 
-/// A running test.
 struct Test<'a> {
     options: &'a Options,
     cluster: Cluster,

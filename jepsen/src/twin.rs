@@ -106,9 +106,6 @@ pub fn main(options: &Options) -> ExitCode {
 }
 
 /// Runs the command. Returns whether all differences are listed ones.
-///
-/// # Errors
-/// The comparison cannot run at all.
 pub fn run(options: &Options) -> Result<bool, String> {
     fs::create_dir_all(&options.out).map_err(|cause| in_file(&options.out, &cause))?;
     let Some(etcd) = find_etcd(options)? else {

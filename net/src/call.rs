@@ -140,7 +140,6 @@ impl Method {
         (Method::HealthWatch, "/grpc.health.v1.Health/Watch"),
     ];
 
-    /// The method served at an HTTP/2 path.
     pub fn from_path(path: &str) -> Option<Method> {
         Method::PATHS.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
     }
@@ -151,7 +150,6 @@ impl Method {
         Method::PATHS.iter().any(|(_, path)| of(path))
     }
 
-    /// Its HTTP/2 path.
     pub fn path(self) -> &'static str {
         let row = Method::PATHS.iter().find(|(method, _)| *method == self);
         row.expect("every method is in the table").1
@@ -210,22 +208,26 @@ pub struct Call {
 /// Events that the transport passes to the services.
 #[derive(Clone, Debug)]
 pub enum FromClient {
-    /// A call begins.
     Call(Call),
     /// The next message of a client stream.
     Message {
         stream: StreamId,
-        /// The encoded message.
         message: Bytes,
     },
     /// The client sends no more messages. etcd leaves such a stream open.
-    HalfClosed { stream: StreamId },
+    HalfClosed {
+        stream: StreamId,
+    },
     /// The client has cancelled the call or disconnected, or the deadline has passed. Nobody waits
     /// for an answer.
-    Cancelled { stream: StreamId },
+    Cancelled {
+        stream: StreamId,
+    },
     /// The transport takes more messages of this stream, after it had reported
     /// [`Taken::Full`](crate::http2::Taken::Full).
-    Writable { stream: StreamId },
+    Writable {
+        stream: StreamId,
+    },
 }
 
 /// Replies that the services pass to the transport.
@@ -234,7 +236,6 @@ pub enum Reply {
     /// A message. With `last`, the status OK follows, so one such reply is a complete unary answer.
     Message {
         stream: StreamId,
-        /// The encoded message.
         message: Payload,
         /// Whether the call ends after this message.
         last: bool,
@@ -248,34 +249,27 @@ pub enum Reply {
 #[repr(u8)]
 pub enum Code {
     Ok = 0,
-    /// The client has cancelled the call.
     Canceled = 1,
     /// An error that no other code fits. etcd also uses it where another code would fit.
     Unknown = 2,
-    /// The request can never work.
     InvalidArgument = 3,
     DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
-    /// A quota or budget is used up.
     ResourceExhausted = 8,
     /// The member or the cluster is not in a state that allows this.
     FailedPrecondition = 9,
     /// A value is outside the valid range, such as a compacted revision.
     OutOfRange = 11,
-    /// The method does not exist.
     Unimplemented = 12,
     /// The server has failed, or the message is malformed.
     Internal = 13,
     /// The member cannot serve the call now. The client may retry, perhaps on another member.
     Unavailable = 14,
-    /// Data is damaged.
     DataLoss = 15,
-    /// No valid credentials.
     Unauthenticated = 16,
 }
 
-/// The result of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrpcStatus {
     pub code: Code,

@@ -20,16 +20,13 @@ pub const ROOT: &str = "/v3/";
 #[derive(Clone, Debug)]
 pub struct Route {
     pub method: Method,
-    /// The type of the requests.
     pub request: MessageDescriptor,
-    /// The type of the answers.
     pub answer: MessageDescriptor,
     /// Whether the call can have several answers. Each is then sent as a line of its own.
     pub is_stream: bool,
 }
 
 impl Route {
-    /// The route of a path, if there is one.
     pub fn find(path: &str) -> Option<&'static Route> {
         ROUTES.get(path.strip_prefix(ROOT)?)
     }

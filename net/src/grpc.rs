@@ -60,14 +60,12 @@ pub trait Services {
     fn batch_end(&mut self);
 }
 
-/// The future that [`Timer::sleep`] returns.
 pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The clock. A simulator can provide its own, so this crate depends on no runtime's timer.
 pub trait Timer {
     fn now(&self) -> Instant;
 
-    /// Returns a future that is ready after `duration`.
     fn sleep(&self, duration: Duration) -> Sleep;
 }
 
@@ -97,7 +95,6 @@ impl GrpcOptions {
     }
 }
 
-/// Gives access to the HTTP/2 options.
 impl Deref for GrpcOptions {
     type Target = Http2Options;
 

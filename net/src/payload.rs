@@ -46,7 +46,6 @@ impl Payload {
         self.len == 0
     }
 
-    /// The pieces in order.
     pub fn pieces(&self) -> impl Iterator<Item = &Bytes> {
         let pieces = [&self.first].into_iter().chain(&self.rest[self.next..]);
         pieces.filter(|piece| !piece.is_empty())
@@ -112,7 +111,7 @@ impl PayloadBuilder {
         PayloadBuilder { bytes: chunk, shared: Vec::new(), shares: true }
     }
 
-    /// Creates an assembly that appends copies of everything to `bytes`.
+    /// A builder that shares nothing: it appends copies to `bytes`.
     pub fn copying(bytes: BytesMut) -> PayloadBuilder {
         PayloadBuilder { bytes, shared: Vec::new(), shares: false }
     }
@@ -143,7 +142,7 @@ impl PayloadBuilder {
         }
     }
 
-    /// The payload as one buffer, for an assembly that copies.
+    /// The payload as one buffer. The builder must not have shared anything.
     pub fn into_copied(self) -> BytesMut {
         assert!(self.shared.is_empty(), "a copying one shares nothing");
         self.bytes

@@ -22,9 +22,7 @@ use crate::grpc::{Sleep, Timer};
 /// Network, tasks and clock.
 #[expect(async_fn_in_trait, reason = "every implementation runs on one thread")]
 pub trait Runtime: Clone + 'static {
-    /// A connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
-    /// Accepts connections.
     type Listener: 'static;
 
     /// The monotonic clock.

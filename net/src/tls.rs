@@ -69,7 +69,6 @@ impl<IO> TlsStream<IO> {
         &self.session
     }
 
-    /// The connection below TLS.
     #[doc(hidden)]
     pub fn inner(&self) -> &IO {
         &self.io

@@ -13,7 +13,6 @@ pub struct TraceParent {
     pub is_sampled: bool,
 }
 
-/// The name of the field.
 pub const FIELD: &[u8] = b"traceparent";
 
 /// The length of the part that all versions have.

@@ -66,9 +66,7 @@ pub use watch::{decode_watch, encode_watch_response, watch_payload};
 /// The limits for requests that the server's flags set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WireLimits {
-    /// `--max-txn-ops`
     pub txn_ops_max: usize,
-    /// `--max-request-bytes`
     pub request_bytes_max: usize,
 }
 
@@ -146,7 +144,6 @@ pub fn answer_payload(origin: Origin, answer: &Answer, chunk: &mut BytesMut) -> 
     payload
 }
 
-/// Appends the response message to `out`.
 pub fn encode_answer(origin: Origin, answer: &Answer, out: &mut BytesMut) {
     let mut whole = PayloadBuilder::copying(std::mem::take(out));
     assemble_answer(origin, answer, &mut whole);

@@ -36,7 +36,6 @@ pub(crate) mod slot;
 pub(crate) mod start;
 pub(crate) mod takeover;
 
-/// See the module.
 pub(crate) struct Cluster {
     members: Vec<Slot>,
     pub network: Network,

@@ -87,7 +87,6 @@ pub enum RngPurpose {
 }
 
 impl RngPurpose {
-    /// The random generator of a seed for this purpose.
     pub fn rng(self, seed: u64) -> Rng {
         use RngPurpose::{ClientLinks, Disks, Links, Members, Ties};
         let varies = matches!(self, Links | ClientLinks | Disks | Members | Ties);
@@ -140,7 +139,6 @@ pub struct WorkMix {
     pub value_bytes_max: u64,
     /// The shortest and the longest TTL of leases, in seconds.
     pub lease_ttl: (i64, i64),
-    /// Whether clients compact.
     pub compaction: bool,
     /// The percentage of requests for registers.
     pub registers: u64,
@@ -161,9 +159,7 @@ pub struct WorkMix {
 /// The sizes of the log and of the storage engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageMix {
-    /// The bytes of a log segment.
     pub segment_bytes: u64,
-    /// The bytes of a chunk of a snapshot.
     pub chunk_bytes: usize,
     /// The bytes of older values that one checkpoint rewrites.
     pub rewrite_bytes: u64,
@@ -177,14 +173,11 @@ pub struct StorageMix {
     pub group_bytes: usize,
     /// The most bytes of values in the cache.
     pub cache_bytes: usize,
-    /// The sizes of the engine's steps.
     pub sizes: Sizes,
 }
 
-/// One seed's configuration.
 #[derive(Clone, Debug)]
 pub struct SeedConfig {
-    /// The seed itself.
     pub seed: u64,
     /// The number of members at the start.
     pub members: usize,
@@ -192,9 +185,7 @@ pub struct SeedConfig {
     pub spares: usize,
     /// The time during which faults happen.
     pub chaos: Duration,
-    /// The members' limits.
     pub limits: Limits,
-    /// Sizes of the storage.
     pub storage: StorageMix,
     /// The links between members while faults happen.
     pub peers: Quality,
@@ -206,7 +197,6 @@ pub struct SeedConfig {
     pub rates: Vec<u64>,
     /// Each member's quota, in bytes.
     pub quotas: Vec<Option<u64>>,
-    /// The frequency of faults.
     pub faults: FaultMix,
     /// The behaviour of clients.
     pub work: WorkMix,
@@ -227,14 +217,12 @@ pub struct SeedConfig {
 /// The pieces of long reads, which run outside an edge's turns.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadersMix {
-    /// The number of keys in a piece.
     pub piece_keys: usize,
     /// The longest time for a piece, in microseconds.
     pub piece_us_max: u64,
 }
 
 impl SeedConfig {
-    /// The configuration of a seed.
     pub fn draw(seed: u64) -> SeedConfig {
         SeedConfig::draw_with(seed, transport::draw(RngPurpose::Transport.rng(seed)))
     }
@@ -357,7 +345,6 @@ impl SeedConfig {
         }
     }
 
-    /// The options of a member's log.
     #[doc(hidden)]
     pub fn wal_options(&self) -> WalOptions {
         let StorageMix { segment_bytes, group_bytes, reserve_bytes, .. } = self.storage;
@@ -386,7 +373,6 @@ impl SeedConfig {
 /// The cluster id of all runs.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x0c1a_57e5);
 
-/// The id of the member with the index `place`.
 pub(crate) fn member_id(place: usize) -> MemberId {
     MemberId(0x10 + place as u64)
 }

@@ -30,7 +30,6 @@ pub(crate) mod event;
 mod event_queue;
 pub(crate) mod races;
 
-/// See the module.
 pub(crate) struct Context {
     pub config: SeedConfig,
     /// The members with which the cluster begins.
@@ -89,7 +88,6 @@ impl Context {
         self.trace
     }
 
-    /// Whether the run prints its events.
     pub(crate) fn is_verbose(&self) -> bool {
         self.is_verbose
     }
@@ -104,7 +102,6 @@ impl Context {
         self.verifier.model()
     }
 
-    /// The committed log.
     pub(crate) fn log(&self) -> &[Committed] {
         self.verifier.log()
     }
@@ -121,7 +118,6 @@ impl Context {
         }
     }
 
-    /// Schedules an event after a delay.
     pub(crate) fn after(&mut self, delay: Duration, event: impl Into<Event>) {
         self.at(self.now.after(delay), event);
     }
@@ -142,7 +138,6 @@ impl Context {
         Some(event)
     }
 
-    /// Adds a number to the trace.
     pub(crate) fn trace_number(&mut self, number: u64) {
         self.trace = (self.trace ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
     }

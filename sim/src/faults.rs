@@ -57,7 +57,6 @@ pub(crate) struct FaultHandler<'a> {
 /// An active fault, with the state to restore when it ends.
 #[derive(Clone, Debug, Default)]
 struct Active {
-    /// The member that it hits.
     member: usize,
     /// The links that it cuts, as sender and receiver.
     cuts: Vec<(usize, usize)>,
@@ -86,7 +85,6 @@ impl Faults {
         }
     }
 
-    /// The number of faults in the schedule.
     pub(crate) fn count(&self) -> u32 {
         self.schedule.len() as u32
     }
@@ -352,7 +350,6 @@ impl FaultHandler<'_> {
         self.copy_disk(member);
     }
 
-    /// Ends all active faults.
     pub(crate) fn end_all(&mut self) {
         for place in self.faults.active.keys().copied().collect::<Vec<_>>() {
             self.end_fault(place);

@@ -186,7 +186,6 @@ const READ_STATES: [&str; 5] = ["R5", "R6", "A2", "A3", "L3"];
 /// Laws about what a member does without its peers. They skip a simulated etcd.
 const OF_ONE_MEMBER: [&str; 5] = ["A5", "A7", "K9", "K10", "U1"];
 
-/// A law that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The id of the law.
@@ -206,7 +205,6 @@ impl fmt::Display for Violation {
 /// An entry of the committed log, as the first member that applied it had it.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// Its index and term.
     pub at: Position,
     /// CRC-32 of kind and data.
     pub digest: u32,
@@ -222,7 +220,6 @@ pub struct Committed {
 pub struct Scene<'a> {
     /// The true time. The clocks of the members may differ from it.
     pub now: Moment,
-    /// The seed's configuration.
     pub swarm: &'a SeedConfig,
     /// The model of etcd, which has applied the committed log.
     pub model: &'a Model,
@@ -242,7 +239,6 @@ pub struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Counts a comparison.
     fn compared(&self) {
         self.comparisons.set(self.comparisons.get() + 1);
     }
@@ -280,7 +276,6 @@ pub trait Terms {
 pub enum Seen<'a> {
     /// A member's process recovered from its disk.
     Booted {
-        /// The member.
         member: usize,
         /// The term that it found on its disk.
         term: Term,
@@ -291,86 +286,64 @@ pub enum Seen<'a> {
     },
     /// A member could not recover.
     BootFailed {
-        /// The member.
         member: usize,
-        /// The error.
         why: &'a str,
     },
     /// A member has lost its disk, and will start with an empty one.
     Wiped {
-        /// The member.
         member: usize,
     },
     /// A member starts with an older copy of its disk, which lacks its latest votes and
     /// acknowledgements.
     Restored {
-        /// The member.
         member: usize,
     },
     /// A fault has damaged files of a member.
     Damaged {
-        /// The member.
         member: usize,
     },
     /// A fault may have destroyed the last good copy of something.
     Ruined,
     /// A damaged member has all its data again.
     Healed {
-        /// The member.
         member: usize,
     },
     /// A member accepts a message from a member that has lost its disk.
     AcceptedFromWiped {
-        /// The member.
         member: usize,
-        /// The sender.
         from: usize,
     },
     /// A member writes a superblock, or gives a file its final name.
     DurabilityChecked {
-        /// The member.
         member: usize,
         /// Whether all data that it refers to were durable. The error names data that were not.
         finding: &'a Result<(), String>,
     },
     /// All other members are lost, and the operator forces this one to continue alone.
     Forced {
-        /// The member.
         member: usize,
     },
-    /// A member warns its operator.
     Warned {
-        /// The member.
         member: usize,
-        /// The warning.
         text: &'a str,
     },
-    /// A member stopped.
     Stopped {
-        /// The member.
         member: usize,
     },
-    /// A member's core reports a fact.
     Fact {
-        /// The member.
         member: usize,
-        /// The fact.
         fact: &'a Fact,
     },
     /// A member has become the leader.
     Elected {
-        /// The member.
         member: usize,
-        /// The term.
         term: Term,
         /// Its log at this time.
         terms: &'a dyn Terms,
     },
     /// A member leads at the end of a turn.
     Leads {
-        /// The member.
         member: usize,
-        /// The term.
         term: Term,
         /// The last entry that it has committed.
         commit: Index,
@@ -383,38 +356,28 @@ pub enum Seen<'a> {
     Committed {
         /// The id of its request.
         id: RequestId,
-        /// The user.
         who: &'a Identity,
-        /// The operation.
         op: &'a Op,
         /// Its index among the model's steps.
         step: usize,
-        /// The position of its entry.
         at: Position,
     },
     /// A member sends a message to another member.
     Said {
-        /// The member.
         member: usize,
-        /// The receiver.
         to: MemberId,
-        /// The message.
         message: &'a Message,
     },
     /// A member publishes a new state.
     Published {
-        /// The member.
         member: usize,
-        /// The state.
         view: &'a dyn View,
         /// Whether the state comes from another member's snapshot.
         restored: bool,
     },
     /// An edge has looked into its mailbox, as it does before it handles a request.
     EdgeLooked {
-        /// The member.
         member: usize,
-        /// The number of the edge.
         edge: usize,
         /// The last entry of the state from which the edge would answer.
         applied: Index,
@@ -423,9 +386,7 @@ pub enum Seen<'a> {
     },
     /// An edge waits for its next turn, after its member has got a new checkpoint.
     EdgeWaits {
-        /// The member.
         member: usize,
-        /// The number of the edge.
         edge: usize,
         /// The time of that turn, unless a client or the driver wakes the edge before.
         until: Moment,
@@ -436,52 +397,42 @@ pub enum Seen<'a> {
     },
     /// A member answers a write. The answer may not reach the client.
     Replied {
-        /// The request.
         op: OpId,
     },
     /// A member answers a physical compaction. The answer may not reach the client.
     CarriedOut {
-        /// The request.
         op: OpId,
         /// The state from which the member's edge reads.
         view: &'a dyn View,
     },
     /// A member refuses a physical compaction, because its revision is already compacted.
     CompactedBefore {
-        /// The request.
         op: OpId,
         /// The state from which the member's edge reads.
         view: &'a dyn View,
     },
     /// A client is told that its request was refused. [`Seen::Returned`] follows with the outcome.
     Refused {
-        /// The request.
         op: OpId,
-        /// The reason.
         rejection: Rejection,
     },
     /// A member's disk becomes full, or is full when the member starts.
     Full {
-        /// The member.
         member: usize,
     },
     /// A client sends a request.
     Asked {
-        /// The request.
         op: OpId,
     },
     /// A client learns the outcome of its request, or gives up.
     Returned {
-        /// The request.
         op: OpId,
     },
     /// A client asks a member to create a watcher.
     WatchAsked {
-        /// The watcher.
         spec: &'a WatchSpec,
         /// The number of the client's stream.
         stream: u64,
-        /// The member.
         member: usize,
         /// The user whose token came with the stream.
         user: Option<&'a str>,
@@ -490,23 +441,17 @@ pub enum Seen<'a> {
     },
     /// A watcher learns something.
     Noticed {
-        /// The watcher.
         spec: &'a WatchSpec,
-        /// The content.
         notice: &'a Notice,
     },
     /// Something happens on an HTTP/2 connection whose client keeps the protocol.
     Line {
-        /// The number of the connection.
         connection: u64,
-        /// The server.
         member: usize,
-        /// The event.
         note: &'a Note,
     },
     /// The resources that a member still holds after all its calls have ended.
     Emptied {
-        /// The member.
         member: usize,
         /// Calls that wait for their last reply.
         calls: usize,
@@ -536,9 +481,7 @@ fn op_of(query: &Query) -> Option<Op> {
     })
 }
 
-/// Checks one law.
 pub trait Checker {
-    /// The id of the law.
     fn id(&self) -> &'static str;
 
     /// Examines an event.
@@ -567,7 +510,6 @@ const LAWS_WITHOUT_CHECKER: [&str; 38] = [
     "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7",
 ];
 
-/// All checkers of a run.
 pub struct Checkers {
     /// Each checker, with the number of its comparisons.
     all: Vec<(Box<dyn Checker>, u64)>,
@@ -575,7 +517,6 @@ pub struct Checkers {
     only: Option<&'static str>,
     /// Whether the run continues after a violation.
     go_on: bool,
-    /// The members that have damage.
     damaged: BTreeSet<usize>,
     /// The members that run etcd.
     etcds: BTreeSet<usize>,
@@ -658,12 +599,10 @@ impl Checkers {
         Checkers { go_on, ..self }
     }
 
-    /// The ids of the laws that are checked in this run.
     pub fn ids(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.all.iter().map(|(checker, _)| checker.id())
     }
 
-    /// Whether the law `id` is checked in this run.
     pub fn listens_to(&self, id: &str) -> bool {
         self.only.is_none_or(|only| only == id)
     }

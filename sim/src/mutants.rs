@@ -45,7 +45,6 @@ pub struct Mutant {
     /// A seed that has caught the bug. A short search begins there, which saves time and does not
     /// affect the result.
     pub near: u64,
-    /// A description.
     pub what: &'static str,
 }
 

@@ -118,7 +118,6 @@ struct Seed {
 }
 
 impl Seed {
-    /// The command that replays this seed with a mask.
     fn replay_command(&self, world: &Simulator, mask: &Mask) -> String {
         let program = match self.mutant {
             Some(_) => "cargo run -p holdfast-planted -- sim",
@@ -127,7 +126,6 @@ impl Seed {
         format!("{program} {}{}", world.flag(), self.replay_arguments(mask).join(" "))
     }
 
-    /// The arguments that replay this seed with another mask.
     fn replay_arguments(&self, mask: &Mask) -> Vec<String> {
         let mut words = vec!["replay".to_owned(), self.seed.to_string()];
         let mask = Some(mask.to_string()).filter(|text| !text.is_empty());

@@ -7,7 +7,6 @@ use crate::world::{RunOptions, run_with};
 
 /// One of the two worlds.
 pub struct Simulator {
-    /// Whether it is the madsim world.
     pub is_madsim: bool,
     /// Runs a seed in a new thread, which first calls the second argument.
     pub run: fn(RunOptions, &(dyn Fn() + Sync)) -> Report,

@@ -52,10 +52,8 @@ mod turn;
 mod two_histories;
 pub mod watchdog;
 
-/// The options of a run.
 #[derive(Clone, Debug, Default)]
 pub struct RunOptions {
-    /// The seed.
     pub seed: u64,
     /// The faults to leave out.
     pub mask: Mask,
@@ -105,7 +103,6 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
     })
 }
 
-/// The state of a run.
 struct World {
     options: RunOptions,
     cx: Context,

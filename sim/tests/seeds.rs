@@ -153,7 +153,6 @@ fn over_http2(totals: &Totals) {
     }
 }
 
-/// Whether the clients of a seed use TLS.
 fn uses_tls(seed: &u64) -> bool {
     SeedConfig::draw(*seed).transport.is_some_and(|mix| mix.tls)
 }

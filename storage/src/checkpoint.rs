@@ -48,7 +48,6 @@ pub(crate) struct Written {
     pub(crate) meta: SnapshotMeta,
     pub(crate) manifest: Manifest,
     pub(crate) manifest_ref: ManifestRef,
-    /// The value files in the manifest.
     pub(crate) value_files: Arc<Vec<Arc<Sealed>>>,
     /// The files that only this checkpoint refers to.
     pub(crate) made: Vec<DataFile>,
@@ -58,7 +57,6 @@ pub(crate) struct Written {
     pub(crate) floor: RevSub,
 }
 
-/// The input of a checkpoint.
 pub(crate) struct CheckpointInput {
     pub(crate) meta: SnapshotMeta,
     pub(crate) cluster: ClusterId,
@@ -107,7 +105,6 @@ impl CheckpointInput {
     }
 }
 
-/// A checkpoint that is being written.
 pub(crate) struct Writing {
     id: u64,
     state: Arc<Mutex<State>>,
@@ -141,7 +138,6 @@ enum Phase {
     Over,
 }
 
-/// The next step of a checkpoint.
 pub(crate) enum Next {
     /// Perform this operation, and ask again when it has completed.
     Operation(DiskOp),

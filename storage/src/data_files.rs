@@ -31,16 +31,13 @@ pub enum Formats {
     Newest,
 }
 
-/// The content of a sealed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// A value file.
     Values,
     /// The pages of the key tree.
     Pages,
     /// Changes of the key tree since its pages were written.
     Changes,
-    /// A manifest.
     Manifest,
 }
 
@@ -56,7 +53,6 @@ impl Kind {
         }
     }
 
-    /// The file of this kind with an id.
     pub(crate) fn file(self, id: u64) -> FileName {
         FileName::new(FOLDER, &format!("{id:016x}.{}", self.suffix()))
     }
@@ -78,12 +74,10 @@ pub(crate) struct DataFile {
 }
 
 impl DataFile {
-    /// The file of a kind with an id and a length.
     pub(crate) fn new(kind: Kind, id: u64, len: u64) -> DataFile {
         DataFile { name: kind.file(id), len }
     }
 
-    /// The id in its name.
     pub(crate) fn id(&self) -> Option<u64> {
         Kind::parse(self.name.name()).map(|(_, id)| id)
     }

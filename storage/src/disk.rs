@@ -67,12 +67,10 @@ pub const BLOCK: usize = 4096;
 pub struct FileName(pub Arc<str>);
 
 impl FileName {
-    /// The file `name` of `folder`.
     pub fn new(folder: &str, name: &str) -> FileName {
         FileName(format!("{folder}/{name}").into())
     }
 
-    /// The folder part.
     pub fn folder(&self) -> &str {
         self.0.split_once('/').map_or("", |(folder, _)| folder)
     }
@@ -89,14 +87,12 @@ impl std::fmt::Display for FileName {
     }
 }
 
-/// An operation on the disk.
 #[derive(Debug)]
 pub enum DiskOp {
     /// Makes a new file of `len` zero bytes, and syncs the file and its name. The zeros are
     /// written, not merely reserved, because a flush into reserved blocks takes twice as long.
     /// Fails if the file exists.
     Create {
-        /// The file.
         file: FileName,
         /// Its length, a multiple of [`BLOCK`].
         len: u64,
@@ -114,21 +110,15 @@ pub enum DiskOp {
     },
     /// Renames a file, replacing a file that has the new name, and syncs the folder.
     Rename {
-        /// The old name.
         from: FileName,
         /// The new name, in the same folder.
         to: FileName,
     },
     /// Removes a file and syncs its folder. A missing file is not an error.
-    Remove {
-        /// The file.
-        file: FileName,
-    },
+    Remove { file: FileName },
     /// Reads bytes, for a caller that must not block.
     Read {
-        /// The file.
         file: FileName,
-        /// The offset of the first byte.
         offset: u64,
         /// The number of bytes. A shorter file is an error of kind `UnexpectedEof`.
         len: usize,
@@ -191,7 +181,6 @@ pub struct Token {
 /// The parts of a member that submit disk operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Owner {
-    /// The write-ahead log.
     Wal,
     /// The storage engine: checkpoints, removal of files, received snapshots.
     Engine,
@@ -204,12 +193,9 @@ pub enum Owner {
     Check,
 }
 
-/// The result of an operation.
 #[derive(Debug)]
 pub struct Completion {
-    /// The operation.
     pub token: Token,
-    /// Its result.
     pub result: io::Result<Done>,
 }
 
@@ -225,9 +211,7 @@ pub struct Done {
 /// The size of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// The bytes that can still be written.
     pub free: u64,
-    /// The bytes of the whole file system.
     pub total: u64,
 }
 
@@ -249,10 +233,8 @@ pub trait Disk: Send + Sync {
     /// begins at once, and does not wait.
     fn expect_read(&self, _file: &FileName, _offset: u64, _len: usize) {}
 
-    /// Performs an operation.
     fn perform(&self, op: DiskOp) -> io::Result<Done>;
 
-    /// The size of the file system.
     fn space(&self) -> io::Result<DiskSpace>;
 
     /// The size of the log's file system, which may be another one.

@@ -78,10 +78,8 @@ use state::{State, forward_lookups};
 /// The failed checkpoints and transfers in a row after which the member stops.
 const FAILED_WRITES_MAX: u32 = 5;
 
-/// Settings of the engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// The cache for values from files.
     pub cache: Arc<ValueCache>,
     /// The largest piece of a snapshot that is sent to another member, in bytes; rounded down to
     /// whole disk blocks.
@@ -107,7 +105,6 @@ impl Default for EngineOptions {
     }
 }
 
-/// The storage engine.
 pub struct Engine {
     disk: Arc<dyn Disk>,
     identity: EngineIdentity,
@@ -244,7 +241,6 @@ impl Engine {
         out.append(&mut self.outbox);
     }
 
-    /// Handles the completion of a disk operation.
     pub fn completed(
         &mut self,
         number: u64,

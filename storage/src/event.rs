@@ -10,7 +10,6 @@ use holdfast_core::store::{Fault, Mark};
 /// An event that the engine reports when a disk operation has completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineEvent {
-    /// A checkpoint is durable.
     Checkpointed {
         /// The last entry it includes.
         at: Position,
@@ -22,17 +21,13 @@ pub enum EngineEvent {
         /// disk does not count.
         is_disk_failing: bool,
     },
-    /// A snapshot from another member was invalid, and was removed.
     SnapshotRefused {
-        /// The sender.
         from: MemberId,
-        /// What is wrong with the snapshot.
         cause: Fault,
     },
     /// A snapshot from another member was declined or given up, because the disk has no room for it.
     #[doc(hidden)]
     NoRoomForSnapshot {
-        /// The sender.
         from: MemberId,
         /// The size of the files that this member lacks.
         needed_bytes: u64,
@@ -43,9 +38,7 @@ pub enum EngineEvent {
     /// discarded. Also reported for a snapshot that this member does not need, because its state
     /// already includes it.
     Staged {
-        /// The sender.
         from: MemberId,
-        /// The term in which it was sent.
         term: Term,
         /// The log position and the members that it contains.
         meta: SnapshotMeta,
@@ -59,7 +52,6 @@ pub enum EngineEvent {
     },
     /// The transfer of a snapshot to another member has ended.
     Shipped {
-        /// The receiver.
         to: MemberId,
         /// Whether the receiver has all of it.
         complete: bool,

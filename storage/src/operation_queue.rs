@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 
 use crate::disk::{DiskOp, Owner, Token};
 
-/// The purpose of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// A file of the checkpoint with this manifest id.
@@ -23,7 +22,6 @@ pub(crate) enum Purpose {
     Remove,
 }
 
-/// The queue.
 #[derive(Debug, Default)]
 pub(crate) struct OperationQueue {
     numbers: u64,
@@ -32,7 +30,6 @@ pub(crate) struct OperationQueue {
 }
 
 impl OperationQueue {
-    /// Adds an operation to the queue.
     pub(crate) fn push(&mut self, step: Purpose, op: DiskOp) {
         self.queue.push_back((step, op));
     }

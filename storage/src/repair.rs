@@ -49,16 +49,13 @@ const ANSWERS_MAX: usize = 16;
 /// The most periods between two requests for a checkpoint that does not succeed.
 const CHECKPOINT_PAUSE_MAX: u32 = 120;
 
-/// The damage of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// The damaged places on the disk.
     pub places: usize,
     /// Whether some values cannot be read.
     pub lacks_values: bool,
 }
 
-/// The repairs of an engine.
 pub(crate) struct Repairs {
     fetcher: Fetcher,
     scrubber: Scrubber,
@@ -78,7 +75,6 @@ pub(crate) struct Repairs {
 pub struct RepairOutput {
     /// Findings and repairs, for the operator.
     pub facts: Vec<Fact>,
-    /// Messages for peers.
     pub messages: Vec<(MemberId, Repair)>,
     /// Whether values that could not be read can be read now.
     pub has_mended: bool,
@@ -189,7 +185,6 @@ impl Repairs {
         self.is_due |= !self.fetcher.is_idle() || !self.files.is_empty();
     }
 
-    /// Begins a pass of the scrubber.
     pub(crate) fn begin_scrub(&mut self, context: &Context<'_>) {
         self.scrubber.begin(context, &mut self.work);
         self.is_due = true;
@@ -293,7 +288,6 @@ impl Repairs {
         state.values().sealed.iter().find(is_ready).cloned()
     }
 
-    /// The damage that is known.
     pub(crate) fn damage(&self) -> Damage {
         let Damage { places, lacks_values } = self.fetcher.damage();
         Damage { places: places + self.files.len(), lacks_values }

@@ -84,7 +84,6 @@ impl Context<'_> {
         known.filter(|_| self.damaged_file(file).is_none()).cloned()
     }
 
-    /// The damaged file that has the name of `file`.
     pub(crate) fn damaged_file(&self, file: &DataFile) -> Option<&Arc<DataFile>> {
         self.damaged.iter().find(|damaged| damaged.name == file.name)
     }

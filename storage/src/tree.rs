@@ -84,7 +84,6 @@ pub struct Root(Arc<Pinned>);
 pub struct Value<'a>(Cow<'a, [u8]>);
 
 impl Value<'_> {
-    /// The bytes, owned.
     pub fn into_vec(self) -> Vec<u8> {
         self.0.into_owned()
     }
@@ -101,12 +100,9 @@ impl Deref for Value<'_> {
 /// The function that a scan calls with each key and value. The scan ends early when it breaks.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// The size of a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TreeStats {
-    /// The number of entries.
     pub keys: u64,
-    /// The number of live entries.
     pub live: u64,
     /// The number of pages of this version, including overflow pages.
     pub pages: u64,
@@ -125,7 +121,6 @@ struct Top {
 }
 
 impl Tree {
-    /// An empty tree.
     pub fn new() -> Tree {
         let mut frames = Frames::new();
         let root = frames.take();
@@ -138,7 +133,6 @@ impl Tree {
         Tree { frames, top, scratch: EntryList::default(), memo: RefCell::default() }
     }
 
-    /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Value<'_>> {
         let mut memo = self.memo.borrow_mut();
         let Memo { key: last, path } = &mut *memo;
@@ -207,7 +201,6 @@ impl Tree {
         load::load(next_page, root, place)
     }
 
-    /// The size of the tree.
     pub fn stats(&self) -> TreeStats {
         TreeStats {
             keys: self.top.keys,
@@ -239,7 +232,6 @@ impl Default for Tree {
 }
 
 impl Root {
-    /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Value<'_>> {
         search::get(self.0.view(), self.0.top(), key)
     }
@@ -264,7 +256,6 @@ impl Root {
         search::count_live(self.0.view(), self.0.top(), from, below)
     }
 
-    /// The size of this version.
     pub fn stats(&self) -> TreeStats {
         let top = self.0.top();
         let bytes = top.pages * SIZE as u64;

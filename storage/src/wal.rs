@@ -91,7 +91,6 @@ pub(crate) use witness::Witness;
 /// The bytes of appends that may wait for a slow or a full disk. With more, the log stops.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 
-/// Settings of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalOptions {
     /// The size of a segment file, in bytes: whole blocks, at least seven.
@@ -151,9 +150,7 @@ impl WalOptions {
 /// The owner of a log, and the run of the process that writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalIdentity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The member.
     pub member: MemberId,
     /// The run of the process, which is different at each start.
     pub incarnation: Incarnation,
@@ -166,19 +163,11 @@ pub struct WalIdentity {
 pub enum WalEvent {
     /// The disk is full: the log cannot make its next segment, or cannot write at all. Appends
     /// continue as long as they fit.
-    NoSpace {
-        /// The error of the disk.
-        cause: String,
-    },
+    NoSpace { cause: String },
     /// The disk has room again: the next segment exists, and nothing waits.
     SpaceAgain,
     /// An unused file could not be removed.
-    NotRemoved {
-        /// The file.
-        file: FileName,
-        /// The error of the disk.
-        cause: String,
-    },
+    NotRemoved { file: FileName, cause: String },
 }
 
 impl fmt::Display for WalEvent {
@@ -205,7 +194,6 @@ struct Segment {
     first_number: u64,
 }
 
-/// A batch in flight.
 #[derive(Debug)]
 struct Flight {
     order: u64,
@@ -218,7 +206,6 @@ struct Flight {
     done: bool,
 }
 
-/// The purpose of a disk operation.
 #[derive(Debug)]
 enum Purpose {
     Batch,
@@ -238,7 +225,6 @@ enum Purpose {
     Witness,
 }
 
-/// The write-ahead log.
 pub struct Wal {
     identity: WalIdentity,
     options: WalOptions,

@@ -13,7 +13,6 @@ use holdfast_jepsen::harness::{self, Folder, Signal};
 
 use crate::loadgen::{self, Tls};
 
-/// A cluster of one side.
 pub struct Cluster {
     side: Side,
     members: harness::Cluster,
@@ -136,7 +135,6 @@ impl Cluster {
         self.members.tls()
     }
 
-    /// The folder with the data.
     pub fn folder(&self) -> &Path {
         &self.members.layout.dir
     }

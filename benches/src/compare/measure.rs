@@ -27,9 +27,6 @@ pub struct Measure<'a> {
 
 impl<'a> Measure<'a> {
     /// Loads the stage's keys into a cluster that has just been started.
-    ///
-    /// # Errors
-    /// The load has failed.
     pub fn prepare(
         cluster: Cluster,
         stage: Stage,
@@ -77,7 +74,6 @@ impl<'a> Measure<'a> {
         loadgen::run(&config)
     }
 
-    /// Runs a row.
     pub fn row(&mut self, row: &Row) -> Run {
         self.cluster.check_alive()?;
         self.cluster.go_on()?;

@@ -150,7 +150,6 @@ impl Round {
     }
 }
 
-/// The result of a run in one line.
 fn in_words(row: &Row, run: &Result<Measured, String>) -> String {
     let measured = match run {
         Ok(measured) => measured,

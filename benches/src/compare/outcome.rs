@@ -15,7 +15,6 @@ const NOISY_CORES: f64 = 0.2;
 const MARGIN: f64 = 1.15;
 const MARGIN_LATENCY: f64 = 1.3;
 
-/// The kind of a line in the table.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     /// A workload.
@@ -29,23 +28,17 @@ pub enum Kind {
     Fact(Fact),
 }
 
-/// A line of the table.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// See [`super::rows::Row`].
     pub id: String,
-    /// See [`super::rows::Row`].
     pub title: String,
     /// Members of each side.
     pub members: usize,
-    /// See [`Kind`].
     pub kind: Kind,
-    /// The runs.
     pub pairs: Pairs,
 }
 
 impl Line {
-    /// The metrics that are shown for the line.
     pub fn metrics(&self) -> &'static [Metric] {
         match self.kind {
             Kind::Row { .. } => &Metric::COLUMNS,
@@ -165,14 +158,11 @@ fn run_json(run: &Run) -> Value {
     }
 }
 
-/// A comparison.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The machine and the settings, as names and values.
     pub machine: Vec<(&'static str, String)>,
-    /// The disk with the data.
     pub disk: Disk,
-    /// The lines of the table.
     pub lines: Vec<Line>,
 }
 
@@ -194,7 +184,6 @@ impl Outcome {
         }
     }
 
-    /// Sentences on where etcd is better.
     pub fn where_etcd_is_better(&self) -> Vec<String> {
         let mut sentences = Vec::new();
         for line in &self.lines {

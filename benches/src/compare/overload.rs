@@ -57,14 +57,12 @@ struct Trial<'a> {
     time: Duration,
 }
 
-/// The results of a trial.
 struct Results {
     alone: Experience,
     beside: Experience,
     elections: u64,
     /// The most resident bytes of one member during the flood.
     resident: u64,
-    /// What the flood itself has achieved.
     flood: String,
 }
 

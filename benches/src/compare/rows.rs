@@ -99,7 +99,6 @@ const PODS: u64 = 10_000;
 /// The load beside a row's calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beside {
-    /// Nothing.
     Nothing,
     /// A compaction of the whole history.
     Compaction,
@@ -107,11 +106,9 @@ pub enum Beside {
     Range,
 }
 
-/// A workload.
 pub struct Row {
     /// The name on the command line. Its beginning up to a dash names several rows.
     pub id: &'static str,
-    /// The name in the table.
     pub title: &'static str,
     /// The stage that prepares its database.
     pub stage: Stage,
@@ -119,7 +116,6 @@ pub struct Row {
     pub members: &'static [usize],
     /// The cluster sizes with `--quick`.
     pub members_quick: &'static [usize],
-    /// See [`Beside`].
     pub beside: Beside,
     op: Op,
     clients: (u16, u16),
@@ -188,7 +184,6 @@ impl Fact {
         Fact::Connections,
     ];
 
-    /// The stage in which the fact is measured.
     pub fn stage(self) -> Stage {
         if self == Fact::Connections { Stage::Tls } else { Stage::Many }
     }
@@ -219,7 +214,6 @@ impl Fact {
         }
     }
 
-    /// Whether more is better.
     pub fn more_is_better(self) -> bool {
         matches!(self, Fact::Load | Fact::Connections)
     }

@@ -37,7 +37,6 @@ pub enum Metric {
 }
 
 impl Metric {
-    /// The columns of the table.
     pub const COLUMNS: [Metric; 7] = [
         Metric::Throughput,
         Metric::P50,
@@ -66,7 +65,6 @@ impl Metric {
 /// One run of one row on one side.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// The measured values.
     pub values: Vec<(Metric, f64)>,
     /// Wrong answers, each kind once.
     pub errors: Vec<String>,
@@ -75,7 +73,6 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// The value of a metric.
     pub fn get(&self, metric: Metric) -> Option<f64> {
         self.values.iter().find(|(known, _)| *known == metric).map(|(_, value)| *value)
     }
@@ -91,7 +88,6 @@ pub enum Refusal {
     Absent(Side),
     /// One side has no numbers: a server died.
     Died(Side, String),
-    /// One side returned errors.
     Errors(Side, String),
     /// The data was on a memory file system.
     Memory(String),
@@ -114,11 +110,8 @@ impl fmt::Display for Refusal {
 /// A median, with the lowest and the highest value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Summary {
-    /// The median.
     pub median: f64,
-    /// The lowest.
     pub low: f64,
-    /// The highest.
     pub high: f64,
 }
 
@@ -151,14 +144,11 @@ impl Summary {
 /// The runs of both sides, in pairs. A side that was not run has none.
 #[derive(Clone, Debug, Default)]
 pub struct Pairs {
-    /// etcd's runs.
     pub etcd: Vec<Run>,
-    /// Holdfast's runs.
     pub holdfast: Vec<Run>,
 }
 
 impl Pairs {
-    /// One side's runs.
     pub fn of(&self, side: Side) -> &[Run] {
         match side {
             Side::Etcd => &self.etcd,
@@ -166,7 +156,6 @@ impl Pairs {
         }
     }
 
-    /// Adds a run.
     pub fn push(&mut self, side: Side, run: Run) {
         match side {
             Side::Etcd => self.etcd.push(run),
@@ -174,7 +163,6 @@ impl Pairs {
         }
     }
 
-    /// The summary of one side's runs.
     pub fn summary(&self, side: Side, metric: Metric) -> Option<Summary> {
         Summary::of(self.of(side).iter().flatten().filter_map(|sample| sample.get(metric)))
     }

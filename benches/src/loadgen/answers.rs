@@ -5,7 +5,6 @@ use super::pb::{self, Value, fields};
 use super::tally::Kind;
 use super::values::Pattern;
 
-/// The content of an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Got {
     /// The store's revision in the answer's header.
@@ -21,7 +20,6 @@ pub(super) struct Got {
     pub ttl: u64,
 }
 
-/// Reads the answer to a call.
 pub(super) fn read(
     kind: Kind,
     message: &[u8],

@@ -71,7 +71,6 @@ impl Null {
         Ok(Null { address, stop, thread: Some(thread) })
     }
 
-    /// The server's address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -44,7 +44,6 @@ pub fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), S
     Ok((pb::number_of(pb::bytes_of(&status, 1), 2), pb::number_of(&status, 4)))
 }
 
-/// The term of the member at an address.
 pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, String> {
     let status = Caller::connect(address, token)?.call(Call::Status, |_| {})?;
     Ok(pb::number_of(&status, 6))

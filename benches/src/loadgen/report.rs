@@ -9,12 +9,10 @@ use super::Config;
 use super::process::Usage;
 use super::tally::{Kind, Tally, histogram};
 
-/// A run's numbers.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The sums of the threads' counters.
     pub tally: Tally,
-    /// Seconds measured.
     pub seconds: f64,
     /// The resources that the servers and the load generator used in that time.
     pub usage: Usage,
@@ -49,12 +47,10 @@ impl Report {
         self.tally.errors.values().sum()
     }
 
-    /// Calls a second.
     pub fn per_second(&self) -> f64 {
         self.tally.counted as f64 / self.seconds
     }
 
-    /// Events a second.
     pub fn events_per_second(&self) -> f64 {
         self.tally.events as f64 / self.seconds
     }
@@ -85,7 +81,6 @@ impl Report {
         self.quantile_of(Kind::Watch, share).unwrap_or_default()
     }
 
-    /// The numbers as one object of JSON.
     pub fn json(&self) -> String {
         let us = |duration: Duration| duration.as_secs_f64() * 1e6;
         let kinds: Vec<_> = self.tally.latencies.iter().map(|(kind, latencies)| {

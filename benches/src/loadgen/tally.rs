@@ -10,7 +10,6 @@ const CELL: u64 = 100_000_000;
 /// The kinds of requests. Each kind has its own latencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// One put.
     Put,
     /// A range: one key, many, or their count.
     Range,
@@ -20,21 +19,16 @@ pub enum Kind {
     Create,
     /// Compare a key's revision, and delete it or read it.
     Remove,
-    /// A delete of one key.
     Delete,
     /// One page of a list.
     List,
     /// All keys of the prefix as a stream.
     RangeStream,
-    /// A grant of a lease.
     Grant,
-    /// A keep-alive of a lease.
     KeepAlive,
     /// Many puts in one transaction.
     Load,
-    /// A compaction.
     Compact,
-    /// A defragmentation.
     Defragment,
     /// The whole database as a stream.
     Snapshot,
@@ -45,7 +39,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Put => "put",

@@ -74,7 +74,6 @@ pub(super) fn name_key(key: &mut Vec<u8>, config: &Config, number: u64) {
     }
 }
 
-/// The number at the end of a key.
 pub(super) fn number_at_end(key: &[u8]) -> Option<usize> {
     let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(&key[key.len() - digits..]).ok()?.parse().ok()

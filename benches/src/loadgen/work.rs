@@ -41,7 +41,6 @@ struct Slot {
     listing: Listing,
 }
 
-/// One thread's workload.
 pub(super) struct Work<'a> {
     config: &'a Config,
     shared: &'a Shared,

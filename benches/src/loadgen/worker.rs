@@ -33,7 +33,6 @@ const WATCHES: usize = 100;
 /// Most events that the system returns at once.
 const EVENTS: usize = 256;
 
-/// The state that all threads share.
 #[derive(Default)]
 pub(super) struct Shared {
     pub watching: AtomicUsize,

@@ -77,7 +77,6 @@ pub enum Step {
 /// Steps that end a finding.
 pub type Remedy = (Case, &'static [Step]);
 
-/// The member that an advice is for.
 #[derive(Clone, Copy, Debug)]
 pub struct Addressee<'a> {
     pub name: &'a str,
@@ -119,7 +118,6 @@ impl Finding {
         ]
     };
 
-    /// The finding with this message.
     pub fn named(message: &str) -> Option<Finding> {
         Finding::ALL.into_iter().find(|finding| finding.message() == message)
     }

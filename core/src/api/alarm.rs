@@ -17,7 +17,6 @@ pub enum AlarmOp {
     /// A call for a kind that no alarm can have. It has no effect, but is answered in log order,
     /// and needs root, like the change that it asks for.
     Nothing,
-    /// List the alarms of one kind.
     List(AlarmKind),
     /// Raise an alarm. One that an operator has raised does not clear itself, even if the member
     /// had raised it before.

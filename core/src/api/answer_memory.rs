@@ -107,7 +107,6 @@ impl AnswerMemory {
         }
     }
 
-    /// Bytes taken from the budget.
     pub fn used(&self) -> usize {
         let used = |is_large| {
             let books = self.books(is_large);
@@ -213,7 +212,6 @@ impl Hold {
         self.kept = self.kept.saturating_add(bytes);
     }
 
-    /// The budget.
     pub fn memory(&self) -> &AnswerMemory {
         &self.memory
     }

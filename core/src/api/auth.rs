@@ -70,22 +70,18 @@ pub struct Permission {
     pub key: Bytes,
     /// Where it ends: empty is the one key, `"\0"` is no end.
     pub range_end: Bytes,
-    /// What is allowed.
     pub kind: PermissionType,
 }
 
-/// A user as the cluster knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     /// The bcrypt hash; empty if no password can match.
     pub password: Secret,
-    /// Whether the user was created without a password.
     pub no_password: bool,
     /// The names of its roles, in byte order, each once.
     pub roles: Vec<String>,
 }
 
-/// A role as the cluster knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     /// Sorted by key and end, each range once.
@@ -188,7 +184,6 @@ pub enum AuthReply {
     /// Auth.UserGet: the user's roles.
     User(Vec<String>),
     Users(Vec<String>),
-    /// Auth.RoleGet: the role's permissions.
     Role(Vec<Permission>),
     Roles(Vec<String>),
 }
@@ -196,7 +191,6 @@ pub enum AuthReply {
 /// A change of the set of simple tokens, which every member keeps in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
-    /// A user has authenticated.
     Assigned {
         user: String,
         /// The whole token.

@@ -28,7 +28,6 @@ pub enum Duty {
     ManageMembers,
     /// It answers clients.
     Serve,
-    /// It writes to the archive.
     Archive,
     /// It writes times to the log: that of each entry, and those that leases have left.
     RecordTimes,
@@ -65,7 +64,6 @@ pub enum Condition {
     Fenced,
 }
 
-/// The duties that each condition forbids.
 const FORBIDDEN: [(Condition, &[Duty]); 11] = {
     use Duty::*;
     [
@@ -105,24 +103,20 @@ const FORBIDDING: [u16; 16] = {
     sets
 };
 
-/// The conditions that a member is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conditions(u16);
 
 impl Conditions {
-    /// The same conditions, with or without one more.
     #[must_use]
     pub fn with(self, condition: Condition, holds: bool) -> Conditions {
         let others = self.0 & !(1 << condition as u16);
         Conditions(others | u16::from(holds) << condition as u16)
     }
 
-    /// Whether the member is in this condition.
     pub fn has(self, condition: Condition) -> bool {
         self.0 & 1 << condition as u16 != 0
     }
 
-    /// Whether no condition forbids a duty.
     pub fn allow(self, duty: Duty) -> bool {
         self.0 & FORBIDDING[duty as usize] == 0
     }

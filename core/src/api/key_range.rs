@@ -53,12 +53,10 @@ impl KeyRange {
         }
     }
 
-    /// Whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, RangeEnd::Before(end) if end <= &self.start)
     }
 
-    /// Whether some key is in both ranges.
     pub fn overlaps(&self, other: &KeyRange) -> bool {
         !self.is_empty()
             && !other.is_empty()

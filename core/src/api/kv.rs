@@ -28,14 +28,11 @@ use crate::support::varint::{put_varint, take_varint, varint_len};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue<'a> {
     pub key: &'a [u8],
-    /// Revision of the put that created the key.
     pub create_revision: Revision,
-    /// Revision of the newest change.
     pub mod_revision: Revision,
     /// Number of puts since the key was created, that one included.
     pub version: i64,
     pub value: &'a [u8],
-    /// The lease it is attached to.
     pub lease: LeaseId,
 }
 
@@ -52,7 +49,6 @@ impl<'a> KeyValue<'a> {
         out.into()
     }
 
-    /// Appends the encoded form.
     pub fn write(&self, out: &mut Vec<u8>) {
         put_bytes(out, KEY, self.key);
         put_int(out, CREATE_REVISION, self.create_revision.0);
@@ -62,7 +58,6 @@ impl<'a> KeyValue<'a> {
         put_int(out, LEASE, self.lease.0);
     }
 
-    /// Length of the encoded form in bytes.
     pub fn encoded_len(&self) -> usize {
         bytes_len(self.key)
             + int_len(self.create_revision.0)

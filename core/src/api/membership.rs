@@ -21,35 +21,28 @@ use crate::api::marker::{History, Marker, is_marker};
 use crate::api::response::Member;
 use crate::id::MemberId;
 
-/// One change of the set of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     /// Cluster.MemberAdd. The edge has chosen the id.
     Add {
-        /// The new member.
         id: MemberId,
         /// Its peer URLs; at least one.
         peer_urls: Vec<String>,
-        /// Whether it begins as a learner, without a vote.
         is_learner: bool,
         /// `--max-learners` of the member that was asked.
         learners_max: u64,
     },
     /// Cluster.MemberPromote: a learner gets its vote.
     Promote {
-        /// The learner.
         id: MemberId,
     },
     /// Cluster.MemberUpdate: other peer URLs; nothing else changes.
     Update {
-        /// The member.
         id: MemberId,
         /// Its peer URLs from now on, instead of all others.
         peer_urls: Vec<String>,
     },
-    /// Cluster.MemberRemove
     Remove {
-        /// The member.
         id: MemberId,
     },
     /// `--force-new-cluster`: `id` is the only member from now on, and has a vote.
@@ -62,7 +55,6 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
-    /// The member that the change concerns.
     pub fn id(&self) -> MemberId {
         match self {
             MemberChange::Add { id, .. }
@@ -129,9 +121,7 @@ impl<'a> PeerUrl<'a> {
 /// etcd's text, `3.7.0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// Major number.
     pub major: u8,
-    /// Minor number.
     pub minor: u8,
 }
 
@@ -160,7 +150,6 @@ pub struct Started {
 /// What the flags of a process say about its member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertised {
-    /// `--name`.
     pub name: String,
     /// `--initial-advertise-peer-urls`.
     pub peer_urls: Vec<String>,
@@ -169,7 +158,6 @@ pub struct Advertised {
 /// All members, as one member's state knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// By id.
     pub members: BTreeMap<MemberId, Member>,
     /// Ids that are never used again: those of removed members, and those that markers occupy.
     pub removed: BTreeSet<MemberId>,
@@ -178,7 +166,6 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Members with a vote.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
     }
@@ -215,7 +202,6 @@ impl Membership {
 pub enum PeerRefusal {
     /// Its id is not in the list of members, or not yet.
     Unknown,
-    /// The member was removed.
     Removed,
     /// A member's id with another birth: its data directory is not the one that contains the
     /// member's votes and confirmed entries.

@@ -48,7 +48,6 @@ impl<'a> Pair<'a> {
         Pair { bytes: owner, owner }
     }
 
-    /// A pair that is a part of `owner`.
     pub fn within(owner: &'a Bytes, bytes: &'a [u8]) -> Pair<'a> {
         Pair { bytes, owner }
     }

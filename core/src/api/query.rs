@@ -52,7 +52,6 @@ pub enum Query {
         revision: i64,
     },
     MoveLeader {
-        /// The new leader.
         to: MemberId,
     },
     Auth(AuthQuery),
@@ -85,7 +84,6 @@ pub enum Write {
     MemberAdd {
         /// At least one, checked.
         peer_urls: Vec<String>,
-        /// Whether it begins as a learner, without a vote.
         is_learner: bool,
     },
     /// Cluster.MemberPromote, MemberUpdate and MemberRemove
@@ -114,17 +112,14 @@ pub struct Header {
     pub term: Term,
 }
 
-/// The answer to a [`Query`].
 pub type Answered = Result<Answer, Rejection>;
 
-/// A complete, successful answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub header: Header,
     pub body: AnswerBody,
 }
 
-/// One kind for each kind of query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnswerBody {
     Range(RangeAnswer),
@@ -160,7 +155,6 @@ pub enum AnswerBody {
     MemberList(Vec<Member>),
     /// Cluster.MemberAdd: the new member, and all members by id
     MemberAdd {
-        /// The new member.
         member: Member,
         members: Vec<Member>,
     },
@@ -180,7 +174,6 @@ pub enum AnswerBody {
 /// Maintenance.Status, without the versions, which `net` adds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusAnswer {
-    /// The node's public state.
     pub status: Status,
     /// Logical bytes of live data and of the history that can be read.
     pub db_size: i64,
@@ -192,7 +185,6 @@ pub struct StatusAnswer {
     pub errors: Vec<String>,
 }
 
-/// What HashKV answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvHash {
     /// CRC-32C.

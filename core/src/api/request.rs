@@ -18,54 +18,41 @@ use crate::api::membership::{MemberChange, Started, Version};
 use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
 use crate::time::Instant;
 
-/// The property that results are sorted by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
-    /// The key's bytes.
     #[default]
     Key,
     /// The number of puts since the key was created.
     Version,
-    /// Create revision.
     Create,
-    /// Modification revision.
     Mod,
-    /// The value's bytes.
     Value,
 }
 
-/// The direction of the order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
     /// Key order. With another target: ascending by it, but sorted only after the limit has cut off
     /// results (etcd's rule).
     #[default]
     None,
-    /// Smallest first.
     Ascend,
-    /// Largest first.
     Descend,
 }
 
 /// A read. A filter of 0 is off. Negative filters do filter, as in etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// Which keys.
     pub keys: KeyRange,
     /// Most results; 0 or negative is no limit.
     pub limit: i64,
     /// The state to read; 0 or negative is the newest (inside a transaction a negative one is
     /// refused as compacted).
     pub revision: i64,
-    /// Order of the results.
     pub order: SortOrder,
-    /// The property that results are sorted by.
     pub target: SortTarget,
     /// Answer from this member's state, without a read index.
     pub serializable: bool,
-    /// Leave values out.
     pub keys_only: bool,
-    /// Only count.
     pub count_only: bool,
     /// Keep keys modified at this revision or later.
     pub mod_min: i64,
@@ -97,7 +84,6 @@ impl Range {
     }
 }
 
-/// Writes one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
     /// Not empty.
@@ -115,10 +101,8 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
-/// Removes every key of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteRange {
-    /// Which keys.
     pub keys: KeyRange,
     /// Answer with the previous pairs.
     pub prev_kv: bool,
@@ -127,19 +111,16 @@ pub struct DeleteRange {
 /// How the stored value must relate to the given operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
-    /// stored = given
     Equal,
     /// stored > given
     Greater,
     /// stored < given
     Less,
-    /// stored ≠ given
     NotEqual,
     /// An enum number etcd does not know: always true.
     Unknown,
 }
 
-/// The operand of a compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompareTarget {
     /// Puts since creation.
@@ -159,22 +140,17 @@ pub enum CompareTarget {
 /// One condition of a transaction. For a range it must hold for every key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// Which keys.
     pub keys: KeyRange,
-    /// The relation.
     pub result: CompareResult,
     /// The stored property, and the operand that it is compared with.
     pub target: CompareTarget,
 }
 
-/// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOp {
     /// A read; sees the earlier writes of its transaction.
     Range(Range),
-    /// A write.
     Put(Put),
-    /// A removal.
     DeleteRange(DeleteRange),
     /// A transaction of its own at the same revision.
     Txn(Box<Txn>),
@@ -218,13 +194,10 @@ impl Txn {
 /// A request that goes through the log: it changes replicated state, or is answered in log order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// KV.Put
     Put(Put),
-    /// KV.DeleteRange
     DeleteRange(DeleteRange),
     /// KV.Txn with at least one write or nested transaction in either branch
     Txn(Txn),
-    /// KV.Compact
     Compact {
         /// The oldest revision that stays readable.
         revision: Revision,
@@ -236,14 +209,11 @@ pub enum Op {
         /// Seconds.
         ttl: i64,
     },
-    /// Lease.LeaseRevoke
     LeaseRevoke {
-        /// Which lease.
         id: LeaseId,
     },
     /// A lease has expired by the leader's clock.
     LeaseExpire {
-        /// Which lease.
         id: LeaseId,
         /// The entry that granted it. A newer lease with the same id stays.
         granted: Index,
@@ -258,20 +228,16 @@ pub enum Op {
     Audit(Audit),
     /// A member publishes its name and client URLs after its start.
     Publish {
-        /// Which member.
         member: MemberId,
-        /// `--name`
         name: String,
         /// `--advertise-client-urls`
         client_urls: Vec<String>,
     },
-    /// A call of the Auth service.
     Auth(AuthOp),
     /// A change of the set of members: alone in its entry.
     Member(MemberChange),
     /// A started member announces the birth of its data directory and its version.
     Started {
-        /// Which member.
         member: MemberId,
         /// The birth and the version.
         started: Started,
@@ -296,7 +262,6 @@ pub enum TakeoverOp {
 /// A note of how long a lease has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseNote {
-    /// Which lease.
     pub id: LeaseId,
     /// The entry that granted it. The note does not apply to a newer lease with the same id.
     pub granted: Index,
@@ -337,22 +302,13 @@ pub enum Ask {
     /// Answer when this member's snapshot is recent enough for a linearizable read.
     ReadIndex,
     /// Renew a lease; a follower forwards it to the leader.
-    LeaseKeepAlive {
-        /// Which lease.
-        id: LeaseId,
-    },
+    LeaseKeepAlive { id: LeaseId },
     /// How long a lease has left; a follower forwards it to the leader.
-    LeaseTimeToLive {
-        /// Which lease.
-        id: LeaseId,
-    },
+    LeaseTimeToLive { id: LeaseId },
     /// All leases in the order of the time that they have left. Only a leader can answer.
     LeasesByTimeLeft,
     /// Hand leadership to this voter.
-    MoveLeader {
-        /// Which.
-        to: MemberId,
-    },
+    MoveLeader { to: MemberId },
     /// Hand leadership to another voter, since the process is about to end. Also make a checkpoint
     /// if a start would have much to replay
     /// ([`Status::is_saved`](crate::api::status::Status::is_saved)).
@@ -373,20 +329,16 @@ impl Identity {
     /// health. No client has this identity, since none has this revision ([`Identity::is_system`]).
     pub const SYSTEM: Identity = Identity { user: Bytes::new(), auth_revision: u64::MAX };
 
-    /// Whether it is [`Identity::SYSTEM`].
     pub fn is_system(&self) -> bool {
         self.auth_revision == u64::MAX && self.user.is_empty()
     }
 }
 
-/// A request on its way into the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// Identifies the request until it is answered.
     pub id: RequestId,
-    /// The user.
     pub identity: Identity,
-    /// The question or operation.
     pub ask: Ask,
     /// When the node gives up and answers "request timed out". A later request of the same edge
     /// must not have an earlier deadline, because the node looks only at the oldest request of each

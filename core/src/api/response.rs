@@ -44,7 +44,6 @@ pub enum Body {
     /// The operation was carried out, and the answer has no content.
     Done,
     MemberAdd {
-        /// The new member.
         member: Member,
         /// All members, by id.
         members: Vec<Member>,
@@ -96,7 +95,6 @@ pub struct TxnDone {
     pub ops: Vec<OpDone>,
 }
 
-/// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpDone {
     /// A read, which the edge evaluates on all changes strictly below `below`.
@@ -133,7 +131,6 @@ impl AlarmKind {
     }
 }
 
-/// One active alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
     pub member: MemberId,
@@ -150,7 +147,6 @@ impl fmt::Display for Alarm {
     }
 }
 
-/// A member as the cluster knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     pub id: MemberId,
@@ -159,14 +155,12 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     /// The URLs for clients, as published.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
     pub is_learner: bool,
 }
 
 /// One change, as watchers see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The position of the change.
     pub at: RevSub,
     /// The position of the key's previous version, unless there was none or it was deleted.
     pub prev: Option<RevSub>,

@@ -11,22 +11,17 @@ pub enum Role {
     Follower,
     /// Asks the others whether it could win an election.
     PreCandidate,
-    /// Asks for votes.
     Candidate,
     Leader,
-    /// Follows without a vote.
     Learner,
 }
 
-/// A node's public state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
     pub leader: Option<MemberId>,
     pub role: Role,
-    /// Highest committed index.
     pub commit: Index,
-    /// Last applied entry.
     pub applied: Position,
     /// Last entry of the log.
     pub last: Position,

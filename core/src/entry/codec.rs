@@ -235,7 +235,6 @@ pub struct CodecError {
 pub enum Problem {
     /// Written by a newer version of the program.
     Version(u8),
-    /// The bytes end within an item.
     Truncated,
     /// A number of more than 64 bits.
     Number,

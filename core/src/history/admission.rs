@@ -47,7 +47,6 @@ pub struct LogFacts {
     /// The entry of a forced start of this member is not applied yet.
     pub(crate) is_forcing: bool,
     pub(crate) contents: Contents,
-    /// See [`Admission::listed_urls`].
     pub(crate) listed_urls: Option<Vec<String>>,
 }
 
@@ -191,7 +190,7 @@ impl Admission {
         };
     }
 
-    /// Law 5.
+    /// Whether another process than `run` answers at the peer's address (law 5).
     #[doc(hidden)]
     pub fn is_twin(&self, peer: MemberId, run: Incarnation) -> bool {
         self.reached.get(&peer).is_some_and(|reached| reached.run != run)

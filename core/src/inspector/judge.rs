@@ -25,7 +25,6 @@ use crate::mvcc::hash::KvHash;
 pub struct Accusation {
     /// The member; 0 if it is not known which one is wrong.
     pub member: MemberId,
-    /// The reason, for the operator.
     pub why: String,
 }
 
@@ -143,7 +142,6 @@ fn comparable(own: KvHash, answer: &HashAnswer) -> Option<u32> {
     }
 }
 
-/// The members by their hash.
 fn groups(leader: MemberId, own: KvHash, answers: &Answers) -> BTreeMap<u32, Vec<MemberId>> {
     let mut groups = BTreeMap::from([(own.hash, vec![leader])]);
     for (peer, answer) in answers {

@@ -35,7 +35,6 @@ use crate::store::{Table, View};
 use crate::support::varint::{put_varint, take_varint};
 use crate::takeover::Rules;
 
-/// Whether authentication is on, and the auth revision.
 pub fn auth_state(view: &dyn View) -> AuthState {
     view.table(Table::Auth, STATE_KEY).as_deref().and_then(decode_state).unwrap_or_default()
 }
@@ -302,7 +301,6 @@ fn set_state(draft: &mut Draft<'_>, state: AuthState) {
     draft.set(Table::Auth, key, value);
 }
 
-/// The row of `Table::Auth`.
 pub(super) fn state_row(state: AuthState) -> (Bytes, Bytes) {
     let mut value = vec![VERSION, u8::from(state.enabled)];
     put_varint(&mut value, state.revision);

@@ -28,7 +28,6 @@ use crate::machine::draft::Draft;
 use crate::mvcc::compaction_cursor::{PROGRESS_KEY, compaction_cursor, cursor_row};
 use crate::store::{Batch, Change, Mark, Table, View};
 
-/// Decides a compaction.
 pub(super) fn compact(draft: &mut Draft<'_>, revision: Revision) -> Result<(), Rejection> {
     check(draft.view().mark(), revision)?;
     draft.set_compacted(revision);
@@ -81,7 +80,6 @@ impl Compaction {
         self.cursor < self.target
     }
 
-    /// The changes of one slice.
     pub(super) fn slice(&mut self, view: &dyn View, steps: usize) -> Batch {
         let (below, from) = self.pass.take().unwrap_or((self.target, Bytes::new()));
         let mut batch = Batch::new(view.mark());

@@ -88,6 +88,5 @@ struct RangePart {
     names: Vec<u8>,
     /// The place of each key in `names`, and its row.
     found: Vec<(Range<usize>, Row)>,
-    /// Whether it is the last part.
     ended: bool,
 }

@@ -121,7 +121,6 @@ impl<'a> Draft<'a> {
         Ok(self.view.record(at)?.kv)
     }
 
-    /// Writes a key whose newest row is `newest`.
     pub(super) fn put(&mut self, key: &[u8], newest: Option<Row>, new: Written<'_>) {
         let at = self.take();
         let before = newest.filter(|row| !row.is_tombstone());

@@ -49,7 +49,6 @@ pub enum Act<'a> {
     Range(&'a KeyRange),
     /// A transaction of reads.
     Txn(&'a Txn),
-    /// Renewing a lease.
     LeaseKeepAlive(LeaseId),
     /// Anything that needs only an identity, such as listing leases or the keys of a lease. etcd
     /// also checks whether each attached key may be read. [`Guard::reader`] does that, since there
@@ -74,7 +73,6 @@ struct Known {
     rights: Rights,
 }
 
-/// Most users that are remembered.
 const REMEMBERED_MAX: usize = 1024;
 
 type Decision = Result<(), Rejection>;
@@ -93,7 +91,6 @@ impl Guard {
         self.state = state;
     }
 
-    /// Whether authentication is on, and at which revision.
     pub fn state(&self) -> AuthState {
         self.state
     }

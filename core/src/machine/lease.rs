@@ -78,7 +78,6 @@ pub fn lease_keys(view: &dyn View, id: LeaseId, visit: &mut dyn FnMut(&[u8]) -> 
     lease_keys_from(view, id, b"", visit);
 }
 
-/// Like [`lease_keys`], from a key on.
 pub fn lease_keys_from(
     view: &dyn View,
     id: LeaseId,
@@ -164,7 +163,6 @@ pub(super) fn grant(draft: &mut Draft<'_>, id: LeaseId, ttl: i64) -> Result<(), 
     Ok(())
 }
 
-/// A revocation in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Revocation {
     /// Revoke only the lease that this entry has granted.
@@ -227,7 +225,6 @@ fn delete(draft: &mut Draft<'_>, id: LeaseId, key: &[u8]) {
     draft.delete(key, row);
 }
 
-/// The key of the row that attaches `key` to a lease.
 pub(super) fn attachment(id: LeaseId, key: &[u8]) -> Bytes {
     let mut row = BytesMut::with_capacity(8 + key.len());
     row.put_slice(&key_of(id));
@@ -257,7 +254,7 @@ fn ttl_of(value: &[u8]) -> Option<i64> {
     number_at(value, 0)
 }
 
-/// 0 if it is not known.
+/// The entry that has granted the lease of this row; 0 if it is not known.
 fn granted_of(value: &[u8]) -> Index {
     Index(number_at(value, 8).map_or(0, |index| index as u64))
 }

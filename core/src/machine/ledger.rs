@@ -67,7 +67,6 @@ pub(super) fn genesis() -> Change {
     Ledger { digest: Some(0), ..Ledger::default() }.row()
 }
 
-/// Bytes that a record with this key and value counts.
 pub(super) fn record_bytes(key: &[u8], value_len: usize) -> u64 {
     (key.len() + value_len) as u64 + RECORD_OVERHEAD
 }

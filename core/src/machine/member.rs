@@ -33,7 +33,6 @@ use crate::store::{Batch, Change, Store, Table, View};
 const BIRTH: &[u8] = b"birth/";
 const CLUSTER_VERSION: &[u8] = b"cluster version";
 
-/// All members, as this state knows them.
 pub fn membership(view: &dyn View) -> Membership {
     let mut known = Membership {
         members: members(view).into_iter().map(|member| (member.id, member)).collect(),

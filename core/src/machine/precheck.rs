@@ -27,7 +27,6 @@ pub(crate) struct Path {
 }
 
 impl Path {
-    /// The branch of `txn` that runs.
     pub(crate) fn branch<'a>(&self, txn: &'a Txn) -> &'a [TxnOp] {
         if self.succeeded { &txn.success } else { &txn.failure }
     }

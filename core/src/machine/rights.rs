@@ -30,7 +30,6 @@ pub(super) struct Rights {
 }
 
 impl Rights {
-    /// The union of `permissions`.
     pub(super) fn of<'a>(permissions: impl Iterator<Item = &'a Permission> + Clone) -> Rights {
         let pick = |wanted: fn(&Permission) -> bool| {
             Union::of(permissions.clone().filter(|permission| wanted(permission)))

@@ -73,7 +73,6 @@ pub(super) struct Run {
 struct Level {
     /// Number of nested transactions that are done.
     nested: usize,
-    /// The results of the operations so far.
     ops: Vec<OpDone>,
 }
 

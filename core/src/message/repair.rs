@@ -15,16 +15,12 @@ use crate::store::Record;
 pub enum Repair {
     /// Asks for the records in a range of revisions.
     AskRecords {
-        /// Identifies the question.
         number: u64,
-        /// The first revision.
         from: RevSub,
         /// The revision after the last one.
         below: RevSub,
     },
-    /// The answer to [`Repair::AskRecords`].
     Records {
-        /// The number of the question.
         number: u64,
         answer: RecordsAnswer,
     },
@@ -35,11 +31,8 @@ pub enum Repair {
         /// The first index that is wanted; `None` if no entries are.
         from: Option<Index>,
     },
-    /// The answer to [`Repair::AskEntries`].
     Entries {
-        /// The number of the question.
         number: u64,
-        /// The description of the log, and the entries.
         answer: Box<LogAnswer>,
     },
     /// Asks for a snapshot. The answer is a [`Transfer`](super::Transfer), or nothing.

@@ -25,12 +25,10 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A budget that is never spent.
     pub fn unbounded() -> Budget {
         Budget::new(usize::MAX, usize::MAX)
     }
 
-    /// A budget of this many keys and bytes.
     pub fn new(keys: usize, bytes: usize) -> Budget {
         let bounded = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         Budget { keys: bounded(keys), bytes: bounded(bytes), may_wait: true, is_paused: false }
@@ -41,7 +39,6 @@ impl Budget {
         Budget { may_wait: false, ..self }
     }
 
-    /// Whether the reader may wait for the disk.
     pub fn may_wait(&self) -> bool {
         self.may_wait
     }
@@ -67,12 +64,10 @@ impl Budget {
         awaits
     }
 
-    /// Whether the budget is spent, and the reader must stop.
     pub fn is_spent(&self) -> bool {
         self.keys <= 0 || self.bytes <= 0 || self.is_paused
     }
 
-    /// Subtracts keys and bytes that were read.
     pub fn spend(&mut self, keys: usize, bytes: usize) {
         let spent = Budget::new(keys, bytes);
         self.keys = self.keys.saturating_sub(spent.keys);

@@ -61,7 +61,6 @@ impl Compactor {
         }
     }
 
-    /// When [`Compactor::due`] has something to do.
     pub fn deadline(&self) -> Instant {
         self.next
     }

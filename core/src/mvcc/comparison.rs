@@ -17,7 +17,6 @@ use crate::mvcc::range::after;
 use crate::mvcc::{Budget, decode};
 use crate::store::{Fault, Row, View};
 
-/// A compare in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Comparison {
     /// The keys that were not examined yet.
@@ -31,7 +30,6 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// A compare that has examined nothing yet.
     pub(crate) fn new(compare: &Compare) -> Comparison {
         let (rest, pending) = (compare.keys.clone(), VecDeque::new());
         Comparison { rest, seen: false, scanned: false, pending }

@@ -58,7 +58,6 @@ impl Fetch {
         (self.done, self.asked, self.owner, self.shared) = (0, 0, 0, 0);
     }
 
-    /// Whether all these keys were read.
     pub fn is_done(&self) -> bool {
         self.done == self.turns.len()
     }

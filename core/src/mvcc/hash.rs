@@ -39,7 +39,6 @@ use crate::mvcc::range::after;
 use crate::mvcc::{Budget, ReadError, VersionSearch};
 use crate::store::{Fault, Record, Row, Table, View};
 
-/// A HashKV in progress.
 #[derive(Clone, Debug)]
 pub struct HashKv {
     revision: Revision,
@@ -167,7 +166,6 @@ pub fn hash_kv(view: &dyn View, revision: i64) -> Result<KvHash, ReadError> {
     Ok(hash.finish())
 }
 
-/// A Hash in progress.
 #[derive(Clone, Debug)]
 pub struct HashAll {
     keys: HashKv,
@@ -237,6 +235,5 @@ fn granted_ttl(row: &[u8]) -> &[u8] {
     &row[..row.len().min(8)]
 }
 
-/// The tables that Hash contains.
 const TABLES: [Table; 5] =
     [Table::Leases, Table::LeaseKeys, Table::Auth, Table::Users, Table::Roles];

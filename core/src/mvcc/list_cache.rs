@@ -69,7 +69,6 @@ struct Known {
 /// A piece of a list that is being answered.
 #[derive(Debug)]
 pub(super) struct Piece {
-    /// The places of its pairs in the list.
     pub places: Range<usize>,
     /// Its pairs, encoded as in an answer. `None` if the piece is to be kept once they were copied.
     pub pairs: Option<Bytes>,

@@ -59,7 +59,6 @@ impl MemoryStore {
         });
     }
 
-    /// Number of records, for tests of [`MemoryStore::reclaim`].
     pub fn record_count(&self) -> usize {
         self.records.len()
     }

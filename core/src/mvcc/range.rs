@@ -107,7 +107,6 @@ pub struct RangeScan {
     fetch: Fetch,
     /// Changes whose pairs are copied together. The memory is reused.
     together: Vec<RevSub>,
-    /// The answer's pairs so far.
     pairs: Pairs,
     /// Pieces of earlier lists, if the edge keeps them, and those found for the present batch.
     lists: Option<ListCache>,
@@ -182,7 +181,6 @@ struct Version {
     key: Option<Bytes>,
     /// The row of the key's newest version.
     row: Row,
-    /// The position of this version.
     at: RevSub,
 }
 
@@ -247,7 +245,6 @@ impl RangeScan {
         RangeScan { counts_all: false, ..self }
     }
 
-    /// The answer takes its memory from `hold`.
     pub fn with_memory(mut self, hold: Option<Hold>) -> RangeScan {
         if let Some(hold) = &hold {
             self.pairs.use_again(hold.memory());
@@ -753,7 +750,6 @@ fn limit_of(range: &Range) -> Option<usize> {
     usize::try_from(range.limit).ok().filter(|limit| *limit > 0)
 }
 
-/// The first key after `key`.
 pub fn after(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);

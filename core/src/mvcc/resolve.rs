@@ -35,7 +35,6 @@ use crate::store::{Fault, View};
 /// The first step from a result to an answer.
 #[derive(Debug)]
 pub enum Resolved {
-    /// The client's answer.
     Complete(AnswerBody),
     /// Values must be read for the answer.
     Reading(Box<Resolution>),
@@ -165,7 +164,6 @@ impl Resolution {
         Resolution { around: Vec::new(), stage, hold: None }
     }
 
-    /// The answer's pairs take their memory from `hold`.
     pub fn with_memory(self, hold: Hold) -> Resolution {
         Resolution { hold: Some(hold), ..self }
     }

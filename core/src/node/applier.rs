@@ -86,7 +86,6 @@ pub(super) struct DecodedEntry {
     keys_max: Option<usize>,
     /// Commands that are not begun.
     rest: IntoIter<Command>,
-    /// The command that is applied in part.
     current: Option<BegunCommand>,
     events_max: usize,
     /// Results of the command that was applied last.
@@ -94,10 +93,8 @@ pub(super) struct DecodedEntry {
     pub results: EntryResults,
 }
 
-/// A command that is applied, or applied in part.
 pub(super) struct BegunCommand {
     pub command: Command,
-    /// The stored bytes before it.
     pub stored_before: u64,
 }
 
@@ -135,7 +132,6 @@ pub(super) struct EntryResults {
     /// Leases whose revocation was applied or refused, or whose noted remaining time has changed.
     pub concluded_leases: Vec<LeaseId>,
     pub answers: Vec<Answer>,
-    /// Revisions up to which the entry has compacted.
     pub compactions: Vec<Revision>,
 }
 
@@ -154,7 +150,6 @@ impl Applier {
         }
     }
 
-    /// Adds a committed entry.
     pub fn push(&mut self, entry: Entry) {
         self.bytes += entry.data.len() as u64;
         self.committed.push_back(entry);
@@ -226,7 +221,6 @@ impl Applier {
         })
     }
 
-    /// Keeps a decoded entry that is not done.
     pub fn pause(&mut self, begun: DecodedEntry) {
         self.begun = Some(begun);
     }
@@ -256,7 +250,6 @@ impl Applier {
         self.published = mark;
     }
 
-    /// Whether an entry is applied in part.
     pub fn is_within_entry(&self) -> bool {
         self.begun.as_ref().is_some_and(|begun| begun.is_under_way)
     }
@@ -271,7 +264,6 @@ impl Applier {
         self.staged.replace(snapshot)
     }
 
-    /// Takes the snapshot that waits.
     pub fn take_staged(&mut self) -> Option<StagedSnapshot> {
         self.staged.take()
     }

@@ -40,7 +40,6 @@ use recent::RecentEntries;
 /// Smallest size of an entry in the log: a block for its head and one for its bytes.
 const LOG_ENTRY_BYTES: u64 = 8192;
 
-/// State of the checkpoints of a node.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
     /// The last entry of the checkpoint that was ordered last.
@@ -94,7 +93,6 @@ struct Garbage {
 }
 
 impl Checkpoints {
-    /// For a start from this checkpoint.
     pub fn new(last: SnapshotMeta) -> Checkpoints {
         Checkpoints {
             ordered: last.at.index,
@@ -200,7 +198,7 @@ impl Checkpoints {
         true
     }
 
-    /// Law 2.
+    /// Whether the log or the unsaved bytes have grown enough for a checkpoint (law 2).
     fn is_due(&self, state: &CheckpointContext<'_>) -> bool {
         let CheckpointContext { limits, applied, index_bytes, .. } = *state;
         let entries = limits.checkpoint_entries.max(index_bytes / LOG_ENTRY_BYTES);

@@ -16,13 +16,11 @@ pub enum Fact {
         role: Role,
         term: Term,
     },
-    /// The known leader changed.
     LeaderChanged {
         /// The new leader; `None` if it was lost.
         leader: Option<MemberId>,
         term: Term,
     },
-    /// Entries up to here are committed.
     Committed {
         index: Index,
     },
@@ -37,19 +35,16 @@ pub enum Fact {
     LeaseExpired {
         id: LeaseId,
     },
-    /// The leader renewed a lease.
     LeaseRenewed {
         id: LeaseId,
         /// Seconds.
         ttl: i64,
     },
-    /// An alarm was raised, through the log.
     AlarmRaised {
         member: MemberId,
         kind: AlarmKind,
         at: Index,
     },
-    /// An alarm was cleared, through the log.
     AlarmCleared {
         member: MemberId,
         kind: AlarmKind,
@@ -73,16 +68,13 @@ pub enum Fact {
     },
     /// A compaction was decided, and is published in this turn.
     Compacted {
-        /// The new compacted revision.
         revision: Revision,
-        /// The compacted revision before.
         before: Revision,
     },
     /// A compaction has removed everything it could.
     CompactionFinished {
         revision: Revision,
     },
-    /// A checkpoint is durable.
     CheckpointSaved {
         /// Its last entry.
         at: Position,
@@ -100,7 +92,6 @@ pub enum Fact {
     /// Commands of this member's clients were not applied before their deadlines. They were
     /// answered with a timeout, and may still take effect.
     ProposalsFailed {
-        /// Number of commands.
         commands: usize,
     },
     /// The leader's disk is slow, and a peer's is not. So the leader has offered that peer the
@@ -109,7 +100,6 @@ pub enum Fact {
         to: MemberId,
         term: Term,
     },
-    /// A change of the set of members was applied.
     MembersChanged {
         at: Position,
         change: MemberChange,
@@ -135,7 +125,6 @@ pub enum Fact {
         /// The last committed one of these entries.
         upto: Position,
     },
-    /// Something on this member's disk is damaged.
     Damaged {
         /// The file, and the offset if it is known.
         place: String,

@@ -18,27 +18,37 @@ pub enum Input {
     Wake,
     /// A reading of the wall clock. A leader puts the last one into the entries that it appends.
     /// Without a reading, entries have no time.
-    WallClock { unix_ms: u64 },
+    WallClock {
+        unix_ms: u64,
+    },
     /// A request from an edge of this member.
     Request(Request),
     /// A message from a peer. The handshake of its connection was checked.
-    Message { from: MemberId, message: Message },
-    /// A connection to a peer opened.
+    Message {
+        from: MemberId,
+        message: Message,
+    },
     Connected {
         peer: MemberId,
-        /// The peer's part of the handshake.
         hello: PeerHello,
     },
     /// The connection to a peer is gone.
-    Disconnected { peer: MemberId },
+    Disconnected {
+        peer: MemberId,
+    },
     /// A peer's process has ended: its connections are closed, and its address refuses new ones.
-    Ended { peer: MemberId },
+    Ended {
+        peer: MemberId,
+    },
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
     /// A process without data has asked to replace a member.
     Claimed(Claim),
     /// A peer has refused this member. The node weighs that against the other peers.
-    Refused { peer: MemberId, why: PeerRefusal },
+    Refused {
+        peer: MemberId,
+        why: PeerRefusal,
+    },
     /// This member was removed, and the caller is certain of that.
     Removed,
     /// Every [`Append`](crate::entry::Append) up to this one is durable.
@@ -62,7 +72,9 @@ pub enum Input {
     CheckpointWanted,
     /// Members of etcd need the entries after their snapshots, or would get one snapshot after the
     /// other. `None` if they need no entries any more.
-    EntriesNeeded { after: Option<Index> },
+    EntriesNeeded {
+        after: Option<Index>,
+    },
     /// The member must stop. A leader begins to hand over if another voter can take over, and the
     /// driver stops it later. Otherwise `Effect::Halt` follows at once.
     DiskFailed(Fault),
@@ -94,7 +106,9 @@ pub enum Input {
     },
     /// The snapshot of `Effect::Install` is this member's state now. Store and log continue after
     /// it.
-    Installed { meta: SnapshotMeta },
+    Installed {
+        meta: SnapshotMeta,
+    },
     /// The transfer of `Effect::Ship` has ended.
     Shipped {
         to: MemberId,
@@ -102,7 +116,9 @@ pub enum Input {
         complete: bool,
     },
     /// The disk has no more room for the log to grow, or has room again.
-    Space { full: bool },
+    Space {
+        full: bool,
+    },
     /// The driver has checked whether the path of the data directory still names the opened folder.
     Folder {
         /// What it has seen instead, as a sentence.

@@ -51,7 +51,7 @@ pub(super) struct Leadership {
 /// This member's attempts to replace a leader whose process has ended.
 #[derive(Clone, Copy, Debug)]
 struct Succession {
-    /// That leader, and its term.
+    /// The leader whose process has ended.
     leader: MemberId,
     term: Term,
     /// When this member next asks for votes.

@@ -26,14 +26,12 @@ use crate::raft::reads::Reads;
 use crate::support::rng::Rng;
 use crate::time::Instant;
 
-/// The receiver of an answer.
 #[derive(Clone, Copy, Debug)]
 enum Asker {
     Request(RequestId),
     Peer { member: MemberId, number: u64 },
 }
 
-/// What a question about a lease asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeaseQuestion {
     pub lease: LeaseId,
@@ -64,10 +62,8 @@ struct ForwardedQuestion {
     sent: Option<Instant>,
 }
 
-/// What the answer to a question depends on.
 pub(super) struct AnswerContext<'a> {
     pub node: NodeContext<'a>,
-    /// This member's applied index.
     pub applied: Index,
     pub requests: &'a Requests,
     pub out: &'a mut Output,
@@ -211,7 +207,6 @@ impl Leases {
         None
     }
 
-    /// A leader's answer arrives.
     pub fn take_peer_answer(&mut self, answer: LeaseAnswer) {
         let Some(forwarded) = self.forwarded.remove(&answer.number) else { return };
         let ForwardedQuestion { request, question, .. } = forwarded;

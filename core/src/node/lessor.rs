@@ -56,7 +56,6 @@ pub struct Lessor {
 /// requested at the same time, and are ordered by id.
 type Place = (Instant, Index, LeaseId);
 
-/// The remaining time of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeLeft {
     /// Seconds left, rounded down and never negative.
@@ -65,7 +64,6 @@ pub struct TimeLeft {
     pub ttl: i64,
 }
 
-/// A lease whose time is over.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiredLease {
     pub id: LeaseId,
@@ -73,7 +71,6 @@ pub struct ExpiredLease {
     pub granted: Index,
 }
 
-/// The answer to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
     /// The lease has its TTL again.
@@ -81,7 +78,6 @@ pub enum Renewal {
         /// Seconds.
         ttl: i64,
     },
-    /// This lessor has no such lease.
     Missing,
     /// Its time is over, and its revocation is in progress. The keepalive waits for the outcome.
     Expiring,
@@ -162,7 +158,6 @@ impl Lessor {
         self.leases.get(&id).is_some_and(|lease| lease.deadline > now && lease.noted == Noted::No)
     }
 
-    /// A grant was applied.
     pub fn granted(&mut self, now: Instant, id: LeaseId, ttl: i64, granted: Index) {
         if self.primary {
             self.revoked(id);
@@ -170,7 +165,6 @@ impl Lessor {
         }
     }
 
-    /// A revocation was applied.
     pub fn revoked(&mut self, id: LeaseId) {
         self.remove(id);
     }
@@ -299,7 +293,6 @@ impl Lessor {
         self.leases.insert(id, lease);
     }
 
-    /// Removes a lease from the lists.
     fn remove(&mut self, id: LeaseId) -> Option<Lease> {
         let lease = self.leases.remove(&id)?;
         let places = if lease.is_reported { &mut self.reported } else { &mut self.due };

@@ -108,12 +108,11 @@ enum Origin {
     Other(Option<Term>),
 }
 
-/// A change that this member has proposed for a client.
 #[derive(Debug)]
 struct ProposedChange {
     asked: AskedChange,
     term: Term,
-    /// The leader of that term.
+    /// The leader of `term`.
     to: Option<MemberId>,
 }
 
@@ -128,7 +127,6 @@ pub(super) struct ChangeContext<'a, S> {
     pub requests: &'a mut Requests,
 }
 
-/// State of a node's membership changes and connections.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     /// The birth and version that this member publishes, if it does.

@@ -19,7 +19,10 @@ pub enum Effect {
     /// Make a log batch durable. Answered by `Input::Synced`.
     Append(Append),
     /// Send a message to a peer. It may be lost.
-    Send { to: MemberId, message: Message },
+    Send {
+        to: MemberId,
+        message: Message,
+    },
     /// Publish the store's new state: its snapshot to all readers, the events to the watchers, and
     /// the token changes to the edges. Comes before every `Reply` that depends on it.
     Publish {
@@ -28,10 +31,8 @@ pub enum Effect {
         /// In the order of the log.
         tokens: Vec<TokenChange>,
     },
-    /// Answer a request of this member.
     Reply {
         id: RequestId,
-        /// The answer, or why the request was refused.
         result: Result<Response, Rejection>,
     },
     /// Make the published state durable as a checkpoint, in the background. Answered by
@@ -51,7 +52,6 @@ pub enum Effect {
     Fetch {
         /// Identifies this effect in the answer.
         number: u64,
-        /// The first entry.
         from: Index,
         /// The index after the last entry.
         below: Index,
@@ -75,7 +75,9 @@ pub enum Effect {
     },
     /// Make the staged snapshot this member's durable state, and keep the log, which has the
     /// snapshot's last entry. Answered by `Input::Installed`.
-    Replace { meta: SnapshotMeta },
+    Replace {
+        meta: SnapshotMeta,
+    },
     /// Delete the files of a staged snapshot that is not needed.
     Discard {
         /// The snapshot's last entry.
@@ -116,7 +118,6 @@ pub struct Output {
     /// Set when the published state has every entry that was committed before an
     /// [`Input::Confirm`](crate::node::input::Input). The driver clears it.
     pub is_confirmed: bool,
-    /// The node's public state after the turn.
     pub status: Status,
 }
 

@@ -55,7 +55,6 @@ pub struct Losses {
     pub lacks_state: bool,
 }
 
-/// The repairs of a node.
 #[derive(Debug)]
 pub(super) struct Repairs {
     refill: LogRefill,
@@ -74,7 +73,6 @@ pub(super) struct Repairs {
 }
 
 impl Repairs {
-    /// For a start from the checkpoint at `checkpoint`.
     pub fn new(losses: Losses, checkpoint: Index) -> Repairs {
         Repairs {
             refill: LogRefill::new(losses.fragments, losses.tail.is_some()),
@@ -142,7 +140,6 @@ impl Node {
         self.repairs.hand_over = is_unrepaired.then(|| self.repairs.hand_over.unwrap_or(first));
     }
 
-    /// Handles a peer's message about a repair.
     pub(super) fn receive_repair(&mut self, from: MemberId, message: Repair, out: &mut Output) {
         match message {
             Repair::AskEntries { number, from: index } => {

@@ -23,7 +23,6 @@ use crate::node::output::{Effect, Output};
 use crate::time::Instant;
 use by_sequence::{BySequence, OpenRequest};
 
-/// The answer to a request.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub id: RequestId,
@@ -49,7 +48,6 @@ impl Requests {
         self.pending.push(sequence, request);
     }
 
-    /// Number of requests without an answer.
     pub fn len(&self) -> usize {
         self.pending.len()
     }
@@ -65,7 +63,6 @@ impl Requests {
         own && self.is_open(id.sequence)
     }
 
-    /// The id of a request of this run.
     pub fn id(&self, sequence: u64) -> RequestId {
         let (member, incarnation) = (self.member, self.incarnation);
         RequestId { member, incarnation, sequence }

@@ -99,7 +99,6 @@ impl Space {
         }
     }
 
-    /// Whether the disk takes no more data.
     pub fn is_disk_full(&self) -> bool {
         self.has_no_room || self.is_checkpoint_stuck
     }

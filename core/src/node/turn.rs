@@ -56,7 +56,6 @@ pub(super) struct NextPublication {
 }
 
 impl NextPublication {
-    /// Adds the results of an entry.
     pub fn add(&mut self, mut results: EntryResults) {
         self.is_due = true;
         self.events_omitted |= results.events_omitted;

@@ -55,7 +55,7 @@ pub(super) fn is_possible(message: &RaftMessage) -> bool {
         && numbers(message).all(|number| number < NUMBERS_END)
 }
 
-/// Law 5.
+/// Whether an Append names only terms from 1 up to its leader's (law 5).
 fn attaches(message: &RaftMessage) -> bool {
     let terms = 1..=message.term.0;
     (message.log.index.0 == 0 && message.log.term.0 == 0 || terms.contains(&message.log.term.0))

@@ -32,9 +32,7 @@ use crate::message::repair::Fragment;
 /// A request to read entries from disk.
 #[derive(Clone, Copy, Debug)]
 pub struct WantedEntries {
-    /// Identifies the request.
     pub number: u64,
-    /// The first entry wanted.
     pub from: Index,
     /// One past the last.
     pub below: Index,
@@ -129,7 +127,6 @@ impl Log {
         })
     }
 
-    /// The first index that the log still has.
     pub fn first(&self) -> Index {
         Index(self.first)
     }

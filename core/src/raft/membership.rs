@@ -101,7 +101,7 @@ pub(super) struct ChangeToPair {
     index: Option<Index>,
 }
 
-/// The state of law 2.
+/// A member that is refused as removed neither leads nor campaigns for a while (law 2).
 #[derive(Debug, Default)]
 pub(super) struct StandAside {
     /// The ticks for which this member has stood aside since its start.

@@ -34,7 +34,6 @@ const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::TransferLeader, MessageType::MsgTransferLeader),
 ];
 
-/// A message for the network.
 pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
     let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.get_msg_type());
     let snapshot = message.snapshot.as_ref().map(meta_from_raft);
@@ -63,7 +62,6 @@ pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
     ours
 }
 
-/// A message from the network.
 pub fn to_raft(message: RaftMessage) -> eraftpb::Message {
     let kind = KINDS.iter().find(|(ours, _)| *ours == message.kind);
     let mut to = eraftpb::Message::default();
@@ -103,7 +101,6 @@ pub(super) fn proposal(
     }
 }
 
-/// An entry for the log or the network.
 pub fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {
     let kind = match entry.get_entry_type() {
         eraftpb::EntryType::EntryNormal => EntryKind::Normal,
@@ -130,7 +127,6 @@ pub fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
     to
 }
 
-/// The last entry, voters and learners of a snapshot.
 pub fn meta_from_raft(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     let metadata = snapshot.get_metadata();
     let members = |ids: &[u64]| ids.iter().map(|id| MemberId(*id)).collect();
@@ -151,7 +147,6 @@ pub fn meta_to_raft(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     snapshot
 }
 
-/// The voters and learners of a snapshot, in the crate's type.
 pub fn conf_state(meta: &SnapshotMeta) -> eraftpb::ConfState {
     let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect::<Vec<_>>();
     eraftpb::ConfState::from((ids(&meta.voters), ids(&meta.learners)))

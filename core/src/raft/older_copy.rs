@@ -206,7 +206,7 @@ impl Raft {
         self.forget_durable_tail();
     }
 
-    /// Law 4.
+    /// Drops the virtual tail once the durable log has reached it (law 4).
     pub(super) fn forget_durable_tail(&mut self) {
         self.older_copies.tail.take_if(|tail| *tail <= self.raw.position(self.raw.persisted()));
     }

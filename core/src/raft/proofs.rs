@@ -125,7 +125,6 @@ impl Raft {
         }
     }
 
-    /// Judges a peer by its summary.
     pub(crate) fn relation_to(&self, peer: &Summary) -> Relation {
         let both = |index: Index| {
             self.point(index).zip(peer.lineage.point(index)).filter(|_| index <= peer.last)

@@ -170,9 +170,7 @@ impl<T> Reads<T> {
 /// Identifies a batch of reads in all messages about its read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReadContext {
-    /// The member that asks.
     pub member: MemberId,
-    /// The run of its process.
     pub incarnation: Incarnation,
     /// Counts the batches of a run, from 1.
     pub number: u64,

@@ -28,7 +28,6 @@ impl Raft {
         }
     }
 
-    /// Whether all entries of the log are durable.
     pub(crate) fn is_log_durable(&self) -> bool {
         self.raw.persisted() == self.raw.last_index()
     }

@@ -48,7 +48,6 @@ impl<T> Ascending<T> {
         self.used += 1;
     }
 
-    /// Whether there is an entry with this key.
     pub fn contains(&self, key: u64) -> bool {
         self.place(key).is_some_and(|place| self.places[place].1.is_some())
     }
@@ -67,7 +66,6 @@ impl<T> Ascending<T> {
         Some(value)
     }
 
-    /// The entry with the lowest key.
     pub fn first(&self) -> Option<(u64, &T)> {
         let (key, value) = self.places.front()?;
         Some((*key, value.as_ref().expect("law 2: the first place is in use")))

@@ -114,7 +114,6 @@ impl<G: Ord + Clone, F: Ord + Clone, T> FairQueue<G, F, T> {
         self.items.first_key_value().map(|(ticket, item)| (*ticket, &item.value))
     }
 
-    /// Whether items of this flow wait.
     pub fn has_flow(&self, group: &G, flow: &F) -> bool {
         self.groups.get(group).is_some_and(|flows| flows.contains_key(flow))
     }

@@ -52,7 +52,6 @@ impl Rng {
         low + self.below(high - low + 1)
     }
 
-    /// True with probability `percent` / 100.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

@@ -103,7 +103,7 @@ struct Node {
 }
 
 impl Tree {
-    /// Law 2.
+    /// Whether the search for an inverted range ends at a permission (law 2).
     fn finds(&self, start: &Bytes, end: &Bytes) -> bool {
         let Some(Node { keys, children: [left, right], .. }) = self.0.as_deref() else {
             return false;

@@ -36,7 +36,7 @@ pub(crate) fn label_key(id: MemberId) -> Bytes {
     [&b"etcd/"[..], &id.0.to_be_bytes()].concat().into()
 }
 
-/// Law 2.
+/// Refuses peer URLs that do not have a plain form (law 2).
 pub(crate) fn check_urls(change: &MemberChange) -> Result<(), Rejection> {
     let (MemberChange::Add { peer_urls, .. } | MemberChange::Update { peer_urls, .. }) = change
     else {

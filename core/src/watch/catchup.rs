@@ -100,7 +100,6 @@ pub(super) fn read(
     }
 }
 
-/// The state of one pass.
 struct Pass {
     page: HistoryPage,
     bounds: Bounds,

@@ -89,7 +89,6 @@ impl History {
         Some(&*kept.view)
     }
 
-    /// When [`History::release`] is due.
     pub fn deadline(&self) -> Instant {
         self.next_check
     }

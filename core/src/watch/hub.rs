@@ -93,12 +93,9 @@ impl Default for HubOptions {
     }
 }
 
-/// The numbers of streams and watchers, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HubCounts {
-    /// Open streams.
     pub streams: usize,
-    /// Watchers of all streams.
     pub watchers: usize,
     /// Watchers that read history.
     pub behind: usize,

@@ -16,7 +16,6 @@ use super::interval::{IntervalMap, Stop};
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::support::rng::Rng;
 
-/// Targets, such as watchers, by their keys.
 #[derive(Debug)]
 pub(super) struct KeyIndex<T> {
     exact: BTreeMap<Bytes, BTreeSet<T>>,

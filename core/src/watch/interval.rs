@@ -65,7 +65,6 @@ impl<T: Ord + Copy> IntervalMap<T> {
         IntervalMap { nodes: Vec::new(), free: Vec::new(), root: None, rng }
     }
 
-    /// Adds a target to a range.
     pub fn insert(&mut self, start: &Bytes, stop: &Stop, target: T) {
         if let Some(at) = self.find(start, stop) {
             self.nodes[at as usize].targets.insert(target);
@@ -77,7 +76,6 @@ impl<T: Ord + Copy> IntervalMap<T> {
         self.root = self.merge(left, right);
     }
 
-    /// Takes a target off a range.
     pub fn remove(&mut self, start: &Bytes, stop: &Stop, target: T) {
         let Some(at) = self.find(start, stop) else { return };
         let targets = &mut self.nodes[at as usize].targets;

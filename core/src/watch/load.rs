@@ -91,7 +91,6 @@ impl HistoryLoad {
     }
 }
 
-/// The loads of one stream.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     /// The revisions that the last load has read.

@@ -98,7 +98,6 @@ impl EventLog {
         seq >= self.first
     }
 
-    /// An event that the log has.
     pub fn get(&self, seq: u64) -> &Event {
         &self.events[(seq - self.first) as usize].event
     }

@@ -67,7 +67,6 @@ pub(super) struct Stream {
     is_ready: bool,
 }
 
-/// The parts of the hub that a polled stream uses.
 pub(super) struct PollContext<'a> {
     /// The announced state, with the newest known compacted revision.
     pub mark: Mark,
@@ -77,7 +76,6 @@ pub(super) struct PollContext<'a> {
     pub loading: Option<Revision>,
     /// Whether history on the disk must be loaded before a poll reads it.
     pub loads_history: bool,
-    /// Recent events.
     pub log: &'a EventLog,
     /// States with compacted changes, for spared watchers.
     pub history: &'a mut History,
@@ -86,9 +84,7 @@ pub(super) struct PollContext<'a> {
     pub view: &'a dyn View,
     /// The synced watchers of all streams, by their keys.
     pub routes: &'a mut KeyIndex<Target>,
-    /// What the poll may spend.
     pub budget: &'a mut Budget,
-    /// Receives the responses.
     pub out: &'a mut Vec<WatchResponse>,
     /// `out` is filled up to this length. The last revision or response may exceed it.
     pub full: usize,
@@ -195,7 +191,6 @@ impl Stream {
         self.control.push_back(created);
     }
 
-    /// Refuses to create a watcher, for this reason.
     pub fn refuse(&mut self, reason: &str, mark: Mark) {
         self.control.push_back(send::refusal(mark.revision, reason));
     }
@@ -218,7 +213,6 @@ impl Stream {
         }
     }
 
-    /// Takes the client's request for progress.
     pub fn request_progress(&mut self, revision: Revision) {
         if self.progress.request(&self.watchers, revision) {
             self.synced.release();

@@ -21,18 +21,15 @@ use crate::id::Revision;
 
 #[derive(Debug)]
 pub(super) struct Watcher {
-    /// Which keys it wants.
     pub keys: KeyRange,
     /// It gets no earlier events. 0 if it began at the hub's revision, after all changes were
     /// announced.
     pub start: Revision,
     /// It gets no progress before the hub has reached this revision.
     begun: Revision,
-    /// Whether it wants periodic progress.
     pub progress_notify: bool,
     /// Whether no event was sent since the last progress tick.
     pub quiet: bool,
-    /// Whether it wants the previous pairs.
     pub prev_kv: bool,
     /// Whether its large responses may be split.
     pub fragment: bool,
@@ -43,7 +40,6 @@ pub(super) struct Watcher {
     no_delete: bool,
 }
 
-/// How far a watcher is.
 #[derive(Debug)]
 pub(super) enum Phase {
     /// It is up to date, except for the queue.

@@ -37,7 +37,6 @@ impl Watchers {
         }
     }
 
-    /// The watcher of an id, to be changed.
     pub fn get_mut(&mut self, id: i64) -> Option<&mut Watcher> {
         match &mut self.one {
             Some((one, watcher)) if *one == id => Some(watcher),
@@ -45,7 +44,6 @@ impl Watchers {
         }
     }
 
-    /// Takes the watcher of an id out.
     pub fn remove(&mut self, id: i64) -> Option<Watcher> {
         let one = self.one.take_if(|(one, _)| *one == id);
         one.map(|(_, watcher)| watcher).or_else(|| self.others.remove(&id))

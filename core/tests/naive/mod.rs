@@ -17,7 +17,6 @@ use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitTable};
 pub enum Write {
     /// Key and value.
     Put(Vec<u8>, Vec<u8>),
-    /// All keys of a range.
     Delete(KeyRange),
 }
 

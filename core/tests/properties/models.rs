@@ -46,7 +46,6 @@ struct Bounds {
     budget: Budget,
 }
 
-/// One model with its bounds.
 struct Scenario {
     rules: Rules,
     /// Each list of steps founds the cluster in another way.

@@ -28,7 +28,6 @@ use crate::naive::{NaiveStore, Write};
 
 const STREAMS: u64 = 3;
 
-/// State of the client of a watcher.
 struct Client {
     create: WatchCreate,
     /// The client has all its events from before this revision, and maybe later ones.

@@ -50,7 +50,6 @@ pub struct Slot {
     birth: u64,
 }
 
-/// An answered request.
 pub type Answer = (RequestId, Result<Response, Rejection>);
 
 pub struct World {

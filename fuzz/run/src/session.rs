@@ -107,7 +107,6 @@ fn status_line(log: &str, event: &str) -> Option<Totals> {
     })
 }
 
-/// One word for a shell.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -38,7 +38,6 @@ pub(crate) struct Setting {
     pub beat: Duration,
 }
 
-/// The running clients.
 pub(crate) struct Clients {
     /// Tells them to end, and whether the cluster serves.
     stop: oneshot::Sender<bool>,

@@ -168,7 +168,6 @@ impl Operation {
         )
     }
 
-    /// Whether the call reads this key.
     pub fn reads(&self, key: &str) -> bool {
         match &self.call {
             Call::Get { key: own } => own == key,

@@ -254,7 +254,6 @@ impl<'a> Injector<'a> {
     }
 }
 
-/// The names of members.
 fn members(members: &[usize]) -> String {
     let mut members = members.to_vec();
     members.sort_unstable();

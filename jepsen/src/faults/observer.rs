@@ -81,7 +81,6 @@ impl Observer {
         seen.compacted = seen.compacted.max(revision);
     }
 
-    /// Whether a compaction may have removed this revision.
     pub fn may_be_compacted(&self, revision: i64) -> bool {
         revision < self.seen().compacted
     }

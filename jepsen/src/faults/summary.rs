@@ -11,7 +11,6 @@ use super::checkers::CHECKERS;
 use super::kinds::{Fault, Workload, name};
 use super::round::Record;
 
-/// The result of a run.
 #[derive(Debug, Default)]
 pub struct Summary {
     rounds: usize,

@@ -15,7 +15,6 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// Signs certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// The authority's own certificate, in PEM.
@@ -32,7 +31,6 @@ pub struct Issued {
 }
 
 impl Authority {
-    /// Makes an authority with this common name.
     pub fn new(name: &str) -> Authority {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::default();

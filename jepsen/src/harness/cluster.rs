@@ -84,7 +84,6 @@ impl Cluster {
         order.map(|at| self.layout.client_address(at)).collect()
     }
 
-    /// The value of `--initial-cluster` for these members.
     pub fn initial_cluster(&self, members: &[usize]) -> String {
         self.layout.initial_cluster(self.scheme, members)
     }
@@ -145,7 +144,6 @@ impl Cluster {
         (0..self.size()).filter(|at| self.processes[*at].is_some()).collect()
     }
 
-    /// The process of a member.
     pub fn process(&self, at: usize) -> Option<&Process> {
         self.processes[at].as_ref()
     }

@@ -11,14 +11,11 @@ use std::{fs, io};
 /// The scheme of the members' URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
-    /// Without TLS.
     Http,
-    /// With TLS.
     Https,
 }
 
 impl Scheme {
-    /// The URL of a port of this machine.
     pub fn url(self, port: u16) -> String {
         match self {
             Scheme::Http => format!("http://127.0.0.1:{port}"),
@@ -30,7 +27,6 @@ impl Scheme {
 /// The directories, ports and flags of a cluster's members.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// The program.
     pub binary: PathBuf,
     /// The directory for the data directory and the log file of each member.
     pub dir: PathBuf,
@@ -52,7 +48,6 @@ impl Layout {
         Ok(Layout { binary, dir, ports, flags: Vec::new() })
     }
 
-    /// The name of a member.
     pub fn name(&self, at: usize) -> String {
         format!("m{}", at + 1)
     }

@@ -20,7 +20,6 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// The access of one client to one member.
 #[derive(Clone, Debug)]
 pub struct MemberAccess {
     address: SocketAddr,
@@ -38,7 +37,6 @@ impl MemberAccess {
         MemberAccess { address, tls, channel }
     }
 
-    /// The member's address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

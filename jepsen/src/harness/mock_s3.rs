@@ -29,7 +29,6 @@ pub fn accept(handle: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'stat
     address
 }
 
-/// Reads the head of a request.
 pub fn head(stream: &mut impl Read) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -40,7 +39,6 @@ pub fn head(stream: &mut impl Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&head).into_owned())
 }
 
-/// The value of a header.
 pub fn header<'a>(head: &'a str, wanted: &str) -> Option<&'a str> {
     let mut headers = head.lines().filter_map(|line| line.split_once(": "));
     headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)

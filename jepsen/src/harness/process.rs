@@ -16,7 +16,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::Layout;
 
-/// A program that was started.
 pub struct Process {
     child: Child,
     pid: Pid,
@@ -53,7 +52,6 @@ impl Process {
         Process::spawn(command.current_dir(&layout.dir), &layout.log(at))
     }
 
-    /// The id of the process.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -94,7 +92,6 @@ impl Process {
         drop(self.signal(Signal::CONT));
     }
 
-    /// The exit status, if the process has ended.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         // An error would mean that other code has waited for the child. There is no such code.
         let status = self.child.try_wait().ok()??;

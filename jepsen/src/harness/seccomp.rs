@@ -25,7 +25,6 @@ pub const RESOURCES: &[c_long] = &[
     libc::SYS_setrlimit,
 ];
 
-/// The calls of io_uring.
 pub const IO_URING: &[c_long] =
     &[libc::SYS_io_uring_setup, libc::SYS_io_uring_register, libc::SYS_io_uring_enter];
 

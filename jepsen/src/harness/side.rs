@@ -8,14 +8,11 @@ use super::{Cluster, Error, Folder};
 /// The two sides of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
-    /// A real etcd.
     Etcd,
-    /// Holdfast.
     Holdfast,
 }
 
 impl Side {
-    /// The name in tables.
     pub fn name(self) -> &'static str {
         match self {
             Side::Etcd => "etcd",

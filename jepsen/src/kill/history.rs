@@ -31,7 +31,6 @@ pub enum Outcome {
     Unknown,
     /// The server has confirmed the write.
     Acked {
-        /// The revision of the write.
         revision: i64,
         /// When the answer arrived, counted from the beginning of the test.
         at: Duration,
@@ -41,7 +40,6 @@ pub enum Outcome {
 /// A key that is written once.
 #[derive(Clone, Copy, Debug)]
 pub struct Single {
-    /// The outcome of its put.
     pub put: Outcome,
     /// The outcome of its delete, if there was one.
     pub delete: Option<Outcome>,
@@ -50,13 +48,11 @@ pub struct Single {
 /// One attempt to swap a register.
 #[derive(Clone, Copy, Debug)]
 pub struct Swap {
-    /// The number of the register.
     pub register: usize,
     /// The revision of the value that was read, or 0 if the register did not exist.
     pub before: i64,
     /// The swap whose value was read.
     pub parent: Option<u64>,
-    /// The outcome of the swap.
     pub outcome: Outcome,
 }
 
@@ -95,18 +91,15 @@ pub struct History {
     pub singles: Vec<Vec<Single>>,
     /// All swaps, by number.
     pub swaps: Vec<Swap>,
-    /// The number of registers.
     pub registers: usize,
     /// The highest revision of all acknowledged writes (law 3).
     pub floor: i64,
-    /// The counts.
     pub totals: Totals,
     /// The first answers that violated a law while the test ran.
     pub broken: Vec<String>,
 }
 
 impl History {
-    /// Creates an empty history.
     pub fn new(connections: usize, registers: usize) -> History {
         History {
             start: Instant::now(),
@@ -221,7 +214,6 @@ impl History {
         swap
     }
 
-    /// Counts an error.
     pub fn error(&mut self, text: &str) {
         const KINDS_MAX: usize = 64;
         let errors = &mut self.totals.errors;
@@ -299,7 +291,6 @@ impl History {
 /// The revision recorded for a swap that found its register changed.
 pub const MISSED: i64 = -1;
 
-/// The name of a single.
 pub fn single_key(connection: usize, number: usize) -> Bytes {
     format!("u/{connection:02}/{number:07}").into()
 }
@@ -320,12 +311,10 @@ pub fn single_value(connection: usize, number: usize) -> Bytes {
     value.into()
 }
 
-/// The name of a register.
 pub fn register_key(register: usize) -> Bytes {
     format!("r/{register:02}").into()
 }
 
-/// The value that a swap writes.
 pub fn swap_value(swap: u64) -> Bytes {
     format!("swap {swap}").into()
 }

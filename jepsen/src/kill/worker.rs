@@ -22,7 +22,6 @@ const RECONNECT: Duration = Duration::from_millis(30);
 
 /// The state that the connections and the test share.
 pub struct Shared {
-    /// The history of all writes.
     pub history: RefCell<History>,
     /// When this many writes are acknowledged, the connections only read. This limits the number of
     /// writes of the test.

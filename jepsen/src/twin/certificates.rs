@@ -18,11 +18,9 @@ use crate::harness::{Authority, Tls};
 /// The names of the client certificates. No user is called `stranger`.
 pub const CLIENTS: [&str; 6] = ["plain", "root", "alice", "bob", "carol", "stranger"];
 
-/// The certificates in a folder.
 #[derive(Clone, Debug)]
 pub struct Certificates {
     folder: PathBuf,
-    /// The certificate of the members.
     pub members: Tls,
 }
 

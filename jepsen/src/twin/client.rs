@@ -66,9 +66,7 @@ struct Going {
     ended: bool,
 }
 
-/// One of the two clusters.
 pub struct ClusterClient {
-    /// The name in reports.
     pub name: String,
     schema: Schema,
     access: Access,

@@ -56,7 +56,6 @@ pub enum Area {
 }
 
 impl Area {
-    /// All areas.
     pub const ALL: &[Area] = &[
         Area::Kv,
         Area::Txn,
@@ -91,9 +90,7 @@ pub struct Known {
 /// Generates the steps of an area.
 pub struct Generator {
     area: Area,
-    /// The number of members.
     pub members: usize,
-    /// Makes the random choices.
     pub draw: Draw,
     /// Steps that come before new ones are generated.
     queue: VecDeque<Step>,
@@ -105,7 +102,6 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Creates the generator for an area and a seed.
     pub fn new(seed: u64, area: Area, setting: &Setting) -> Generator {
         let rng = Rng::new(seed).fork(area as u64);
         let draw = Draw { rng, known: Known { revision: 1, ..Known::default() } };
@@ -121,7 +117,6 @@ impl Generator {
         }
     }
 
-    /// The next step.
     pub fn next_step(&mut self) -> Step {
         if let Some(step) = self.queue.pop_front() {
             return step;
@@ -215,7 +210,6 @@ const RANGES: [(&str, &str); 12] = [
 ];
 
 impl Draw {
-    /// True with this probability.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.rng.chance(percent)
     }
@@ -225,7 +219,6 @@ impl Draw {
         self.rng.below(bound as u64) as usize
     }
 
-    /// Picks one of several values.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())]
     }

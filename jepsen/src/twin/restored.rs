@@ -21,7 +21,6 @@ use crate::harness::{Cluster, Folder, Side};
 pub struct Target {
     /// The kind of server.
     pub side: Side,
-    /// The server's program.
     pub server: PathBuf,
     /// The program and its first arguments, before `snapshot restore`.
     pub util: Vec<PathBuf>,

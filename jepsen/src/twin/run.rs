@@ -20,7 +20,6 @@ const LATE: Quiet = Quiet { missing: Duration::from_secs(2), done: Duration::fro
 /// The waiting times for Holdfast. It must give as many lines as etcd, and then no more.
 const OURS: Quiet = Quiet { missing: Duration::from_secs(3), done: Duration::from_millis(60) };
 
-/// The result of a script.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// The steps with etcd's lines.
@@ -35,11 +34,9 @@ pub struct Outcome {
     pub died: Option<String>,
 }
 
-/// The source of the steps.
 pub enum Source<'a> {
     /// This number of generated steps.
     Drawn(&'a mut Generator, usize),
-    /// The steps of a script.
     Script(&'a [Entry]),
 }
 

@@ -25,7 +25,6 @@ use step::Step;
 pub struct Entry {
     /// The remarks before the step.
     pub remarks: Vec<String>,
-    /// The step.
     pub step: Step,
     /// The lines of the answer. Empty in a script that was not recorded.
     pub lines: Vec<String>,
@@ -34,7 +33,6 @@ pub struct Entry {
 /// The cluster of a script, and the way in which clients reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The number of members.
     pub members: usize,
     /// The flags of each member.
     pub flags: Vec<String>,
@@ -55,7 +53,6 @@ impl Default for Setting {
 pub struct Script {
     /// The first remarks, about the whole script.
     pub head: Vec<String>,
-    /// The cluster.
     pub setting: Setting,
     /// The steps in order.
     pub entries: Vec<Entry>,

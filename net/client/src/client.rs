@@ -79,10 +79,8 @@ struct Line {
 /// The token of a caller. `None` for a caller without a user, or if authentication is off.
 type Token = Option<MetadataValue<Ascii>>;
 
-/// Why a call failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// The status that the server or the connection has returned.
     pub status: Status,
     /// Whether the login has failed.
     pub is_login: bool,
@@ -126,7 +124,6 @@ impl From<Failure> for Exit {
 /// What to do after a call has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Report the failure.
     GiveUp,
     /// Log in again, then call again.
     LogIn,
@@ -178,7 +175,6 @@ impl Client {
         }
     }
 
-    /// The same client with a connection of its own.
     #[doc(hidden)]
     pub fn with_own_connection(&self) -> Client {
         Client { line: Arc::default(), ..self.clone() }
@@ -571,11 +567,9 @@ pub fn text(bytes: &[u8]) -> Result<String, Status> {
     })
 }
 
-/// The answers of a stream.
 #[derive(Debug)]
 pub struct Answers<A> {
     messages: tonic::Streaming<Bytes>,
-    /// The connection of the stream.
     pub link: Link,
     of: std::marker::PhantomData<fn() -> A>,
 }
@@ -643,7 +637,6 @@ const FOR_VOTERS: &str = "etcdserver: rpc not supported for learner";
 /// Go's message when the time of a context is up.
 pub const DEADLINE: &str = "context deadline exceeded";
 
-/// The most attempts for a call.
 const ATTEMPTS_MAX: u32 = 100;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 /// How long an endpoint may be silent before the next one is tried at the same time.

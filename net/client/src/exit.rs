@@ -5,14 +5,12 @@ use std::fmt::{self, Display, Formatter};
 /// The exit of a command that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
-    /// The exit code.
     pub code: i32,
     /// The whole text for the standard error.
     text: String,
 }
 
 impl Exit {
-    /// The request failed.
     pub const ERROR: i32 = 1;
     /// No connection, or the server refused a lease.
     pub const BAD_CONNECTION: i32 = 2;
@@ -29,7 +27,6 @@ impl Exit {
     /// A signal ended the command that was run under a lock.
     pub const KILLED: i32 = 255;
 
-    /// An exit with a message.
     pub fn new(code: i32, sentence: impl Display) -> Exit {
         Exit { code, text: format!("Error: {sentence}\n") }
     }

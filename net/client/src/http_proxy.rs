@@ -11,7 +11,6 @@ use std::net::IpAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// An HTTP proxy.
 #[derive(Clone)]
 pub struct Proxy {
     /// `host:port`
@@ -88,7 +87,6 @@ pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || ip(host).is_some_and(|address| address.to_canonical().is_loopback())
 }
 
-/// Whether a host is an address in the network `network/bits`.
 pub fn in_network(host: &str, network: &str, bits: &str) -> bool {
     let common = match (ip(network), ip(host)) {
         (Some(IpAddr::V4(a)), Some(IpAddr::V4(b))) => (a.to_bits() ^ b.to_bits()).leading_zeros(),

@@ -32,10 +32,8 @@ pub struct Keeper {
     alive_until: Instant,
 }
 
-/// The result of a renewal.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Renewal {
-    /// It was renewed.
     Done(pb::LeaseKeepAliveResponse),
     /// It has expired or was revoked.
     Gone,

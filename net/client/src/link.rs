@@ -38,7 +38,6 @@ pub struct Link {
     phase: watch::Receiver<Phase>,
 }
 
-/// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Nothing was received yet.
@@ -49,10 +48,8 @@ enum Phase {
     Broken,
 }
 
-/// A call that failed.
 #[derive(Debug)]
 pub struct Fault {
-    /// The status with which it failed.
     pub status: Status,
     /// Whether the request has certainly not reached the server.
     pub is_unsent: bool,
@@ -85,7 +82,6 @@ impl Link {
         Ok(Link { grpc: grpc.max_decoding_message_size(receive_max), phase })
     }
 
-    /// Whether the connection is open.
     pub fn is_open(&self) -> bool {
         *self.phase.borrow() == Phase::Open
     }

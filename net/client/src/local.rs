@@ -17,12 +17,10 @@ use crate::secure::{ClientTls, Secure};
 /// The message of a call whose members have all stopped for good.
 pub const GONE: &str = "all members of this client have stopped";
 
-/// A member in this process.
 pub trait LocalMember: Debug + Send + Sync {
     /// A new connection to the member's gRPC services; `None` while the member does not serve.
     fn connect(&self) -> Option<DuplexStream>;
 
-    /// Whether the member takes calls now.
     fn is_serving(&self) -> bool;
 
     /// Whether the member will never serve again.

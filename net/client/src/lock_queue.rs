@@ -21,13 +21,11 @@ use crate::client::{Client, Failure};
 use crate::watches::Watches;
 use crate::{method, prefix_end};
 
-/// A place in a line.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Makes calls about the line, without a time limit.
     client: Client,
     line: Vec<u8>,
-    /// The key of the place.
     pub key: Vec<u8>,
     /// The revision at which the key was created. Keys with smaller ones are before it.
     pub revision: i64,
@@ -35,10 +33,8 @@ pub struct Place {
     pub is_first: bool,
 }
 
-/// Why a wait in a line has failed.
 #[derive(Debug)]
 pub enum WaitError {
-    /// A call has failed.
     Call(Failure),
     /// The watch of a key has ended for this reason.
     Watch(String),
@@ -54,9 +50,6 @@ impl From<Failure> for WaitError {
 
 impl Place {
     /// Takes a place at the end of the line.
-    ///
-    /// # Errors
-    /// The call failed.
     pub async fn take(
         client: &Client,
         name: &[u8],
@@ -128,9 +121,6 @@ impl Place {
     }
 
     /// Reads the key of the place.
-    ///
-    /// # Errors
-    /// The call failed.
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         let request = pb::RangeRequest { key: self.key.clone().into(), ..Default::default() };
         self.client.ask(&method::RANGE, &request).await

@@ -6,7 +6,6 @@ use holdfast_core::api::auth::Secret;
 
 use crate::secure::Secure;
 
-/// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The endpoints to connect to. There is at least one.
@@ -23,7 +22,6 @@ pub struct Options {
     pub receive_max: usize,
     /// Which endpoints use TLS, and how.
     pub secure: Secure,
-    /// The identity of the caller.
     pub caller: Caller,
 }
 
@@ -42,14 +40,10 @@ pub fn pings((interval, wait): (Duration, Duration)) -> Option<(Duration, Durati
     (!interval.is_zero()).then_some((interval.max(PING_INTERVAL_MIN), wait))
 }
 
-/// The identity of a caller.
 #[derive(Clone, Debug)]
 pub enum Caller {
-    /// No user.
     Nobody,
-    /// A user with a password.
     User(Vec<u8>, Secret),
-    /// A token.
     Token(Secret),
 }
 

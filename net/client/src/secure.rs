@@ -44,9 +44,7 @@ use crate::target::Target;
 pub struct ClientTls {
     /// The file with the trusted authorities.
     pub cacert: String,
-    /// The file with the client's certificate.
     pub cert: String,
-    /// The file with the client's key.
     pub key: String,
     /// Whether an endpoint without a scheme is called without TLS, unless a file is given.
     pub insecure_transport: bool,

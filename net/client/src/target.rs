@@ -9,12 +9,10 @@
 
 use crate::exit::Exit;
 
-/// An address to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// `host:port`, or the path of a unix socket.
     pub address: String,
-    /// Whether it is a unix socket.
     pub is_unix: bool,
     /// Whether the scheme asks for TLS; `None` if the flags decide.
     pub is_secure: Option<bool>,

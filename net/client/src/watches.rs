@@ -22,7 +22,6 @@ use tonic::{Code, Status};
 use crate::client::{Answers, Client, Failure, Queue, error_text, has_login_ended};
 use crate::method;
 
-/// The watches of a command.
 #[derive(Debug)]
 pub struct Watches {
     client: Client,
@@ -48,19 +47,15 @@ struct Stream {
     asked: VecDeque<i64>,
 }
 
-/// A message of a watch.
 #[derive(Clone, Debug)]
 pub struct WatchMessage {
-    /// The id of the watch.
     pub id: i64,
-    /// The server's answer.
     pub answer: pb::WatchResponse,
     /// Why the watch has ended; `None` if it continues.
     pub end: Option<String>,
 }
 
 impl Watches {
-    /// No watches yet.
     pub fn new(client: &Client) -> Watches {
         Watches {
             client: client.patient(),
@@ -217,7 +212,6 @@ impl Watches {
 }
 
 impl Stream {
-    /// Opens a stream with all watches in it.
     async fn open(
         client: &Client,
         wanted: &BTreeMap<i64, pb::WatchCreateRequest>,

@@ -95,7 +95,6 @@ pub(super) struct Task<IO: AsyncRead + AsyncWrite + Unpin> {
     services: Rc<RefCell<dyn Services>>,
     timer: Rc<dyn Timer>,
     deadline: LoopTimer,
-    /// See [`super::GrpcOptions`].
     pub(super) certified_user: Option<Arc<str>>,
     /// `None` if the connection serves only gRPC.
     pub(super) pages: Option<Pages>,

@@ -34,10 +34,8 @@ pub struct PageRequest {
     pub head: PageHead,
     /// The user that the client's certificate names.
     pub certified_user: Option<Arc<str>>,
-    /// The client's address.
     pub remote: Option<std::net::SocketAddr>,
     pub body: PageBody,
-    /// Takes its answer.
     pub answer: PageAnswer,
 }
 
@@ -117,7 +115,6 @@ fn gone() -> io::Error {
     io::ErrorKind::ConnectionReset.into()
 }
 
-/// Takes the requests for pages.
 pub(super) type PageServer = Rc<dyn Fn(PageRequest)>;
 
 type Carrier = Pin<Box<dyn Future<Output = ()>>>;

@@ -66,7 +66,6 @@ impl TransportDelays {
     }
 }
 
-/// The pools of one worker.
 #[derive(Debug)]
 pub(super) struct Pools {
     /// The size of the pool for grants, and of that for unsent messages.
@@ -118,7 +117,6 @@ impl Pools {
         self.bytes / 4
     }
 
-    /// Queues a large request of a connection.
     pub fn want(&mut self, connection: u64, request: LargeRequest) -> Ticket {
         self.waiting.push((connection, ()), request.bytes as u64, (connection, request))
     }

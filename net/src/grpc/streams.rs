@@ -103,7 +103,6 @@ struct Entry {
 struct Called {
     method: Method,
     since: Instant,
-    /// The call's deadline.
     until: Instant,
     /// Whether the call is a transaction that only reads.
     reads: bool,
@@ -203,7 +202,6 @@ impl Streams {
         Streams { tallies, ..self }
     }
 
-    /// The statistics of this worker's calls.
     pub fn tallies(&self) -> &Arc<CallStatistics> {
         &self.tallies
     }
@@ -359,7 +357,6 @@ impl Streams {
         self.table.borrow().open
     }
 
-    /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.table.borrow().connections.len()
     }

@@ -31,7 +31,6 @@ impl Count {
         self.0.store(self.0.load(Relaxed).wrapping_add(by), Relaxed);
     }
 
-    /// The sum.
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
@@ -40,10 +39,8 @@ impl Count {
 /// The number of gRPC's status codes.
 pub const CODES: usize = 17;
 
-/// The statistics of one method.
 #[derive(Debug, Default)]
 pub struct MethodTally {
-    /// Calls that began.
     pub begun: Count,
     /// Calls that ended, by the number of their code.
     pub ended: [Count; CODES],
@@ -87,7 +84,6 @@ impl Default for CallStatistics {
 }
 
 impl CallStatistics {
-    /// The calls of one method.
     #[inline]
     pub fn of(&self, method: Method) -> &MethodTally {
         &self.methods[method as usize]
@@ -134,7 +130,6 @@ pub struct TtlCounts {
 const TTL_BUCKETS: usize = 24;
 
 impl TtlCounts {
-    /// Counts one.
     pub fn observe(&self, seconds: i64) {
         let seconds = u64::try_from(seconds).unwrap_or(0);
         // 1 second belongs to the first bucket, 2 to the second, 3 and 4 to the third.

@@ -92,7 +92,6 @@ pub trait Names {
     }
 }
 
-/// How a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// The client disconnected, or the connection was drained and has no open call.
@@ -287,7 +286,6 @@ impl Connection {
         self.is_resumable()
     }
 
-    /// Whether [`Connection::resume`] would do something.
     pub fn is_resumable(&self) -> bool {
         let streams = !self.resumable.is_empty() || !self.packing.is_empty() || self.can_unpark();
         self.can_handle_rest() || streams

@@ -17,19 +17,14 @@ use crate::call::Method;
 pub(super) enum Tag {
     /// A field that no request may have.
     Malformed,
-    /// `:method: POST`
     MethodPost,
-    /// Another `:method`.
     MethodOther,
     Scheme,
     Authority,
-    /// `:path` of a method that is served.
     Path(Method),
-    /// Another `:path`.
     PathOther,
     /// `content-type: application/grpc`, alone or with a suffix.
     ContentTypeGrpc,
-    /// Another `content-type`.
     ContentTypeOther,
     ContentLength(u64),
     Timeout(Duration),
@@ -44,13 +39,10 @@ pub(super) enum Tag {
     Ordinary,
 }
 
-/// How a client compresses its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
-    /// No compression.
     Identity,
     Gzip,
-    /// An encoding that this server does not support.
     Unknown,
 }
 

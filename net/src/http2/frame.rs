@@ -6,7 +6,6 @@
 //!
 //! Worked example: `00 00 08 06 00 00 00 00 00` is the head of a PING with eight bytes.
 
-/// Bytes of a frame's head.
 pub(super) const HEAD: usize = 9;
 
 /// The largest payload that is accepted. This server never offers a larger SETTINGS_MAX_FRAME_SIZE.
@@ -75,15 +74,12 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Reason {
-    /// Nothing is wrong.
     NoError = 0,
-    /// The protocol was violated.
     Protocol = 1,
     /// More was sent than the window allows, or a window grew too large.
     FlowControl = 3,
     /// A frame arrived on a stream that the sender had ended.
     StreamClosed = 5,
-    /// A frame of the wrong size.
     FrameSize = 6,
     /// The stream was not processed. The client may try again.
     RefusedStream = 7,
@@ -178,7 +174,6 @@ pub(super) fn put_goaway(out: &mut Vec<u8>, last: u32, reason: Reason, text: &st
     out.extend_from_slice(text.as_bytes());
 }
 
-/// SETTINGS with these parameters.
 pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     put_head(out, Kind::Settings, 0, (0, settings.len() * 6));
     for (name, value) in settings {

@@ -54,7 +54,6 @@ const BLOCK_BYTES: usize = 1 << 10;
 /// The highest compression ratio that deflate can reach.
 const RATIO_MAX: usize = 1032;
 
-/// Bytes that are compressed in one step.
 pub(super) const STEP_BYTES: usize = 16 << 10;
 
 /// An error in a compressed message. Its text is that of Go's library.
@@ -244,13 +243,11 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    /// Adds a message.
     pub(super) fn put(&mut self, message: Payload) {
         self.bytes += message.len();
         self.waiting.push_back(message);
     }
 
-    /// Whether messages wait.
     pub(super) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }

@@ -28,7 +28,6 @@ const SHOWN_BYTES_MAX: usize = 128;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) method: Method,
-    /// The metadata that etcd reads.
     pub(super) metadata: Metadata,
     /// How long the client waits.
     pub(super) timeout: Option<Duration>,
@@ -60,10 +59,8 @@ pub enum PageMode {
     Only,
 }
 
-/// Names and values of header fields.
 pub type PageFields = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The head of a request for a page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PageHead {
     pub method: String,
@@ -87,7 +84,6 @@ pub(super) enum Request {
     Foreign(NotGrpc),
     /// A header list that violates HTTP/2.
     Malformed,
-    /// A header list that is too large.
     TooLarge,
 }
 
@@ -113,7 +109,6 @@ impl Request {
 /// A request that is not gRPC. It is answered after its end, with the status text as body.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotGrpc {
-    /// `:status`
     pub(super) http: u16,
     /// The corresponding gRPC status.
     pub(super) status: GrpcStatus,
@@ -121,7 +116,6 @@ pub(super) struct NotGrpc {
     pub(super) content_length: Option<u64>,
 }
 
-/// The value of `:path`.
 #[derive(Debug, Default)]
 enum Path {
     #[default]

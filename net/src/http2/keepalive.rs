@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 
-/// When to ping and how long to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepaliveOptions {
     /// The time between the last received byte and the next ping (`--grpc-keepalive-interval`).
@@ -21,7 +20,6 @@ pub struct KeepaliveOptions {
     pub timeout: Duration,
 }
 
-/// The action that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing,

@@ -58,7 +58,6 @@ impl Piece {
         self.sent > 0
     }
 
-    /// See [`Payload::detach`].
     pub(super) fn detach(&mut self) {
         self.body.detach();
     }

@@ -24,7 +24,6 @@ pub struct Rate {
     pub per_second: u32,
 }
 
-/// The state of one rate limit.
 #[derive(Debug)]
 pub(super) struct Bucket {
     rate: Rate,
@@ -71,7 +70,6 @@ const STRIKES_MAX: u32 = 2;
 /// The least time between pings without an open call.
 const IDLE_MIN: Duration = Duration::from_secs(2 * 3600);
 
-/// The state of the limit on a client's pings.
 #[derive(Debug)]
 pub(super) struct PingLimit {
     /// The least time between pings with an open call (`--grpc-keepalive-min-time`).

@@ -33,7 +33,6 @@ const SLOTS_KEPT: usize = 256;
 /// the lists.
 pub(super) const STREAM_BYTES: usize = 424;
 
-/// One call.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     /// HTTP/2's id; 0 when the slot is free.
@@ -78,7 +77,6 @@ pub(super) struct Stream {
     pub(super) kept: usize,
     /// Whether the request is large, and has its grant.
     pub(super) grant: Grant,
-    /// Whether the stream is parked.
     pub(super) parking: Parking,
     /// Whether the stream's messages use up the connection's credit.
     pub(super) uses_credit: bool,
@@ -164,7 +162,6 @@ impl Hasher for IdHasher {
     }
 }
 
-/// How a stream was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Closed {
     /// The server closed it. The client may still send frames, which are ignored.

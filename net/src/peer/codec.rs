@@ -41,7 +41,6 @@ const FLAG_REJECT: u8 = 1;
 const FLAG_SNAPSHOT: u8 = 2;
 const FLAG_PROOF: u8 = 4;
 
-/// Appends a message as a complete frame.
 pub fn encode_frame(message: &Message, out: &mut BytesMut) {
     out.reserve(frame_len(message));
     match message {

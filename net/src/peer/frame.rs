@@ -18,10 +18,8 @@ pub const MAGIC: [u8; 4] = [0xF5, b'H', b'F', b'P'];
 /// The version of the frame format. The version of the payloads is agreed on in the handshake.
 pub const FRAMING: u8 = 1;
 
-/// The length of the header.
 pub const HEADER: usize = 16;
 
-/// The type of a frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -58,7 +56,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind with this number, if there is one.
     pub fn from_wire(number: u8) -> Option<Kind> {
         use Kind::*;
         [
@@ -88,7 +85,6 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub kind: Kind,
-    /// Everything after the header.
     pub payload: Bytes,
 }
 
@@ -102,7 +98,6 @@ pub enum Seen {
     HttpAnswer(String),
     /// The preface of HTTP/2: a gRPC client.
     Http2,
-    /// A TLS handshake.
     Tls,
     /// An unknown protocol, with the first bytes.
     Other(Bytes),
@@ -172,9 +167,7 @@ pub enum FrameError {
         /// The position of the frame: the number of bytes before it on the connection.
         at: u64,
     },
-    /// The frame is longer than this side accepts.
     TooLarge {
-        /// The length of the whole frame.
         length: u64,
         max: u64,
     },
@@ -182,14 +175,12 @@ pub enum FrameError {
     Checksum {
         /// The position of the frame: the number of bytes before it on the connection.
         at: u64,
-        /// The checksum in the frame.
         stored: u32,
         /// The checksum of the received bytes.
         computed: u32,
     },
     /// The frame is complete, but its kind is unknown.
     UnknownKind(u8),
-    /// The payload is invalid for its kind.
     Malformed {
         kind: Kind,
         /// The invalid part.
@@ -275,7 +266,6 @@ impl FrameReader {
         }
     }
 
-    /// The next frame, if it is complete.
     pub fn pop(&mut self) -> Result<Option<Frame>, FrameError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());

@@ -67,12 +67,10 @@ impl LinkOptions {
     }
 }
 
-/// An event for the owner of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     /// The handshake has succeeded. Messages can be sent.
     Opened {
-        /// The id of the other member.
         peer: MemberId,
         /// The information that the other member has sent about itself.
         hello: PeerHello,
@@ -170,14 +168,12 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The reason why a link has closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkError {
     /// The received bytes are damaged, or not the peer protocol.
     Frame(FrameError),
     /// The other side refused this one.
     RefusedBy(Refusal),
-    /// This side has refused the other.
     Refused {
         why: Refusal,
         /// The cluster that the other side has stated.
@@ -214,7 +210,6 @@ impl fmt::Display for LinkError {
 
 impl std::error::Error for LinkError {}
 
-/// The reason why [`Link::send`] has refused a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
     /// The handshake is not complete, or the link is closed.
@@ -306,7 +301,6 @@ impl Link {
         self.peer_standing.as_ref()
     }
 
-    /// Handles received bytes, and appends the resulting events to `out`.
     pub fn receive(&mut self, bytes: &[u8], out: &mut Vec<LinkEvent>) {
         if self.phase == Phase::Closed {
             return;

@@ -66,7 +66,6 @@ impl Default for MemberListRequest {
 }
 
 impl MemberListRequest {
-    /// The bytes of the question.
     pub fn question() -> Bytes {
         let mut out = BytesMut::new();
         write_frame(Kind::Inquire, &mut out, |_| {});

@@ -30,7 +30,6 @@ pub enum Question {
 }
 
 impl Question {
-    /// The question as a frame.
     pub fn encode(self) -> Bytes {
         let ids = match self {
             Question::Members => [0, 0],
@@ -90,7 +89,6 @@ pub enum Received {
     Listing(Listing),
 }
 
-/// Reads the first frame of a connection.
 #[derive(Debug)]
 pub struct FirstFrame(FrameReader);
 

@@ -24,7 +24,6 @@ use tonic::{Request, Response, Status};
 /// A method with requests of type `Q` and answers of type `A`.
 #[derive(Debug)]
 pub struct Rpc<Q, A> {
-    /// The HTTP/2 path of the method.
     pub path: &'static str,
     types: PhantomData<fn(Q) -> A>,
 }
@@ -53,7 +52,6 @@ impl Stub {
         Stub { grpc, metadata: MetadataMap::new() }
     }
 
-    /// Adds metadata to every call.
     pub fn with_metadata(self, metadata: MetadataMap) -> Stub {
         Stub { metadata, ..self }
     }
@@ -66,9 +64,6 @@ impl Stub {
     }
 
     /// Makes a call with one message and one answer.
-    ///
-    /// # Errors
-    /// The status of a call that has failed.
     pub async fn unary<Q: Message, A: Message + Default>(
         &self,
         path: &'static str,
@@ -168,9 +163,6 @@ impl<A> Streaming<A> {
 impl<A: Message + Default> Streaming<A> {
     /// Waits for the next answer. `None` if the call has succeeded. The future may be dropped, and
     /// the function called again.
-    ///
-    /// # Errors
-    /// The status of a call that has failed.
     pub async fn message(&mut self) -> Result<Option<A>, Status> {
         self.messages.message().await?.map(decode).transpose()
     }

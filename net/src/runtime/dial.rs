@@ -68,7 +68,7 @@ pub async fn race<T, A: Future<Output = io::Result<T>>, S: Future<Output = ()>>(
     }
 }
 
-/// Law 1.
+/// Orders the addresses so that IPv4 and IPv6 alternate (law 1).
 fn alternating(places: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first = places.first().map(SocketAddr::is_ipv4);
     let (preferred, others): (Vec<_>, Vec<_>) =

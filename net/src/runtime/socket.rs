@@ -17,7 +17,6 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-/// A connection.
 #[derive(Debug)]
 pub enum Socket {
     Tcp(TcpStream),
@@ -32,9 +31,6 @@ pub enum Detached {
 
 impl Socket {
     /// Removes the connection from this thread's event loop.
-    ///
-    /// # Errors
-    /// Those of the system.
     pub fn detach(self) -> io::Result<Detached> {
         match self {
             Socket::Tcp(stream) => stream.into_std().map(Detached::Tcp),
@@ -53,9 +49,6 @@ impl Socket {
 
 impl Detached {
     /// Adds the connection to this thread's event loop.
-    ///
-    /// # Errors
-    /// Those of the system.
     pub fn attach(self) -> io::Result<Socket> {
         match self {
             Detached::Tcp(stream) => TcpStream::from_std(stream).map(Socket::Tcp),
@@ -119,7 +112,6 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// Accepts connections.
 #[derive(Debug)]
 pub enum Listener {
     Tcp(TcpListener),
@@ -128,9 +120,6 @@ pub enum Listener {
 
 impl Listener {
     /// The next connection.
-    ///
-    /// # Errors
-    /// Those of the system.
     pub async fn accept(&self) -> io::Result<Socket> {
         match self {
             Listener::Tcp(listener) => Ok(Socket::Tcp(listener.accept().await?.0)),

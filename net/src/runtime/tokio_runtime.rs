@@ -140,7 +140,6 @@ fn bind_exactly(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Whether the error says that the machine has no IPv6.
 fn has_no_ipv6(error: &io::Error) -> bool {
     let code = error.raw_os_error().map(rustix::io::Errno::from_raw_os_error);
     matches!(code, Some(rustix::io::Errno::AFNOSUPPORT | rustix::io::Errno::ADDRNOTAVAIL))
@@ -151,9 +150,6 @@ fn has_no_ipv6(error: &io::Error) -> bool {
 /// lost or queued there, but BBR waits for a timer after each 64 KiB, which takes a fifth of the
 /// CPU of a range of 10,000 keys, and two fifths for a megabyte of pods. Other connections keep the
 /// system's choice.
-///
-/// # Errors
-/// Those of the system.
 pub fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     // Go's periods. Without probes, a quiet watch over HTTP/1 would never end if its client loses

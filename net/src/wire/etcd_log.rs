@@ -116,7 +116,6 @@ pub fn encode_publication(member: MemberId, name: &str, urls: &[String], out: &m
     prost::encoding::message::encode(MEMBER_ATTRIBUTES, &request, out);
 }
 
-/// A request of etcd's old API.
 #[derive(Clone, PartialEq, Message)]
 struct OldRequest {
     #[prost(string, tag = "2")]

@@ -61,7 +61,7 @@ pub fn fuzz_wire(data: &[u8]) {
     });
 }
 
-/// Checks law 2.
+/// Asserts that `read` and prost decode the same message, if both accept it (law 2).
 fn agree<M, E>(message: &Bytes, read: impl Fn(read::Reader, &mut M) -> Result<(), E>)
 where
     M: Message + Default + PartialEq + Debug,

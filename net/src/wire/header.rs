@@ -18,7 +18,6 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The header as a message.
     pub fn header(self, header: Header) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.cluster.0,
@@ -28,7 +27,6 @@ impl Origin {
         }
     }
 
-    /// The length of what [`Origin::write`] writes.
     pub(super) fn len(self, header: Header) -> usize {
         write::framed_len(HEADER, self.body_len(header))
     }
@@ -57,7 +55,6 @@ pub(super) fn write_inner(revision: Revision, out: &mut BytesMut) {
     write::int(out, 3, revision.0);
 }
 
-/// The length of what [`write_inner`] writes.
 pub(super) fn inner_len(revision: Revision) -> usize {
     write::framed_len(HEADER, write::int_len(3, revision.0))
 }

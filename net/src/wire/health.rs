@@ -7,7 +7,6 @@ use crate::call::{Code, GrpcStatus};
 use crate::proto::health as pb;
 use crate::proto::health::health_check_response::ServingStatus;
 
-/// The state of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serving {
     Serving,

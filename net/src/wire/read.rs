@@ -52,7 +52,6 @@ impl From<Malformed> for Unreadable {
     }
 }
 
-/// The content of a field.
 enum Value<'a> {
     Varint(u64),
     Len(Reader<'a>),
@@ -68,7 +67,6 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a cursor over the whole message.
     pub(super) fn new(message: &'a Bytes) -> Reader<'a> {
         Reader { message, at: 0, end: message.len() }
     }
@@ -78,7 +76,6 @@ impl<'a> Reader<'a> {
         self.message.slice(self.at..self.end)
     }
 
-    /// The next field; `None` at the end.
     fn next(&mut self) -> Result<Option<(u32, Value<'a>)>, Malformed> {
         if self.at == self.end {
             return Ok(None);

@@ -19,7 +19,6 @@ use crate::call::Method;
 /// Nothing is added to a line of this length.
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// The most bytes that are shown of a key.
 const KEY_BYTES_MAX: usize = 256;
 
 /// The deepest nesting that is shown.

@@ -8,7 +8,6 @@ use holdfast_core::api::rejection::Rejection;
 use super::read::{Malformed, Unreadable};
 use crate::call::{Code, GrpcStatus};
 
-/// The status of a refused call.
 pub fn status_of(rejection: Rejection) -> GrpcStatus {
     GrpcStatus { code: code_of(rejection), message: rejection.text().into() }
 }

@@ -20,7 +20,6 @@ struct Listed {
     is_learner: bool,
 }
 
-/// Reads the page `/members`.
 pub fn parse(page: &[u8]) -> Result<Vec<Member>, String> {
     let listed: Vec<Listed> = serde_json::from_slice(page)
         .map_err(|error| format!("its list of members is invalid: {error}"))?;

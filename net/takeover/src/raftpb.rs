@@ -113,7 +113,6 @@ pub struct ConfChange {
 }
 
 impl Message {
-    /// Decodes a message from a peer.
     pub fn read(bytes: Bytes) -> Result<Message, String> {
         let text = |error| format!("a message cannot be decoded: {error}");
         let (mut rest, mut fields) = (&bytes[..], 0..ENTRIES_MAX);

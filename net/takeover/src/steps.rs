@@ -39,7 +39,6 @@ pub enum Condition {
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub id: MemberId,
-    /// Its name for messages.
     pub name: String,
     pub is_learner: bool,
     pub condition: Condition,
@@ -159,7 +158,7 @@ impl Survey {
         }
     }
 
-    /// Laws 3 and 4.
+    /// Checks that the cluster is fit for a step towards `goal` (laws 3 and 4).
     fn check(&self, goal: Program) -> Result<(), String> {
         let voters = self.members.iter().filter(|member| !member.is_learner).count();
         let mut differences =

@@ -26,7 +26,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The stream's name in its path.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Messages => "message",
@@ -62,7 +61,6 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A reader of the stream on which `from` sends to `to`.
     pub fn new(kind: Kind, from: u64, to: u64) -> Reader {
         let next = Message { kind: raftpb::APPEND, from, to, ..Message::default() };
         Reader { kind, buffer: BytesMut::new(), next, open: None }

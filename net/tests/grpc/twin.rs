@@ -30,7 +30,6 @@ enum Plan {
     Late,
 }
 
-/// The client's side of the connection.
 #[derive(Clone, Debug)]
 struct Client {
     pipe: usize,

@@ -23,7 +23,6 @@ pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-/// tokio's clock.
 pub struct Clock(pub tokio::time::Instant);
 
 impl Timer for Clock {
@@ -244,7 +243,6 @@ pub fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
     request.body(()).expect("a legal request")
 }
 
-/// Opens a call.
 pub fn open(
     sender: &mut SendRequest<Bytes>,
     path: &str,

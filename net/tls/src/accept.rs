@@ -41,7 +41,6 @@ pub struct Session {
 pub enum Speaks {
     /// `h2`: gRPC.
     Http2,
-    /// `http/1.1`
     Http1,
 }
 

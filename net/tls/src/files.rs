@@ -62,7 +62,6 @@ pub fn stamps(options: &TlsOptions) -> Vec<Stamp> {
     pairs.chain(&options.trusted_ca).chain(&options.revoked).map(|path| Stamp::of(path)).collect()
 }
 
-/// The contents of the files.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Material {
     /// The certificate for connections that this member accepts, and its key.

@@ -27,7 +27,6 @@ use crate::verify::NOT_ALLOWED;
 /// Bytes read for one step; less than rustls can hold in decrypted form.
 const READ_BYTES: usize = 4096;
 
-/// The role of this member in a handshake.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     /// The other side has connected to this member.
@@ -36,7 +35,6 @@ pub(crate) enum Role {
     Client(ServerName<'static>),
 }
 
-/// Why a handshake failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The connection was closed or broke during the handshake.
@@ -52,7 +50,6 @@ struct Step {
     result: Result<(), Failure>,
 }
 
-/// A handshake under way.
 pub(crate) struct Handshake {
     pub credentials: Arc<Credentials>,
     pub role: Role,

@@ -37,14 +37,10 @@ const USUAL_RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 /// largest key that OpenSSL uses, and bounds the time of one signature.
 const RSA_BITS: RangeInclusive<usize> = 1024..=16_384;
 
-/// A hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hash {
-    /// SHA-256
     Sha256,
-    /// SHA-384
     Sha384,
-    /// SHA-512
     Sha512,
 }
 
@@ -61,7 +57,6 @@ pub enum Scheme {
     Ecdsa(Hash),
     /// ECDSA, with two numbers of fixed size. The hash must be that of the curve.
     EcdsaFixed(Hash),
-    /// Ed25519.
     Ed25519,
 }
 
@@ -80,7 +75,6 @@ pub(crate) const TLS_SCHEMES: [(SignatureScheme, Scheme); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA512, Scheme::RsaPkcs1(Hash::Sha512)),
 ];
 
-/// The algorithm of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Rsa,
@@ -99,7 +93,6 @@ const KINDS: [(Kind, AlgorithmIdentifier); 5] = [
     (Kind::Ed25519, alg_id::ED25519),
 ];
 
-/// A public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     kind: Kind,
@@ -140,7 +133,6 @@ impl PublicKey {
         is_whole.then(|| PublicKey { kind, bytes: bytes.to_vec() })
     }
 
-    /// The key as a SubjectPublicKeyInfo.
     pub(crate) fn info(&self) -> SubjectPublicKeyInfoDer<'static> {
         let row = KINDS.iter().find(|(kind, _)| *kind == self.kind);
         public_key_to_spki(&row.expect("every kind has a row").1, &self.bytes)

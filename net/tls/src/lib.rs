@@ -58,12 +58,9 @@ pub use x509::fuzz_certificates;
 /// How often a thread checks the files, whether or not anybody connects.
 pub const WATCH_EVERY: Duration = Duration::from_secs(10);
 
-/// The two kinds of TLS connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Connections of clients.
     Clients,
-    /// Connections between members.
     Peers,
 }
 
@@ -89,7 +86,6 @@ impl Side {
     }
 }
 
-/// A certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFiles {
     /// PEM, with the chain up to an authority that others trust.
@@ -101,7 +97,6 @@ pub struct KeyFiles {
 /// The TLS flags for one kind of connection. The files are not read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// The kind of connection.
     pub side: Side,
     /// `--cert-file`, `--key-file`
     pub own: Option<KeyFiles>,
@@ -142,7 +137,6 @@ impl TlsOptions {
 /// The server configurations of a port.
 #[derive(Clone)]
 struct Servers {
-    /// For any client.
     any: Arc<ServerConfig>,
     /// For clients that can exchange keys with X25519 or P-256, alone or with ML-KEM.
     quick: Arc<ServerConfig>,
@@ -229,7 +223,6 @@ pub struct Tallies {
     pub ends: AtomicI64,
 }
 
-/// The part of a member's configuration that concerns TLS.
 pub trait TlsSettings {
     /// The options of one kind of connection, and the hosts on which the member listens for it.
     /// `None` if that kind needs no TLS.
@@ -245,7 +238,6 @@ pub struct MemberTls {
     /// For clients: `--listen-client-urls`, `--listen-client-http-urls` and
     /// `--listen-metrics-urls`.
     pub clients: Option<Arc<Credentials>>,
-    /// For other members.
     pub peers: Option<Arc<Credentials>>,
 }
 

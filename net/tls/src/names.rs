@@ -73,12 +73,9 @@ fn covers(pattern: &str, host: &str) -> bool {
 /// The valid certificates that are accepted, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Allowed {
-    /// All of them.
     #[default]
     All,
-    /// Certificates with one of these common names.
     CommonNames(Vec<String>),
-    /// Certificates for one of these hosts.
     Hosts(Vec<String>),
 }
 

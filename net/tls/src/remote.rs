@@ -24,12 +24,9 @@ use crate::names::Names;
 const ONLY_FIRST_NAME: &str =
     "; without the feature `dns`, only the first PTR record of an address counts";
 
-/// Resolves host names to addresses and addresses to host names.
 pub trait Resolver {
-    /// The names of an address.
     fn names_of(&self, address: IpAddr) -> Vec<String>;
 
-    /// The addresses of a name.
     fn addresses_of(&self, name: &str) -> Vec<IpAddr>;
 }
 

@@ -14,7 +14,6 @@ use std::ffi::OsString;
 use std::ops::Range;
 use std::path::Path;
 
-/// Stands for a secret.
 pub const HIDDEN: &str = "[hidden]";
 
 /// The text without private keys, JSON web tokens, and the user information of URLs.

@@ -24,12 +24,9 @@ pub struct Protocol {
     pub suites: Option<Vec<CipherSuite>>,
 }
 
-/// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// TLS 1.2
     Tls12,
-    /// TLS 1.3
     Tls13,
 }
 

@@ -39,7 +39,6 @@ pub(crate) enum Purpose {
     Client,
 }
 
-/// Why a certificate is not trusted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Distrust {
     /// No trusted or sent certificate has the name of an issuer.
@@ -66,7 +65,6 @@ pub(crate) struct Verifier<'a> {
     pub now: i64,
 }
 
-/// The state of the search for a chain.
 struct Search<'a> {
     /// The holder's certificate comes first.
     chain: Vec<&'a Certificate>,
@@ -76,7 +74,6 @@ struct Search<'a> {
 }
 
 impl<'a> Verifier<'a> {
-    /// Checks the holder's certificate.
     pub fn verify(&self, holder: &'a Certificate) -> Result<(), Distrust> {
         std::iter::once(holder).chain(self.sent).try_for_each(Certificate::check_form)?;
         holder.check_extensions()?;

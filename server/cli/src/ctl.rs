@@ -76,12 +76,10 @@ fn run(args: &[Vec<u8>], env: Vec<Variable>) -> Result<(), Exit> {
 pub struct Session {
     /// The command line.
     pub invocation: Invocation,
-    /// The environment.
     pub env: Vec<Variable>,
 }
 
 impl Session {
-    /// The operands.
     pub fn operands(&self) -> &[Vec<u8>] {
         &self.invocation.operands.all
     }

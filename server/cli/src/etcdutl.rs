@@ -137,7 +137,6 @@ fn nearest_help(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     Ok(Vec::new())
 }
 
-/// The only operand of a command.
 fn one(command: &str, mut operands: Vec<OsString>) -> Result<OsString, Failure> {
     match operands.pop() {
         Some(operand) if operands.is_empty() => Ok(operand),
@@ -145,7 +144,6 @@ fn one(command: &str, mut operands: Vec<OsString>) -> Result<OsString, Failure> 
     }
 }
 
-/// The completion script for a shell.
 fn script(shell: Option<&str>) -> Result<Vec<u8>, Failure> {
     let unknown = || {
         let sentence = "completion takes one shell: bash, zsh, fish or powershell";

@@ -22,9 +22,6 @@ use tracing::warn;
 use command::{Order, Proxy};
 
 /// Runs a proxy until a signal or a fault ends it.
-///
-/// # Errors
-/// The proxy cannot start.
 pub fn run(order: &Order) -> Result<Ended, Fault> {
     for word in &order.strays {
         warn!(word, "this is no flag, and is ignored");

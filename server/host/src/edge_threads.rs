@@ -75,7 +75,6 @@ struct Failure {
     bell: Notify,
 }
 
-/// The threads of the further edges.
 pub struct EdgeThreads {
     threads: Vec<Thread>,
     failure: Arc<Failure>,
@@ -127,12 +126,10 @@ impl EdgeThreads {
         Ok(Thread { orders: Some(orders), mailboxes, handle: Some(handle) })
     }
 
-    /// Tells all threads to stop.
     pub fn stop(&self) {
         self.threads.iter().for_each(|thread| thread.mailboxes.stop());
     }
 
-    /// Number of connections that the threads serve.
     pub fn connections(&self) -> usize {
         self.threads.iter().map(|thread| thread.mailboxes.connections()).sum()
     }

@@ -192,7 +192,7 @@ fn changed(config: &Config, seen: String) -> Fault {
     Fault::new(CHANGED, config.data_dir.display().to_string(), seen)
 }
 
-/// The step of the fault of [`changed`].
+/// The `what` of the fault that [`changed`] returns.
 const CHANGED: &str = "checking that the data directory is still the same";
 
 /// How often a start begins again. A file system whose inode numbers change would never let it end.

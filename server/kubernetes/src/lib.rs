@@ -30,7 +30,6 @@ pub enum Secrets {
     Shown,
 }
 
-/// A decoded object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Object {

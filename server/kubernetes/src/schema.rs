@@ -38,7 +38,6 @@ pub(crate) enum Rule {
     Inline,
 }
 
-/// The fields of a message, or `None` if it is unknown.
 pub(crate) fn message(name: &str) -> Option<&'static [Field]> {
     MESSAGES.get(name).map(Vec::as_slice)
 }

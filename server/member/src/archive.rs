@@ -39,9 +39,7 @@ pub trait ArchiveStore {
     fn take_done(&mut self, done: &mut Vec<Done>);
 }
 
-/// The settings of a member that writes an archive.
 pub struct ArchiveConfig {
-    /// Stores the objects.
     pub depot: Box<dyn ArchiveStore>,
     /// How long the objects are kept, and up to which size.
     pub retention: Retention,
@@ -200,7 +198,6 @@ impl Archive {
         self.archiver.deadline()
     }
 
-    /// Counters for metrics.
     pub fn counts(&self) -> Counts {
         self.archiver.counts()
     }

@@ -19,10 +19,8 @@ use holdfast_net::call::{Metadata, StreamId};
 /// What a call says about its caller. A token is not verified yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Credential {
-    /// Nothing.
     #[default]
     None,
-    /// A token, as given.
     Token(Token),
     /// The common name of its connection's certificate.
     Certificate(Arc<str>),
@@ -30,7 +28,6 @@ pub enum Credential {
     System,
 }
 
-/// A call with its caller.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub call: StreamId,
@@ -88,7 +85,6 @@ pub enum TokenOptions {
         /// `--auth-token-ttl`, counted from the last use.
         ttl: Duration,
     },
-    /// JSON web tokens.
     Jwt(jwt::Signer),
     /// None: nobody can authenticate.
     Nothing,

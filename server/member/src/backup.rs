@@ -67,9 +67,7 @@ fn message(piece: making::Piece) -> Message {
 
 /// A snapshot that is being sent.
 pub enum Backup {
-    /// The edge makes it.
     OnEdge(Box<Making>),
-    /// A thread makes it.
     OnThread(Beside),
 }
 

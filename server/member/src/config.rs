@@ -30,12 +30,10 @@ pub const STREAM_BYTES_MAX: usize = 4 << 20;
 /// A smaller pool would not keep the window of writes in flight filled.
 const POOL_BYTES_MIN: usize = 4 << 20;
 
-/// The settings of a member.
 #[derive(Clone)]
 pub struct MemberConfig {
     /// The settings of the state machine, the log and the engine.
     pub boot: BootConfig,
-    /// `--name`
     pub name: String,
     /// `--data-dir`, for messages.
     pub data_dir: String,
@@ -50,11 +48,9 @@ pub struct MemberConfig {
     pub listen_clients: Vec<String>,
     /// The addresses to listen on for peers, in the same form.
     pub listen_peers: Vec<String>,
-    /// Certificates and keys.
     pub tls: MemberTls,
     /// Bounds and periods of client connections.
     pub connections: Http2Options,
-    /// Maximum number of client connections at a time.
     pub connections_max: usize,
     /// `--watch-progress-notify-interval`
     pub progress_interval: Duration,
@@ -68,7 +64,6 @@ pub struct MemberConfig {
     /// Whether to compare the data with the peers' before serving clients. A member whose data
     /// differ does not serve.
     pub initial_corrupt_check: bool,
-    /// Passwords and tokens.
     pub auth: AuthOptions,
     /// The memory for answers, shared by all edges.
     pub answers: AnswerMemory,

@@ -108,7 +108,6 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Makes a driver from the parts that [`boot`](crate::driver::recovery::boot) has opened.
     pub fn new(booted: Booted, now: Instant) -> Driver {
         let Booted { node, wal, engine, disk, member, incarnation, notes } = booted;
         let repairs = Repairs::new(&notes, now, node.limits().scrub_interval);

@@ -113,7 +113,6 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     }
 }
 
-/// Whether the archive works.
 #[doc(hidden)]
 pub fn may_archive(driver: &Driver) -> bool {
     driver.node().may(Duty::Archive)

@@ -95,7 +95,6 @@ pub(crate) use repair_wait::{REPAIR_RETRY, RepairWait};
 use state::MemberState;
 use watches::Watches;
 
-/// The query of a call, and its caller.
 #[derive(Clone, Debug)]
 pub struct CallQuery {
     /// The call, named in the answer.
@@ -127,7 +126,6 @@ pub struct Edge {
 }
 
 impl Edge {
-    /// An edge that starts from this published state.
     pub fn new(config: EdgeConfig, snapshot: Snapshot, helpers: Helpers) -> Edge {
         let Helpers { vault, readers, wake } = helpers;
         Edge {
@@ -197,7 +195,6 @@ impl Edge {
         self.continuation().flush(inbox);
     }
 
-    /// Takes a new state that the driver has published.
     pub fn published(&mut self, now: Instant, publication: Publication) {
         self.tick(now);
         self.continuation().answer_points();
@@ -217,7 +214,6 @@ impl Edge {
         self.continuation().resume_ready();
     }
 
-    /// Takes the driver's answer to a request of this edge.
     pub fn replied(&mut self, id: RequestId, result: Result<Response, Rejection>) {
         self.continuation().replied(id, result);
     }
@@ -339,7 +335,6 @@ impl Edge {
         self.watches.hub.resume(stream);
     }
 
-    /// Closes a watch stream, with all its watchers.
     pub(crate) fn close_watch(&mut self, stream: WatchStreamId) {
         self.watches.close(stream);
     }
@@ -370,7 +365,6 @@ impl Edge {
         self.inspection.take_conclusion()
     }
 
-    /// Takes the warnings for the operator.
     pub fn take_warnings(&mut self) -> Vec<String> {
         self.inspection.take_warnings()
     }
@@ -383,7 +377,6 @@ impl Edge {
         self.state.snapshot()
     }
 
-    /// The node's last status.
     pub fn status(&self) -> Status {
         self.state.status()
     }
@@ -465,7 +458,6 @@ impl Edge {
         self.calls.delays()
     }
 
-    /// The counters, for metrics.
     pub fn counts(&self) -> EdgeCounts {
         EdgeCounts { watched: self.watches.hub.counts(), indexes: self.calls.requests.indexes() }
     }
@@ -476,12 +468,9 @@ fn repair_patience(config: &EdgeConfig) -> Duration {
     config.limits.request_timeout / 2
 }
 
-/// Counters of an edge, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EdgeCounts {
-    /// The watches.
     pub watched: HubCounts,
-    /// The read indexes.
     pub indexes: IndexCounts,
 }
 

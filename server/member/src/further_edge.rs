@@ -51,9 +51,7 @@ const RETRY: Duration = Duration::from_millis(10);
 /// What the driver's thread and that of a further edge share: a mailbox for each direction, and
 /// counters.
 pub struct EdgeMailboxes {
-    /// The driver's results for the edge.
     results: SharedMailbox,
-    /// The edge's requests to the driver.
     requests: Mutex<Vec<DriverInput>>,
     requests_max: usize,
     /// `bell` wakes the edge's task, and `driver` the driver's.
@@ -101,7 +99,6 @@ impl EdgeMailboxes {
         self.connections.load(Ordering::Acquire)
     }
 
-    /// The edge's call counters.
     pub fn tallies(&self) -> &Arc<CallStatistics> {
         &self.tallies
     }

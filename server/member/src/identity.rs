@@ -36,7 +36,6 @@ impl From<ClusterId> for Hex {
     }
 }
 
-/// The id of an initial member with these peer URLs.
 pub fn member_id<'a>(peer_urls: impl IntoIterator<Item = &'a str>, token: &str) -> MemberId {
     let mut urls: Vec<&str> = peer_urls.into_iter().collect();
     urls.sort_unstable();
@@ -54,7 +53,6 @@ pub fn added_member_id(peer_urls: &[String]) -> MemberId {
     member_id(peer_urls.iter().map(String::as_str), &seconds.to_string())
 }
 
-/// The id of a cluster that begins with these members.
 pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
     let mut ids: Vec<MemberId> = members.into_iter().collect();
     ids.sort_unstable();

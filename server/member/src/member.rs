@@ -54,7 +54,6 @@ const VERSION_LOOK: Duration = Duration::from_millis(5);
 /// member the time to identify itself.
 const CROWDED_PAUSE: Duration = Duration::from_millis(1);
 
-/// A running member.
 pub struct Member<R: Runtime> {
     /// The services of the first edge.
     pub sessions: Rc<RefCell<EdgeServices>>,
@@ -66,7 +65,6 @@ pub struct Member<R: Runtime> {
     pub peers: Rc<Peers>,
     /// The fault that has stopped the member, if there is one.
     pub fault: Rc<Cell<Option<Fault>>>,
-    /// Notified when the member has stopped.
     pub stopped: Rc<Notify>,
     ready: Readiness,
     /// Becomes true when no more client connections are accepted.
@@ -85,7 +83,6 @@ pub struct Member<R: Runtime> {
     disk: Arc<dyn Disk>,
     /// Whether the data directory has a birth. One with superblock 1 has none.
     has_birth: bool,
-    /// The member's archive, if it has one.
     pub archive: Option<Rc<RefCell<Archive>>>,
     /// Set when the member stops. The driver's task looks at it in each turn.
     #[doc(hidden)]
@@ -103,7 +100,6 @@ pub struct Disks {
     pub queue: Rc<dyn DiskQueue>,
     /// Notified by the queue when an operation has ended.
     pub wake: Arc<Notify>,
-    /// The settings of the archive, if there is one.
     pub archive: Option<ArchiveConfig>,
 }
 

@@ -140,7 +140,6 @@ impl Places {
     }
 }
 
-/// The peers of one member.
 pub struct Peers {
     local: RefCell<LocalPeer>,
     queues: RefCell<BTreeMap<MemberId, Rc<Queue>>>,
@@ -205,7 +204,7 @@ impl Peers {
         self.strangers.max.set(max.min(STRANGERS_MAX));
     }
 
-    /// Whether that number is reached with `more` connections.
+    /// Whether `more` further connections would reach the limit for unidentified ones.
     pub(crate) fn is_crowded(&self, more: usize) -> bool {
         self.strangers.get() + more >= self.strangers.max.get()
     }
@@ -235,7 +234,6 @@ impl Peers {
         inbox.append(&mut self.inbox.borrow_mut());
     }
 
-    /// Number of connected peers.
     pub fn connected(&self) -> usize {
         self.queues.borrow().keys().filter(|peer| self.is_connected(**peer)).count()
     }

@@ -92,7 +92,6 @@ const EARLY_BYTES_MAX: usize = 128 << 10;
 const WANTS_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// A port for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct ClientPort {

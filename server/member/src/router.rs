@@ -49,7 +49,6 @@ const STATES_UNSEEN_MAX: usize = 64;
 /// have freed.
 const STATE_BYTES: usize = 4096;
 
-/// Bounds of a mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MailboxBounds {
     /// Bytes of events. The edge's watch hub keeps no more either.
@@ -98,7 +97,6 @@ impl MailboxContent {
         self.items.is_empty() && self.status.is_none()
     }
 
-    /// Passes the content to the edge.
     pub fn deliver(&mut self, now: Instant, edge: &mut Edge) {
         for item in self.items.drain(..) {
             match item {
@@ -115,7 +113,6 @@ impl MailboxContent {
     }
 }
 
-/// The mailbox of one edge.
 pub struct Mailbox {
     bounds: MailboxBounds,
     content: MailboxContent,

@@ -79,7 +79,6 @@ pub struct EdgeServices {
 
 /// Counters of services for metrics, beside those of their streams.
 pub struct ServiceCounts {
-    /// The counters of their edges.
     pub edge: EdgeCounts,
     /// Samples of the requests by prefix and user, one table for each thread.
     pub heat: Vec<PrefixUsage>,
@@ -88,13 +87,11 @@ pub struct ServiceCounts {
 pub struct ServicesConfig {
     /// The ids for response headers.
     pub origin: Origin,
-    /// Bounds of requests.
     pub limits: WireLimits,
     /// The member's election timeout, for streams that require a leader.
     pub election_timeout: Duration,
     /// Sends the answers to the connections.
     pub streams: Rc<Streams>,
-    /// The member's clock.
     pub clock: Rc<dyn Fn() -> Instant>,
     /// Wakes the driver's task.
     pub wake: Rc<dyn Fn()>,
@@ -129,12 +126,10 @@ impl EdgeServices {
         }
     }
 
-    /// The edge, for the driver's loop.
     pub fn edge(&mut self) -> &mut Edge {
         &mut self.context.edge
     }
 
-    /// The edge, for inspection.
     pub fn view(&self) -> &Edge {
         &self.context.edge
     }

@@ -75,18 +75,13 @@ use query::Query;
 pub trait Probe {
     /// Reads one key, whatever the permissions are. The read is linearizable (it waits for a read
     /// index) unless `serializable`. It fails when the request timeout has passed.
-    ///
-    /// # Errors
-    /// The text of the error.
     async fn range(&self, serializable: bool) -> Result<(), String>;
 
     /// Returns when the member serves the calls of clients.
     async fn until_ready(&self) {}
 
-    /// Whether a leader is known.
     fn has_leader(&self) -> bool;
 
-    /// Whether this member has no vote.
     fn is_learner(&self) -> bool;
 
     /// The alarms of all members.
@@ -103,7 +98,6 @@ pub trait Probe {
         false
     }
 
-    /// Whether users and permissions are enforced.
     fn is_auth_enabled(&self) -> bool;
 
     /// The versions of the cluster and of its storage.
@@ -115,14 +109,12 @@ pub trait Probe {
     /// Counts the result of a health check. A failed check has a reason, which is logged.
     fn checked(&self, check: Check, failure: Option<&str>);
 
-    /// The member's console.
     #[doc(hidden)]
     fn console(&self) -> Option<Rc<console::Console>> {
         None
     }
 }
 
-/// The versions that `/version` shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// The cluster's version, such as `3.7.0`, once it is decided.
@@ -140,12 +132,10 @@ pub enum Surface {
     Metrics,
 }
 
-/// A connection that was accepted.
 #[derive(Clone, Debug, Default)]
 pub struct AcceptedConnection {
     /// The bytes that were already read from it.
     pub first_bytes: Bytes,
-    /// Whether it uses TLS.
     pub is_secure: bool,
     /// Whether its client's certificate has a common name, which is a user name for gRPC
     /// (`--client-cert-auth`).
@@ -185,10 +175,8 @@ impl Visitor {
     }
 }
 
-/// A pause.
 pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
-/// How connections are served.
 pub struct HttpOptions {
     /// The kind of listener, which determines the paths.
     pub surface: Surface,
@@ -204,7 +192,6 @@ pub struct HttpOptions {
     /// A connection is closed after this many head timeouts without a request. It is also closed if
     /// its client reads nothing of an answer for as long.
     pub idle_head_timeouts: u32,
-    /// Makes a pause of this length.
     pub sleep: Box<dyn Fn(Duration) -> Sleep>,
 }
 
@@ -404,7 +391,7 @@ fn refusal<B>(
     is_refused.then(|| error(StatusCode::BAD_REQUEST, NAMED))
 }
 
-/// etcd's message.
+/// etcd's refusal of a gateway call whose client certificate has a common name.
 const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// Answers a request, and tells browsers which pages may read the answer. `elsewhere` is the

@@ -126,7 +126,6 @@ pub const FATAL: &str = "holdfast::fatal";
 /// How long a process that ends waits for the log's last lines.
 pub const FLUSH: Duration = Duration::from_secs(1);
 
-/// An item in the queue.
 enum Item {
     Line(Vec<u8>),
     /// Answered when everything before it is written.
@@ -186,7 +185,6 @@ impl<S: Subscriber> Layer<S> for LineLayer {
     }
 }
 
-/// The thread that writes the lines.
 struct Writer {
     sinks: Vec<Sink>,
     format: Format,

@@ -111,7 +111,6 @@ pub struct Sources {
     pub calls: Vec<Arc<CallTallies>>,
     /// The connections to peers, with their counters.
     pub peers: Weak<Peers>,
-    /// The archive, if there is one.
     pub archive: Option<Rc<RefCell<Archive>>>,
 }
 
@@ -122,7 +121,6 @@ pub struct Rest {
 }
 
 impl Rest {
-    /// Appends this part to the page.
     pub fn render(&self, out: &mut String) {
         let mut page = Page::new(out);
         if !self.calls.is_empty() {
@@ -135,7 +133,6 @@ impl Rest {
 /// The state of the store, for the gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreFacts {
-    /// The newest revision.
     pub revision: Revision,
     /// Where history begins.
     pub compacted: Revision,
@@ -158,11 +155,8 @@ pub struct StoreFacts {
 /// A health check that was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
-    /// `/health`.
     Health,
-    /// One check of `/livez`.
     Livez(&'static str),
-    /// One check of `/readyz`.
     Readyz(&'static str),
 }
 
@@ -219,7 +213,6 @@ struct CheckCounts {
 }
 
 impl Metrics {
-    /// Metrics of a member that has just started.
     pub fn new(member: MemberId) -> Metrics {
         Metrics {
             member,
@@ -273,12 +266,10 @@ impl Metrics {
         self.damage.repaired.add(places);
     }
 
-    /// The same metrics with those of the memory budget.
     pub fn with_memory(self, memory: MemorySources) -> Metrics {
         Metrics { memory: Some(memory), ..self }
     }
 
-    /// The same metrics with the settings from the flags.
     pub fn with_config(self, config: &Config) -> Metrics {
         Metrics {
             extensive: config.extensive_metrics,
@@ -399,12 +390,10 @@ impl Metrics {
         self.failed.add(1);
     }
 
-    /// Sets the facts about the published state.
     pub fn set_store(&self, facts: StoreFacts) {
         self.store.set(facts);
     }
 
-    /// Sets the raised alarms.
     pub fn set_alarms(&self, alarms: Vec<Alarm>) {
         *self.alarms.borrow_mut() = alarms;
     }
@@ -415,7 +404,6 @@ impl Metrics {
         *self.prefix_usage.borrow_mut() = prefix_usage;
     }
 
-    /// Sets the delays of clients on all edges.
     pub(crate) fn set_delays(&self, delays: Delays) {
         *self.delays.borrow_mut() = delays;
     }
@@ -436,7 +424,6 @@ impl Metrics {
         *self.cluster_version.borrow_mut() = Some(version.to_owned());
     }
 
-    /// Counts a health check that was answered.
     pub fn checked(&self, check: Check, passed: bool) {
         if check == Check::Health {
             return self.health[usize::from(!passed)].add(1);

@@ -57,7 +57,6 @@ pub struct DataDir {
     wal_dir: Option<PathBuf>,
     /// Whether a member runs in the directory. A restore leaves nothing outside of `member`.
     is_served: bool,
-    /// Warnings for the log, one line each.
     pub warnings: Vec<String>,
 }
 

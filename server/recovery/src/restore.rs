@@ -70,14 +70,11 @@ pub use source::open_snapshot;
 /// All restored data counts as this entry. The new log begins after it.
 const RESTORED_AT: Position = Position::new(1, 1);
 
-/// The source of a restore.
 #[derive(Clone, Copy, Debug)]
 pub enum Source<'a> {
     /// A snapshot, or the data directory of a stopped etcd or Holdfast.
     Path(&'a Path),
-    /// An archive.
     Archive {
-        /// The archive's URL.
         url: &'a str,
         /// A file with secret keys, if the archive is encrypted.
         keys: Option<&'a Path>,
@@ -88,10 +85,8 @@ pub enum Source<'a> {
     },
 }
 
-/// The task of a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Order<'a> {
-    /// Where the data comes from.
     pub from: Source<'a>,
     /// The new member's configuration: `--data-dir`, `--wal-dir`, `--name`, the flags for the
     /// initial cluster, and limits.
@@ -108,12 +103,9 @@ pub struct Order<'a> {
     pub bump_revision: Option<u64>,
 }
 
-/// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The members of the new cluster.
     pub members: Vec<Member>,
-    /// The newest revision.
     pub revision: Revision,
     /// The number of records of keys.
     pub records: u64,

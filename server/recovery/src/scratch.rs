@@ -25,7 +25,6 @@ impl Scratch {
         Builder::new().prefix(&prefix).permissions(private).tempdir_in(folder).map(Scratch)
     }
 
-    /// The directory's path.
     pub fn path(&self) -> &Path {
         self.0.path()
     }

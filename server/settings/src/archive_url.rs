@@ -2,10 +2,8 @@
 
 use std::path::Path;
 
-/// The meaning of a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
-    /// A path on this machine.
     Directory(&'a Path),
     /// A bucket, and the folder in it.
     Bucket(&'a str, &'a str),

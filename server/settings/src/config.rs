@@ -77,10 +77,8 @@ const NO_MACHINE: Machine<'static> = Machine {
     host: &|| Err("nobody looks".into()),
 };
 
-/// The request of a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Start a member.
     Run(Box<Config>),
     /// Print this and leave with exit code 0.
     Help(String),
@@ -88,7 +86,6 @@ pub enum Command {
     Version(String),
 }
 
-/// Why a command line is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     /// What is wrong, where, and what to do.
@@ -136,7 +133,6 @@ impl ConfigError {
 ///  3. `limits` is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `--name`: the member's human name.
     pub name: String,
     /// `--data-dir`; `${name}.etcd` unless given.
     pub data_dir: PathBuf,
@@ -154,7 +150,6 @@ pub struct Config {
     pub listen_metrics: Vec<MemberUrl>,
     /// `--metrics extensive`: metrics tell how long the calls of each method take.
     pub extensive_metrics: bool,
-    /// HTTP for clients.
     pub http: HttpFlags,
     /// `--enable-distributed-tracing` and its settings; `None` without it.
     pub tracing: Option<TracingFlags>,
@@ -166,7 +161,6 @@ pub struct Config {
     /// `--discovery-srv`, `--discovery-endpoints`: where to find the initial members.
     /// `initial_cluster` then has only this member.
     pub discovery: Option<Discovery>,
-    /// `--force-new-cluster`
     pub force_new_cluster: bool,
     /// `--initial-cluster-state`: used only if there is no data.
     pub initial_cluster_state: ClusterState,
@@ -191,7 +185,6 @@ pub struct Config {
     pub hash_checks: HashChecks,
     /// `--feature-gates`, and the old flags that some gates have replaced.
     pub feature_gates: FeatureGates,
-    /// `--socket-reuse-port`
     pub reuse_port: bool,
     /// `--memory-mlock`
     pub lock_memory: bool,
@@ -266,7 +259,6 @@ pub fn from_process() -> Result<Command, ConfigError> {
     Config::parse_on(&args, &env, &Machine { read: &|path| std::fs::read(path), host: &host::own })
 }
 
-/// Names and values of environment variables.
 type Variables = Vec<(String, String)>;
 
 /// Decodes the arguments, and the variables whose names begin with `ETCD_`. No error contains a

@@ -22,7 +22,6 @@ pub enum DiskBackend {
     Auto,
     /// io_uring. The start fails if it does not work.
     IoUring,
-    /// The pool of threads.
     Pool,
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use holdfast_member::telemetry::notation::took;
 
-/// Parses a boolean.
 pub fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

@@ -6,29 +6,23 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// The settings of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// `--log-level`
     pub level: Level,
-    /// `--log-format`
     pub format: Format,
     /// `--log-outputs`; at least one.
     pub outputs: Vec<Output>,
-    /// How the log file rotates, if it does.
     pub rotation: Option<Rotation>,
 }
 
 /// `--log-level`: the least severe events that are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Everything.
     Debug,
     /// Events that operators should be able to follow.
     Info,
     /// Events that may need attention.
     Warn,
-    /// Errors.
     Error,
     /// Only the end of the process.
     Panic,
@@ -52,23 +46,18 @@ impl FromStr for Level {
     }
 }
 
-/// `--log-format`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A JSON object, for programs.
     Json,
     /// Columns, for people.
     Console,
 }
 
-/// One of `--log-outputs`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Output {
     /// The default.
     Stderr,
-    /// Standard output.
     Stdout,
-    /// systemd's journal.
     Journal,
     /// A file, appended to.
     File(PathBuf),

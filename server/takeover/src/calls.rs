@@ -56,7 +56,7 @@ pub(super) struct TimeQuestion {
     pub inner: pb::LeaseTimeToLiveRequest,
 }
 
-/// Its answer.
+/// The answer of `/leases/internal`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct TimeAnswer {
     #[prost(message, required, tag = "1")]

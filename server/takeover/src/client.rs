@@ -37,7 +37,6 @@ pub(super) const SILENCE: Duration = Duration::from_secs(5);
 /// A connection is used again only well before etcd closes it.
 const REUSE: Duration = Duration::from_secs(2);
 
-/// An id in a header.
 pub fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
@@ -72,7 +71,6 @@ pub(super) async fn next_piece(
     Ok(frame.await?.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-/// The body of a successful answer.
 pub(super) fn success(answer: Response<Bytes>) -> Result<Bytes, String> {
     match (answer.status(), answer.into_body()) {
         (StatusCode::OK | StatusCode::NO_CONTENT, body) => Ok(body),
@@ -88,7 +86,6 @@ pub(super) struct Connection {
     host: String,
 }
 
-/// The client for one peer.
 #[derive(Default)]
 pub(super) struct Client {
     pub peer: MemberId,

@@ -108,7 +108,6 @@ fn choose(takeover: &Takeover, round: usize) -> Option<(Member, Rc<Link>)> {
 }
 
 impl Takeover {
-    /// Whether a comparison has found a difference.
     pub(super) fn differs(&self) -> bool {
         self.report(|report| !report.difference.is_empty())
     }

@@ -221,7 +221,7 @@ impl Takeover {
         oldest.or_else(cluster).unwrap_or(Release::OLDEST).max(Release::OLDEST)
     }
 
-    /// Follows law 3.
+    /// A leader raises the cluster's version to that of its oldest etcd (law 3).
     fn raise_cluster_version(&self) {
         let (state, links) = (self.state(), self.links.borrow());
         let etcds = links.values().filter(|link| link.program.get() != Some(Program::Holdfast));

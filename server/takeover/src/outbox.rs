@@ -44,7 +44,6 @@ impl Outbox {
         }
     }
 
-    /// Drops all messages.
     pub fn clear(&self) {
         while self.pop().is_some() {}
     }

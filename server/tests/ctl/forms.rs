@@ -26,7 +26,6 @@ pub fn pair(key: &str, value: &str) -> KeyValue {
     }
 }
 
-/// The printed form of an answer.
 pub fn shown(format: Format, answer: &Answer) -> String {
     let printer = Printer { format, ..Printer::default() };
     String::from_utf8(printer.text(answer).expect("it has this form")).expect("it is text")

@@ -201,7 +201,6 @@ impl Running {
         }
     }
 
-    /// The next lines.
     pub fn lines(&mut self, count: usize) -> Vec<String> {
         (0..count).map(|_| self.line()).collect()
     }

@@ -321,7 +321,6 @@ fn write(words: &[&str]) -> Parsed<Op> {
     })
 }
 
-/// The method and the message of a call.
 fn request(call: &[&str]) -> Parsed<(Method, Vec<u8>)> {
     let text = |word: &str| Bytes::from(word.to_owned());
     let leader = |key: &str, rev: &str, id: &str| -> Parsed<Option<election::LeaderKey>> {

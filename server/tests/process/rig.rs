@@ -76,7 +76,6 @@ pub fn http_get(port: u16, path: &str) -> String {
     answer
 }
 
-/// A put of two texts.
 pub fn put(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest {
         key: key.to_owned().into(),
@@ -95,7 +94,6 @@ pub fn range(from: &str, to: &str) -> pb::RangeRequest {
     pb::RangeRequest { range_end: to.to_owned().into(), ..get(from) }
 }
 
-/// A removal of one key.
 pub fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }

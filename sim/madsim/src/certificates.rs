@@ -13,7 +13,6 @@ use rcgen::{
 use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 
-/// See the module.
 pub(crate) struct Certificates {
     /// Has `ca.crt`, `member.crt` and `member.key`.
     pub folder: TempDir,

@@ -31,7 +31,6 @@ use crate::world::settings::{CLIENTS, address};
 use crate::world::{TICK, World, truth};
 use schedule::{Fault, Kind, Shape};
 
-/// A fault that has begun.
 struct Injection<'a> {
     world: &'a World,
     fault: Fault,

@@ -31,7 +31,6 @@ use machine::SimMachine;
 /// The time after which a process that has ended by itself is started again.
 const RESTART: Duration = Duration::from_millis(300);
 
-/// Makes the node of a host.
 pub(crate) fn add_node(world: &World, host: &Host) {
     let (number, handle) = (host.number, Handle::current());
     let node = handle.create_node().ip(address(number)).init(move || run_process(number));
@@ -41,7 +40,6 @@ pub(crate) fn add_node(world: &World, host: &Host) {
     world.network.add_node(address(number), node);
 }
 
-/// Starts the process of a host, if it is due.
 pub(crate) fn start_if_due(world: &World, host: &Host) {
     let mut state = host.state.borrow_mut();
     let is_waiting = world.is_chaos() && truth() < state.down_until;

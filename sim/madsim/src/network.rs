@@ -38,7 +38,6 @@ struct Links {
     ends: Vec<Weak<RefCell<End>>>,
 }
 
-/// One end of a connection.
 pub(crate) struct Stream(Rc<RefCell<End>>);
 
 struct End {

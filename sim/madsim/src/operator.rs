@@ -94,7 +94,6 @@ impl Operator<'_> {
         self.insist(Write::MemberChange(MemberChange::Promote { id }), is_voter).await;
     }
 
-    /// Removes a member.
     pub async fn remove(&mut self, id: MemberId) {
         let world = self.world;
         let is_removed = || world.model().removed().contains(&id);

@@ -64,7 +64,6 @@ fn config_of(seed: u64) -> SeedConfig {
     config
 }
 
-/// Describes the faults of a seed.
 pub(crate) fn faults_of(seed: u64) -> Vec<String> {
     schedule(&config_of(seed)).iter().map(ToString::to_string).collect()
 }

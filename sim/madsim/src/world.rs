@@ -38,7 +38,6 @@ const RECOVERY: Duration = Duration::from_secs(40);
 
 thread_local!(static WORLD: OnceCell<Rc<World>> = const { OnceCell::new() });
 
-/// The world of this thread.
 pub(crate) fn world() -> Rc<World> {
     WORLD.with(|world| world.get().expect("the run has begun").clone())
 }
@@ -61,7 +60,6 @@ pub(crate) enum Phase {
     Over,
 }
 
-/// See the module.
 pub(crate) struct World {
     pub config: SeedConfig,
     pub settings: Settings,
@@ -85,7 +83,6 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Makes this the world of the thread.
     pub fn enter(self) -> Rc<World> {
         WORLD.with(|world| world.get_or_init(|| Rc::new(self)).clone())
     }

@@ -18,7 +18,6 @@ use holdfast_core::id::LeaseId;
 
 use super::txn::has_only_ranges;
 
-/// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct User {
     no_password: bool,
@@ -66,7 +65,6 @@ type Decision = Result<(), Rejection>;
 pub(super) type Attached<'a> = &'a dyn Fn(i64) -> Vec<Bytes>;
 
 impl Users {
-    /// Whether authentication is enabled.
     pub fn enabled(&self) -> bool {
         self.enabled
     }

@@ -36,7 +36,6 @@ pub mod space;
 mod takeover;
 mod txn;
 
-/// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     /// The revision that created it.
@@ -45,7 +44,6 @@ pub struct Version {
     pub created: i64,
     /// The number of puts since then, or 0 for a tombstone.
     pub version: i64,
-    /// The lease.
     pub lease: i64,
     /// The value; `None` for a tombstone.
     pub value: Option<Bytes>,
@@ -57,7 +55,6 @@ pub type Verdict = Result<(Revision, AnswerBody), Rejection>;
 /// One command of the log, with its result.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The operation.
     pub op: Op,
     /// The right answer.
     pub verdict: Verdict,
@@ -72,11 +69,8 @@ pub struct Step {
 /// One change, with what a watcher gets for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Its revision.
     pub at: RevSub,
-    /// The key.
     pub key: Bytes,
-    /// Whether the key was deleted.
     pub delete: bool,
     /// The encoded pair.
     pub kv: Bytes,
@@ -133,7 +127,6 @@ impl Default for Model {
 }
 
 impl Model {
-    /// The model of a new cluster with these members.
     pub fn with_members(members: &[Member]) -> Model {
         let mut model = Model::default();
         model.members.all = members.iter().map(|member| (member.id, member.clone())).collect();
@@ -154,7 +147,6 @@ impl Model {
         self
     }
 
-    /// The present members.
     pub fn members(&self) -> &BTreeMap<MemberId, Member> {
         &self.members.all
     }
@@ -173,7 +165,6 @@ impl Model {
         between(&self.members_were, first, last)
     }
 
-    /// The ids of removed members.
     pub fn removed(&self) -> &BTreeSet<MemberId> {
         &self.members.removed
     }
@@ -215,7 +206,6 @@ impl Model {
         self.users.may(who, op, &|id| self.lease_keys(id))
     }
 
-    /// The present users.
     pub fn users(&self) -> &auth::Users {
         &self.users
     }
@@ -230,12 +220,10 @@ impl Model {
         between(&self.users_were, first, last)
     }
 
-    /// The users after `steps` commands.
     pub fn users_after(&self, steps: usize) -> &auth::Users {
         self.users_since(steps).next().expect("there always is a state")
     }
 
-    /// The newest revision.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -250,12 +238,10 @@ impl Model {
         &self.steps
     }
 
-    /// All changes, in order.
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
 
-    /// The changes from a revision on.
     pub fn changes_from(&self, revision: Revision) -> &[Change] {
         let start = self.changes.partition_point(|change| change.at.main < revision);
         &self.changes[start..]
@@ -266,7 +252,6 @@ impl Model {
         &self.leases
     }
 
-    /// The present alarms.
     pub fn alarms(&self) -> &BTreeSet<Alarm> {
         &self.alarms
     }

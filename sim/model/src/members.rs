@@ -11,7 +11,6 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::MemberId;
 
-/// The members of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Members {
     pub all: BTreeMap<MemberId, Member>,

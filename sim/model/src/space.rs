@@ -66,7 +66,6 @@ impl Model {
     }
 }
 
-/// The bytes that a version counts.
 fn version_bytes(key: &[u8], version: &Version) -> u64 {
     let value = version.value.as_ref().map_or(0, |value| value.len());
     (key.len() + value) as u64 + AROUND

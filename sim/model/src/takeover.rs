@@ -39,7 +39,6 @@ impl Model {
         self.is_from_etcd() && self.switched_at().is_none()
     }
 
-    /// The entry of the switch.
     pub fn switched_at(&self) -> Option<Index> {
         self.etcd.as_ref()?.switched
     }

@@ -85,7 +85,7 @@ pub fn save() -> Result<(), String> {
 /// Whether the tests show what they print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// They do.
+    /// All tests show their output.
     Shown,
     /// Only those that fail.
     OfFailures,

@@ -21,7 +21,6 @@ mod text;
 pub use page::{Fault, Finding, Member, Operation, Outcome, Page, Role, RoleSpan};
 
 impl Page {
-    /// The page as an HTML document.
     pub fn html(&self) -> String {
         document::document(self)
     }

@@ -10,13 +10,11 @@ use std::time::Duration;
 pub struct Page {
     /// The name of the run, such as `Seed 17`.
     pub title: String,
-    /// The command that repeats the run.
     pub repeat: String,
     /// Settings and totals, each with its name.
     pub facts: Vec<(String, String)>,
     /// The members, in the order of their rows.
     pub members: Vec<Member>,
-    /// The faults that were injected.
     pub faults: Vec<Fault>,
     /// All operations of all clients.
     pub operations: Vec<Operation>,
@@ -24,7 +22,6 @@ pub struct Page {
     pub findings: Vec<Finding>,
 }
 
-/// A member of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     /// A short name, such as `n1`.
@@ -55,22 +52,18 @@ pub struct RoleSpan {
     pub begin: Duration,
     /// When the role or the term changed.
     pub end: Duration,
-    /// The role.
     pub role: Role,
     /// The member's term, if it is known.
     pub term: Option<u64>,
 }
 
-/// What a member is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// It leads, or believes so.
     Leader,
-    /// It has a vote and follows.
     Follower,
     /// It asks for votes, or knows no leader.
     Candidate,
-    /// It follows without a vote.
     Learner,
     /// Its process exists, but does not run.
     Paused,
@@ -80,7 +73,6 @@ pub enum Role {
     Unknown,
 }
 
-/// An injected fault.
 #[derive(Clone, Debug, Default)]
 pub struct Fault {
     /// When the fault was injected.
@@ -102,7 +94,6 @@ pub struct Operation {
     pub end: Duration,
     /// What the client knows about the effect.
     pub outcome: Outcome,
-    /// The client's name.
     pub client: String,
     /// The name of the member that got the request.
     pub member: String,
@@ -119,7 +110,6 @@ impl Operation {
 /// What a client knows about the effect of its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// The request has succeeded.
     #[default]
     Ok,
     /// The request has had no effect.

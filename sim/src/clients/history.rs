@@ -37,7 +37,6 @@ pub enum Outcome {
 /// One request, with its outcome.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// The client.
     pub client: usize,
     /// The member that got the request.
     pub member: usize,
@@ -45,7 +44,6 @@ pub struct Record {
     pub user: Option<String>,
     /// The login that gave that token.
     pub login: Option<OpId>,
-    /// The request itself.
     pub query: Query,
     /// Whether it is a call that the member carries out with several requests
     /// ([`crate::clients::wire::multi_step`]).
@@ -54,7 +52,6 @@ pub struct Record {
     pub invoked: Moment,
     /// The time at which the client got the outcome.
     pub returned: Option<Moment>,
-    /// The outcome.
     pub outcome: Outcome,
     /// The highest revision that any client knew when this was sent.
     pub floor: Revision,
@@ -65,7 +62,6 @@ pub struct Record {
     pub run: u64,
 }
 
-/// All requests of a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     records: Vec<Record>,
@@ -75,7 +71,6 @@ pub struct History {
 }
 
 impl History {
-    /// The id of the member with this number.
     pub(crate) fn member_id(&self, member: usize) -> MemberId {
         self.ids.get(member).copied().unwrap_or_else(|| member_id(member))
     }
@@ -108,7 +103,6 @@ impl History {
         self.floor = self.floor.max(revision);
     }
 
-    /// One request.
     pub fn record(&self, id: OpId) -> &Record {
         &self.records[id.0]
     }

@@ -33,14 +33,11 @@ use crate::clients::wire::frame::{Frame, Reader};
 use crate::clients::wire::hpack::Encoder;
 use crate::clients::wire::{Breach, frame};
 
-/// The purpose of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A request of the history.
     Op(OpId),
-    /// A watch stream.
     Watch {
-        /// The watching client.
         client: usize,
         /// The number of the stream in this client.
         stream: u64,
@@ -58,7 +55,6 @@ pub enum Probe {
     Health,
     /// Asks for the health of a service that does not exist.
     HealthUnknown,
-    /// Watches the health of the server.
     HealthWatch,
 }
 
@@ -75,7 +71,6 @@ pub enum Kind {
     Lasting,
 }
 
-/// How a call ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
     /// With trailers that contain this status and text.
@@ -205,7 +200,6 @@ impl Http2Client {
         self.last_looked_at.is_some()
     }
 
-    /// The number of open calls.
     pub fn calls_open(&self) -> usize {
         self.calls.len()
     }
@@ -284,7 +278,6 @@ impl Http2Client {
         self.send(stream);
     }
 
-    /// Cancels a call.
     pub fn reset(&mut self, stream: u32) {
         if self.calls.remove(&stream).is_some() {
             let reason = frame::CANCEL.to_be_bytes();
@@ -293,14 +286,12 @@ impl Http2Client {
         }
     }
 
-    /// Cancels all calls.
     pub fn reset_all(&mut self) {
         for stream in self.calls.keys().copied().collect::<Vec<_>>() {
             self.reset(stream);
         }
     }
 
-    /// Sends a ping.
     pub fn ping(&mut self) {
         self.pings += 1;
         let data = self.pings.to_be_bytes();

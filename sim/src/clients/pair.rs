@@ -5,17 +5,13 @@ use bytes::Bytes;
 /// A key-value pair as a client sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pair {
-    /// The key.
     pub key: Bytes,
-    /// The revision of its creation.
     pub created: i64,
     /// The revision of its last change.
     pub modified: i64,
     /// The number of puts since its creation.
     pub version: i64,
-    /// The value.
     pub value: Bytes,
-    /// The lease.
     pub lease: i64,
 }
 

@@ -29,10 +29,8 @@ use rustls::{
 
 use crate::hardware::pipe::Pipe;
 
-/// The name in the members' certificate.
 const NAME: &str = "member";
 
-/// A client's session.
 pub struct ClientSession {
     session: ClientConnection,
     /// Encrypted bytes for which the pipe had no room.
@@ -86,7 +84,6 @@ impl ClientSession {
     }
 }
 
-/// A member's session for a new connection.
 pub fn server_session() -> Box<Connection> {
     let session = ServerConnection::new(configs().1.clone()).expect("the configuration is valid");
     Box::new(Connection::Server(session))

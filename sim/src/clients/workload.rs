@@ -36,11 +36,9 @@ pub mod watch;
 pub struct KnownRevisions {
     /// The newest revision.
     pub revision: i64,
-    /// The compacted revision.
     pub compacted: i64,
 }
 
-/// One client.
 pub struct Client {
     number: usize,
     rng: Rng,
@@ -93,7 +91,6 @@ impl Client {
         }
     }
 
-    /// The next request.
     pub fn next(&mut self, mix: &WorkMix, now: Moment, known: KnownRevisions) -> Query {
         if let Some(query) = self.again.take() {
             return query;
@@ -145,7 +142,6 @@ impl Client {
         }
     }
 
-    /// The client learns of a refusal.
     pub fn refused(&mut self, rejection: Rejection) {
         self.space.refused(rejection);
     }

@@ -62,7 +62,6 @@ pub(crate) struct GrpcServer {
     /// Whether the services have requests for the driver that no task has made. Calls that consist
     /// of several requests make their next request after an answer.
     woken: Rc<Cell<bool>>,
-    /// Whether it was told to stop.
     pub stopping: bool,
     ended: Vec<(u64, Result<(), ServeError>)>,
     polled: BTreeSet<u64>,

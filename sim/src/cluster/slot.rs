@@ -40,7 +40,6 @@ use crate::laws::Seen;
 /// The failed writes of the state after which a member must have stopped (D6).
 const FAILED_WRITES_MAX: u64 = 15;
 
-/// A running process.
 pub(crate) struct Process {
     pub driver: Driver,
     pub router: Router,
@@ -51,7 +50,6 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Whether the process was told to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         matches!(&self.edges.first, Endpoint::Grpc(server) if server.stopping)
     }
@@ -91,7 +89,6 @@ pub(crate) struct Slot {
     pub forced: bool,
     /// The fault with which it has stopped by itself for the first time.
     pub halt: Option<Fault>,
-    /// Whether it was ever started.
     pub started: bool,
     /// Whether it runs etcd. It has no `process` then.
     pub is_etcd: bool,
@@ -199,7 +196,6 @@ impl Slot {
         }
     }
 
-    /// Whether the process with the number `process` is running.
     pub(crate) fn is_running(&self, process: u64) -> bool {
         self.process.is_some() && self.process_number == process
     }
@@ -391,7 +387,6 @@ impl Cluster {
 /// The call id of requests that a member sends itself.
 pub(crate) const OWN_CALL: StreamId = StreamId(u64::MAX);
 
-/// The message of a panic.
 #[doc(hidden)]
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);

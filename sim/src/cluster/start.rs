@@ -220,7 +220,6 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
     }
 }
 
-/// The settings of passwords and tokens.
 #[doc(hidden)]
 pub fn auth_options() -> AuthOptions {
     AuthOptions {

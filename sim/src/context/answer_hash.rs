@@ -11,7 +11,6 @@ use holdfast_core::api::query::{Answer, AnswerBody, Answered, OpAnswer, RangeAns
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::watch::WatchResponse;
 
-/// The hash of an answer or a refusal.
 pub(crate) fn of_answer(answered: &Answered) -> u64 {
     let mut bytes = Vec::new();
     match answered {
@@ -25,7 +24,6 @@ pub(crate) fn of_answer(answered: &Answered) -> u64 {
     u64::from(crc32fast::hash(&bytes))
 }
 
-/// The hash of a watch response.
 pub(crate) fn of_response(response: &WatchResponse) -> u64 {
     let WatchResponse { revision, id, created, canceled, .. } = response;
     let WatchResponse { compact_revision, cancel_reason, fragment, events, .. } = response;

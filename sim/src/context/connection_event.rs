@@ -7,22 +7,37 @@ use crate::hardware::pipe::Piece;
 #[derive(Debug)]
 pub(crate) enum ConnectionEvent {
     /// The first packet of a connection arrives at a member.
-    Connect { connection: u64 },
+    Connect {
+        connection: u64,
+    },
     /// Bytes arrive at the member or at the client.
-    Arrive { connection: u64, up: bool, encrypted: bool, piece: Piece },
+    Arrive {
+        connection: u64,
+        up: bool,
+        encrypted: bool,
+        piece: Piece,
+    },
     /// A client learns that its connection has broken.
-    Closed { connection: u64 },
+    Closed {
+        connection: u64,
+    },
     /// A slow client reads again.
-    ResumeReading { connection: u64 },
+    ResumeReading {
+        connection: u64,
+    },
     /// Clients send pings.
     KeepAlive,
-    /// A hostile client connects.
     HostileConnect,
     /// A hostile client makes its next step.
-    HostileStep { connection: u64, first: bool },
+    HostileStep {
+        connection: u64,
+        first: bool,
+    },
 
     /// The next stage in ending all connections.
-    EndAll { stage: u8 },
+    EndAll {
+        stage: u8,
+    },
 }
 
 impl From<ConnectionEvent> for Event {
@@ -57,7 +72,6 @@ impl ConnectionEvent {
         }
     }
 
-    /// A readable description in one line.
     pub(crate) fn describe(&self) -> String {
         match self {
             ConnectionEvent::Arrive { connection, up, piece: Piece::Bytes(bytes), .. } => {

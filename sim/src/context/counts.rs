@@ -9,12 +9,10 @@ use super::races::Races;
 /// A run must answer at least this many requests.
 pub const OPERATIONS_MIN: u64 = 200;
 
-/// The counts of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Simulated events.
     pub events: u64,
-    /// Simulated time.
     pub simulated: Duration,
     /// Requests that were answered.
     pub operations: u64,
@@ -24,7 +22,6 @@ pub struct Counts {
     pub revisions: u64,
     /// Committed log entries.
     pub entries: u64,
-    /// Elections.
     pub elections: u64,
     /// Orders of a leader to another member to take over.
     pub handovers: u64,
@@ -55,7 +52,6 @@ pub struct Counts {
     pub refused: u64,
     /// Membership changes whose success the operator knows.
     pub members_changed: u64,
-    /// Removed members that have stopped.
     pub members_stopped: u64,
     /// Members that have lost their data.
     pub wiped: u64,
@@ -73,7 +69,6 @@ pub struct Counts {
     pub strangers_refused: u64,
     /// Lost bytes that were not synced.
     pub bytes_lost: u64,
-    /// Saved checkpoints.
     pub checkpoints: u64,
     /// Checkpoints that have freed disk space.
     pub reclaims: u64,
@@ -85,23 +80,18 @@ pub struct Counts {
     pub snapshots: u64,
     /// Installed snapshots that had more than one chunk.
     pub snapshots_chunked: u64,
-    /// Leases that have expired.
     pub leases_expired: u64,
     /// Messages between members.
     pub messages: u64,
-    /// Events that watchers have received.
     pub watch_events: u64,
     /// 1 if clients used HTTP/2. In totals, the number of such runs.
     pub over_http2: u64,
-    /// Connections of clients.
     pub connections: u64,
-    /// Connections of clients that have broken.
     pub connections_broken: u64,
     /// Requests over HTTP/2 that the server has ended with a status.
     pub calls: u64,
     /// Events that watchers have received over HTTP/2.
     pub watch_events_http2: u64,
-    /// Hostile clients.
     pub hostile: u64,
     /// Members that were told to stop.
     pub stops: u64,
@@ -116,7 +106,6 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Adds the counts of another run.
     pub(crate) fn add(&mut self, other: &Counts) {
         self.simulated += other.simulated;
         let pairs = [

@@ -16,52 +16,111 @@ use super::connection_event::ConnectionEvent;
 use crate::clients::history::OpId;
 use crate::hardware::clock::Moment;
 
-/// A future event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A member has a turn.
-    Turn { member: usize, ticket: u64 },
+    Turn {
+        member: usize,
+        ticket: u64,
+    },
     /// A disk operation ends.
-    Disk { member: usize, process: u64, token: Token },
+    Disk {
+        member: usize,
+        process: u64,
+        token: Token,
+    },
     /// A message arrives at a member.
-    Arrive { from: usize, to: usize, connection: u64, frame: Bytes },
+    Arrive {
+        from: usize,
+        to: usize,
+        connection: u64,
+        frame: Bytes,
+    },
     /// Two members try to connect.
-    Dial { a: usize, b: usize },
+    Dial {
+        a: usize,
+        b: usize,
+    },
     /// A member learns of a new connection.
-    Greet { at: usize, peer: usize, connection: u64, hello: PeerHello },
+    Greet {
+        at: usize,
+        peer: usize,
+        connection: u64,
+        hello: PeerHello,
+    },
     /// A member learns that a connection has broken.
-    Broken { at: usize, peer: usize, connection: u64 },
+    Broken {
+        at: usize,
+        peer: usize,
+        connection: u64,
+    },
     /// A member dials a peer whose connection has broken.
-    DialLost { at: usize, peer: usize },
-    /// A member starts.
-    Boot { member: usize, process: u64 },
+    DialLost {
+        at: usize,
+        peer: usize,
+    },
+    Boot {
+        member: usize,
+        process: u64,
+    },
     /// A member crashes, as a fault has ordered before.
-    Crash { member: usize, process: u64, power: bool, lasts: Duration },
+    Crash {
+        member: usize,
+        process: u64,
+        power: bool,
+        lasts: Duration,
+    },
     /// Checks whether a member that was told to stop at the time `asked` has stopped.
-    CheckShutdown { member: usize, process: u64, asked: Moment, lasts: Duration },
-    /// A fault begins.
+    CheckShutdown {
+        member: usize,
+        process: u64,
+        asked: Moment,
+        lasts: Duration,
+    },
     BeginFault(usize),
-    /// A fault ends.
     EndFault(usize),
     /// The next step of a fault that has several steps.
-    FaultStep { fault: usize, on: bool },
+    FaultStep {
+        fault: usize,
+        on: bool,
+    },
     /// A request arrives at its member.
-    Request { op: OpId, by: Credential },
+    Request {
+        op: OpId,
+        by: Credential,
+    },
     /// An answer arrives at its client.
-    Answer { op: OpId, run: u64, answered: Box<Answered> },
-    /// A client sends its next request.
-    NextRequest { client: usize },
+    Answer {
+        op: OpId,
+        run: u64,
+        answered: Box<Answered>,
+    },
+    NextRequest {
+        client: usize,
+    },
     /// A client gives up a request, if it has no answer yet.
-    Timeout { op: OpId },
+    Timeout {
+        op: OpId,
+    },
     /// Requests of a watch stream arrive at the member.
-    WatchRequests { client: usize, stream: u64, open: bool, requests: Vec<WatchRequest> },
-    /// A response of a watch stream arrives at the client.
-    WatchResponse { client: usize, stream: u64, response: Box<WatchResponse> },
-    /// A client learns that its watch stream has broken.
-    WatchBroken { client: usize, stream: u64 },
+    WatchRequests {
+        client: usize,
+        stream: u64,
+        open: bool,
+        requests: Vec<WatchRequest>,
+    },
+    WatchResponse {
+        client: usize,
+        stream: u64,
+        response: Box<WatchResponse>,
+    },
+    WatchBroken {
+        client: usize,
+        stream: u64,
+    },
     /// A watching client makes its next step.
-    WatchAct { client: usize },
-    /// A phase begins.
+    WatchAct {
+        client: usize,
+    },
     Phase(Phase),
     /// Checks whether the cluster has recovered from the faults.
     Probe,
@@ -84,7 +143,6 @@ pub(crate) enum Phase {
     Settle,
     /// All requests have ended, and client connections end.
     Closing,
-    /// The end of the run.
     Over,
 }
 
@@ -130,7 +188,6 @@ impl Event {
         }
     }
 
-    /// A readable description in one line.
     pub(crate) fn describe(&self) -> String {
         match self {
             Event::Arrive { from, to, frame, .. } => {
@@ -142,7 +199,6 @@ impl Event {
     }
 }
 
-/// A readable description of a message.
 fn describe_message(frame: &[u8]) -> String {
     match decode(frame) {
         Some(Message::Raft(m)) => format!(

@@ -16,7 +16,6 @@ use std::collections::BinaryHeap;
 use super::event::Event;
 use crate::hardware::clock::Moment;
 
-/// The queue of future events.
 #[derive(Default)]
 pub(crate) struct EventQueue {
     /// The keys: time, tie, number of insertions, and index in `places`.

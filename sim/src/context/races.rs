@@ -21,11 +21,9 @@ pub enum Race {
     Members,
     /// The promotion of a learner to a voter.
     Promotion,
-    /// A transfer of the leadership.
     Transfer,
     /// The raising or clearing of an alarm.
     Alarm,
-    /// A compaction.
     Compaction,
     /// The installation of another member's snapshot.
     Snapshot,
@@ -43,7 +41,6 @@ impl Race {
         Race::Snapshot,
     ];
 
-    /// The name in the summary.
     pub fn name(self) -> &'static str {
         match self {
             Race::Auth => "auth changes",
@@ -86,7 +83,6 @@ impl Races {
         self.0[race as usize]
     }
 
-    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Races) {
         let pairs = self.0.iter_mut().flatten().zip(other.0.iter().flatten());
         pairs.for_each(|(sum, more)| *sum += more);

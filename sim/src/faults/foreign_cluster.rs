@@ -20,7 +20,6 @@ use crate::cluster::Cluster;
 use crate::config::{CLUSTER, member_id};
 use crate::context::Context;
 
-/// The other cluster.
 const OTHER: ClusterId = ClusterId(0x0bad_c1a5);
 
 /// The copy of a member connects to another member.

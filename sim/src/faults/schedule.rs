@@ -29,7 +29,6 @@ mod bad_disks;
 /// The member that a fault hits. Roles are looked up when the fault begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// This member.
     Member(usize),
     /// The leader with the highest term, or this member if there is none.
     Leader(usize),
@@ -40,7 +39,6 @@ pub enum Target {
 /// The directions in which a member is cut off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Both.
     Both,
     /// The member receives nothing, but can send.
     In,
@@ -48,10 +46,8 @@ pub enum Direction {
     Out,
 }
 
-/// The moment of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// At once.
     Now,
     /// While the member is writing to its disk.
     Writing,
@@ -64,7 +60,6 @@ pub enum When {
 pub enum MemberOrder {
     /// Adds a new member, and removes this one.
     Replace(Target),
-    /// Removes this member.
     Remove(Target),
     /// Changes the peer URLs of this member.
     Move(Target),
@@ -74,12 +69,10 @@ pub enum MemberOrder {
     Return,
 }
 
-/// The kind of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// A member crashes, and restarts after the duration of the fault.
     Crash {
-        /// The member.
         target: Target,
         /// Whether the machine loses its power. Otherwise only the process ends.
         power: bool,
@@ -95,7 +88,6 @@ pub enum FaultKind {
     FinalPowerCut,
     /// A member's process stands still, but its clock continues.
     Pause {
-        /// The member.
         target: Target,
         /// Waits until the member has asked the others to confirm a read, and begins at once after
         /// that. So the member later receives their answers together with new requests from
@@ -104,9 +96,7 @@ pub enum FaultKind {
     },
     /// A member is cut off from the others.
     Isolate {
-        /// The member.
         target: Target,
-        /// The directions.
         direction: Direction,
     },
     /// A partition separates the members in the bit set from all others.
@@ -116,24 +106,18 @@ pub enum FaultKind {
     },
     /// A member is cut off repeatedly, at intervals of about an election timeout.
     Flap {
-        /// The member.
         target: Target,
     },
-    /// A disk becomes slow.
     SlowDisk {
-        /// The member.
         target: Target,
         /// The factor by which operations take longer.
         factor: u32,
     },
-    /// A disk is full.
     FullDisk {
-        /// The member.
         target: Target,
     },
     /// A clock changes its rate.
     Drift {
-        /// The member.
         target: Target,
         /// The new rate.
         rate: u64,
@@ -144,7 +128,6 @@ pub enum FaultKind {
     /// one member at a time. The other members must know its birth, because otherwise they could
     /// not distinguish it from a new member.
     Wipe {
-        /// The member.
         target: Target,
     },
     /// All members except one are lost for ever, and the operator forces a new cluster with the
@@ -154,11 +137,8 @@ pub enum FaultKind {
         /// The member that remains, if it has all applied entries.
         target: Target,
     },
-    /// A connection is reset.
     Reset {
-        /// One end.
         a: usize,
-        /// The other.
         b: usize,
     },
     /// A copy of a member, with the id of another cluster, connects to a member.
@@ -170,13 +150,11 @@ pub enum FaultKind {
     },
     /// Over HTTP/2 only: the connections of a member's clients break.
     Sever {
-        /// The member.
         target: Target,
     },
     /// Over HTTP/2 only: a member is told to stop. It hands over the leadership, ends its streams
     /// and connections, and restarts after the duration of the fault.
     Leave {
-        /// The member.
         target: Target,
     },
     /// A fixed combination: the leader is cut off from the members, but not from its clients. Its
@@ -193,7 +171,6 @@ pub enum FaultKind {
     /// log has entries that no other member has. Then its disk is copied, and the member continues.
     /// After the duration of the fault, it restarts with the copy.
     OlderCopy {
-        /// The member.
         target: Target,
         /// The member returns before the others have committed entries without it. Another member
         /// was away, and lacks entries that this one had acknowledged. The leader crashes as soon
@@ -207,7 +184,6 @@ pub enum FaultKind {
     /// A fixed combination: a follower is away for so long that it needs a snapshot, and may crash
     /// while it receives one.
     LeftBehind {
-        /// The member.
         target: Target,
         /// Whether another follower is away for the same time.
         both: bool,
@@ -218,7 +194,6 @@ pub enum FaultKind {
     BadDisk {
         /// The member, unless the fault hits all members.
         target: Target,
-        /// What the disk does.
         what: BadDisk,
     },
 }
@@ -262,16 +237,12 @@ pub enum Then {
     Stall,
 }
 
-/// One fault of the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Its number in the schedule.
     pub ordinal: u32,
     /// The time at which it begins.
     pub at: Moment,
-    /// Its duration.
     pub lasts: Duration,
-    /// Its kind.
     pub kind: FaultKind,
 }
 
@@ -328,7 +299,6 @@ impl fmt::Display for Mask {
     }
 }
 
-/// All faults of a seed.
 pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     let root = RngPurpose::Faults.rng(swarm.seed).fork(1);
     let quiet = Duration::from_secs(4);

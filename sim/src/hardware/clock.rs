@@ -25,7 +25,6 @@ impl Moment {
     /// Later than all events.
     pub const NEVER: Moment = Moment(u64::MAX);
 
-    /// The moment `by` later.
     #[must_use]
     pub fn after(self, by: Duration) -> Moment {
         Moment(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
@@ -62,14 +61,12 @@ impl Clock {
         Clock { anchor: now, local: origin.0, rate }
     }
 
-    /// The time that the clock shows at `now`.
     pub fn read(&self, now: Moment) -> Instant {
         let passed = u128::from(now.0.saturating_sub(self.anchor.0));
         let gained = passed * u128::from(self.rate) / u128::from(RATE_TRUE);
         Instant(self.local + gained as u64)
     }
 
-    /// Changes the rate from `now` on.
     pub fn set_rate(&mut self, now: Moment, rate: u64) {
         assert!(rate > 0, "a clock that stands still would never fire a timer");
         self.local = self.read(now).0;

@@ -144,7 +144,6 @@ struct File {
     bytes: Vec<u8>,
     /// The old data below writes that are not durable, oldest first.
     undo: Vec<Replaced>,
-    /// The durable length.
     len_durable: u64,
     /// The damaged sectors that were not written again.
     marks: BTreeMap<usize, Mark>,
@@ -159,7 +158,6 @@ struct Replaced {
 }
 
 impl SimDisk {
-    /// An empty disk of `capacity` bytes.
     pub fn new(rng: Rng, latency: Latency, capacity: u64) -> SimDisk {
         let state = State {
             rng,
@@ -183,7 +181,6 @@ impl SimDisk {
         SimDisk { state: Mutex::new(state) }
     }
 
-    /// Sets the way in which the disk overwrites blocks.
     pub fn overwriting(self, overwrites: Overwrites) -> SimDisk {
         self.lock().overwrites = overwrites;
         self
@@ -316,7 +313,6 @@ impl SimDisk {
         self.lock().capacity
     }
 
-    /// The bytes in use.
     pub fn used(&self) -> u64 {
         self.lock().used()
     }

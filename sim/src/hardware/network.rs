@@ -82,7 +82,6 @@ impl Link {
         Link { rng, quality, cuts: 0, latest: Moment(0), busy_until: Moment(0) }
     }
 
-    /// Sends a message of `bytes` bytes at `now`.
     pub fn send(&mut self, now: Moment, bytes: usize) -> Arrivals {
         let first = self.arrival(now, bytes);
         let lost = self.rng.below(10_000) < self.quality.loss;
@@ -104,7 +103,6 @@ impl Link {
         self.cuts = self.cuts.saturating_sub(1);
     }
 
-    /// Whether the link is cut.
     pub fn is_cut(&self) -> bool {
         self.cuts > 0
     }
@@ -141,7 +139,6 @@ impl Link {
 pub struct Connection {
     /// A number that increases whenever the connection is made or lost.
     pub number: u64,
-    /// Whether the connection exists.
     pub up: bool,
 }
 
@@ -163,7 +160,6 @@ impl Network {
         }
     }
 
-    /// The link from one member to another.
     pub fn link(&mut self, from: usize, to: usize) -> &mut Link {
         &mut self.links[from * self.members + to]
     }

@@ -32,9 +32,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Something that travels through the pipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// Some bytes.
     Bytes(Bytes),
-    /// The end of the stream.
     End,
 }
 
@@ -45,9 +43,7 @@ pub enum Found {
     Bytes(usize),
     /// No bytes have arrived.
     Nothing,
-    /// The stream has ended.
     End,
-    /// The connection has broken.
     Broken,
 }
 
@@ -123,7 +119,6 @@ impl Pipe {
         ends.then_some(Piece::End)
     }
 
-    /// A piece arrives.
     pub fn arrive(&mut self, piece: &Piece) {
         match piece {
             Piece::Bytes(bytes) => {

@@ -12,7 +12,6 @@ use holdfast_core::store::{Row, Table, View};
 
 use crate::model::{Model, encode};
 
-/// All keys.
 pub(crate) fn all_keys() -> KeyRange {
     KeyRange { start: Bytes::from_static(b"\0"), end: RangeEnd::Open }
 }

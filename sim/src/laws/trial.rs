@@ -20,7 +20,6 @@ use crate::config::SeedConfig;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::model::Model;
 
-/// An empty log.
 pub(super) struct NoLog;
 
 impl Terms for NoLog {

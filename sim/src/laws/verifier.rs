@@ -102,17 +102,14 @@ impl Verifier {
         self.history.member_number(id)
     }
 
-    /// As [`History::invoke`].
     pub fn invoke(&mut self, record: Record) -> OpId {
         self.history.invoke(record)
     }
 
-    /// As [`History::complete`].
     pub fn complete(&mut self, op: OpId, now: Moment, run: u64, outcome: Outcome) {
         self.history.complete(op, now, run, outcome);
     }
 
-    /// As [`History::raise_floor`].
     pub fn raise_floor(&mut self, revision: Revision) {
         self.history.raise_floor(revision);
     }

@@ -7,7 +7,6 @@ use holdfast_core::support::mutant::Bug;
 
 use super::Mutant;
 
-/// All planted bugs.
 #[rustfmt::skip]
 pub const MUTANTS: [Mutant; 160] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is

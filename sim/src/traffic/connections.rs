@@ -37,13 +37,11 @@ use crate::context::event::Phase;
 use crate::hardware::clock::Moment;
 use crate::hardware::pipe::{Found, Piece, Pipe, Shared, Socket};
 
-/// The client of a connection.
 pub(super) enum ClientKind {
     Honest(Box<Http2Client>),
     Hostile(Box<Hostile>),
 }
 
-/// One connection.
 pub(super) struct Connection {
     pub host: usize,
     pub member: usize,
@@ -52,7 +50,6 @@ pub(super) struct Connection {
     /// The index of the edge that serves it.
     place: usize,
     pub who: ClientKind,
-    /// The client's TLS session, if it uses TLS.
     tls: Option<Box<ClientSession>>,
     up: Shared,
     down: Shared,
@@ -79,11 +76,9 @@ enum Acceptance {
     /// The operating system has accepted it. The process reads the first bytes to detect the
     /// protocol.
     Sniffed,
-    /// An edge serves it.
     Served,
 }
 
-/// All client connections.
 pub(super) struct Connections {
     pub all: BTreeMap<u64, Connection>,
     /// The connection that a client process uses for its next call to a member.
@@ -361,7 +356,6 @@ impl TrafficHandler<'_> {
         }
     }
 
-    /// A piece arrives.
     fn piece_arrives(&mut self, number: u64, up: bool, piece: &Piece) {
         let Some(connection) = self.traffic.connections.all.get_mut(&number) else { return };
         if !up {

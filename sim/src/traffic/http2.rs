@@ -165,7 +165,6 @@ impl TrafficHandler<'_> {
         self.traffic.connections.flush_connection(connection, self.cluster, self.cx);
     }
 
-    /// A client receives bytes.
     pub(crate) fn receive(&mut self, connection: u64, bytes: &[u8]) {
         let Some(of) = self.traffic.connections.all.get_mut(&connection) else { return };
         let named = (connection, of.member, of.process);
@@ -417,7 +416,6 @@ impl TrafficHandler<'_> {
         }
     }
 
-    /// A hostile client connects.
     pub(super) fn connect_hostile(&mut self) {
         let Some(every) = self.cx.transport().hostile.filter(|_| self.cx.phase() < Phase::Settle)
         else {

@@ -24,14 +24,12 @@ use crate::context::Context;
 use crate::context::event::{Event, Phase};
 use crate::laws::Seen;
 
-/// A goal of the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
     /// Adds a new member as a learner, promotes it, and removes this member.
     Replace(usize),
     /// Adds a new voter.
     Grow,
-    /// Removes this member.
     Remove(usize),
     /// Changes the peer URLs of this member.
     Move(usize),
@@ -56,7 +54,6 @@ enum Step {
 /// The number of failed requests after which the operator gives up a goal.
 const PATIENCE: u32 = 12;
 
-/// The operator.
 #[derive(Debug)]
 pub(crate) struct Operator {
     rng: Rng,

@@ -160,7 +160,6 @@ impl TrafficHandler<'_> {
         }
     }
 
-    /// A client receives a response of its stream.
     pub(super) fn receive_watch_response(
         &mut self,
         client: usize,

@@ -121,7 +121,6 @@ impl SimArchive {
         self.timeline = before_timeline.next();
     }
 
-    /// Whether the cluster was restored from an archive.
     pub(super) fn is_restored(&self) -> bool {
         self.origin.is_some()
     }

@@ -9,10 +9,8 @@ pub use crate::context::races::{Race, Races, Trouble};
 use crate::faults::schedule::Mask;
 use crate::laws::Violation;
 
-/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
     /// The number of members at the start.
     pub members: usize,
@@ -24,7 +22,6 @@ pub struct Report {
     pub swarm: String,
     /// A hash of all events.
     pub trace: u64,
-    /// The counts.
     pub counts: Counts,
     /// The violation that ended the run.
     pub violation: Option<Violation>,
@@ -96,7 +93,6 @@ impl Report {
 pub struct Totals {
     /// The number of runs.
     pub seeds: u64,
-    /// The sum of their counts.
     pub sum: Counts,
     /// The number of runs with a snapshot of several chunks.
     pub seeds_chunked: u64,
@@ -104,12 +100,10 @@ pub struct Totals {
     pub sizes: BTreeMap<usize, u64>,
     /// The lost bytes of each run.
     bytes_lost: Vec<u64>,
-    /// The failures.
     pub failures: Vec<String>,
 }
 
 impl Totals {
-    /// Adds a run.
     pub fn add(&mut self, report: &Report) {
         self.seeds += 1;
         self.sum.add(&report.counts);
@@ -139,7 +133,6 @@ impl Totals {
         format!("| {commit} | {range} |{cells}")
     }
 
-    /// The median of the lost bytes of a run.
     pub fn bytes_lost_median(&self) -> u64 {
         let mut sorted = self.bytes_lost.clone();
         sorted.sort_unstable();

@@ -40,7 +40,6 @@ use crate::hardware::disk::SimDisk;
 pub struct Found {
     /// The member with the wrong value.
     pub rotten: MemberId,
-    /// All alarms.
     pub alarms: BTreeSet<Alarm>,
     /// The time from the member's restart to the first alarm.
     pub after: Duration,

@@ -81,7 +81,6 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     report.add_verdict("the take-over", own);
 }
 
-/// The state of the run.
 struct TakeOver {
     world: World,
     etcds: BTreeMap<usize, Etcd>,

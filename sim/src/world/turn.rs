@@ -27,7 +27,6 @@ use crate::laws::Seen;
 use crate::traffic::requests::is_write;
 
 impl World {
-    /// A member has a turn.
     pub(super) fn turn(&mut self, member: usize, ticket: u64) {
         let slot = &mut self.cluster[member];
         if !slot.takes_turn(ticket, self.cx.now()) {

@@ -209,7 +209,6 @@ impl Archiver {
         }
     }
 
-    /// For metrics.
     pub fn counts(&self) -> Counts {
         self.counts
     }
@@ -389,7 +388,6 @@ impl Archiver {
         order
     }
 
-    /// Takes the result of an order.
     pub fn done(&mut self, now: Instant, done: Done) {
         match done {
             Done::Saved(saved) => self.saved(now, saved),

@@ -84,7 +84,6 @@ impl Catalog {
         self.histories.iter().map(|(timeline, history)| (*timeline, history))
     }
 
-    /// The history of one timeline.
     pub fn history(&self, timeline: Timeline) -> Option<&History> {
         self.histories.get(&timeline)
     }
@@ -196,7 +195,6 @@ impl Catalog {
         history.expired(retention, now).into_iter().chain(old).collect()
     }
 
-    /// The size of all objects in bytes.
     pub fn bytes(&self) -> u64 {
         self.histories.values().map(History::bytes).sum()
     }

@@ -30,12 +30,9 @@ use dates::Dates;
 /// The addition to a revision in a message, if the log may have later ones (law 3).
 const HIDDEN: &str = ", unless its last pieces have later revisions than their names say";
 
-/// An object in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Its name.
     pub name: Name,
-    /// Its size.
     pub bytes: u64,
     /// When it was written, by the object store's clock.
     pub written: Time,
@@ -44,7 +41,6 @@ pub struct Object {
 /// Which moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The last one.
     Newest,
     /// Right after this revision.
     Revision(Revision),
@@ -56,7 +52,6 @@ pub enum Target {
 /// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The snapshot.
     pub base: Object,
     /// Pieces of the log. A piece may begin with entries that the piece before it also has.
     pub logs: Vec<Object>,
@@ -80,7 +75,6 @@ impl Plan {
     }
 }
 
-/// How much an archive keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// Every moment of the last `age` milliseconds can be restored. `None`: every moment.

@@ -25,7 +25,6 @@ use crate::time::Time;
 /// Identifies the state of the cluster right after an entry was applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
-    /// The entry.
     pub at: Position,
     /// The newest revision in that state.
     pub revision: Revision,
@@ -41,7 +40,6 @@ impl Timeline {
     /// The timeline of a cluster that was never restored.
     pub const FIRST: Timeline = Timeline(1);
 
-    /// The next timeline.
     pub fn next(self) -> Timeline {
         Timeline(self.0.saturating_add(1))
     }
@@ -52,23 +50,19 @@ impl Timeline {
     }
 }
 
-/// The name of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Name {
     /// The history that the object belongs to.
     pub timeline: Timeline,
-    /// The object's content.
     pub content: Content,
 }
 
-/// The content of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// The whole state at a moment, as a database file of etcd.
     Base(Moment),
     /// The log entries from `first` to `end.at`.
     Log {
-        /// The first entry.
         first: Index,
         /// The moment after the last entry.
         end: Moment,
@@ -82,7 +76,6 @@ pub enum Content {
 /// timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
-    /// The timeline.
     pub timeline: Timeline,
     /// The member's birth: a random number that its data directory keeps. So a restored member has
     /// a different birth.
@@ -106,11 +99,9 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The folder of the owners.
 pub const OWNERS: &str = "member";
 /// The folder of the snapshots.
 pub const BASES: &str = "base";
-/// The folder of the log.
 pub const LOGS: &str = "log";
 /// The folder of the completion records.
 pub const COMPLETE: &str = "complete";

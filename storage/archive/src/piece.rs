@@ -24,7 +24,6 @@ pub const ENTRY_HEAD: usize = 21;
 /// An entry of the log, and its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dated {
-    /// The entry.
     pub entry: Entry,
     /// See [`Dated::new`]. Earlier releases wrote the time at which they applied the entry.
     pub time: Time,
@@ -122,7 +121,6 @@ impl Piece {
         matches!(name.content, Content::Log { first, end } if first == self.before.index.next() && last == Some(end.at))
     }
 
-    /// Encodes the piece as an object.
     pub fn encode(&self) -> Bytes {
         let data: usize =
             self.entries.iter().map(|dated| dated.entry.data.len() + ENTRY_HEAD).sum();

@@ -14,7 +14,6 @@ pub struct Time(pub u64);
 const FORM: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 impl Time {
-    /// A day.
     pub const DAY: u64 = 24 * 60 * 60 * 1000;
 
     /// The milliseconds from `earlier` to `self`; 0 if `earlier` is later.

@@ -23,7 +23,6 @@ pub struct Summary {
     pub pair_bytes: u64,
     /// Pages in use, meta pages included.
     pub pages_used: u64,
-    /// Pages that are free.
     pub pages_free: u64,
 }
 

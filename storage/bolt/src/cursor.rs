@@ -26,20 +26,16 @@ struct Step {
     next: usize,
 }
 
-/// A key and its value.
 pub type Pair<'c> = (&'c [u8], &'c [u8]);
 
-/// An entry of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'c> {
-    /// A key with its value.
     Pair {
         /// Never empty.
         key: &'c [u8],
         /// May be empty.
         value: &'c [u8],
     },
-    /// A bucket within the bucket.
     Bucket {
         /// Never empty.
         name: &'c [u8],
@@ -119,7 +115,6 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
         Ok(Some((page.key(element), page.value(element))))
     }
 
-    /// The element with this key.
     pub(crate) fn find(&mut self, key: &[u8]) -> Result<Option<(&Page, usize)>, Error> {
         self.seek(key)?;
         Ok(self.advance(&mut unnoticed)?.filter(|(page, element)| page.key(*element) == key))

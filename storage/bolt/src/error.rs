@@ -5,16 +5,12 @@ use std::{error, fmt, io};
 /// Why a file could not be read.
 #[derive(Debug)]
 pub enum Error {
-    /// The source returned an error.
     Read {
-        /// The offset of the bytes that were requested.
         offset: u64,
-        /// The error of the source.
         cause: io::Error,
     },
     /// The bytes break a rule of the format.
     Damaged {
-        /// The page that breaks it.
         page: u64,
         /// The offset of the page in the file, or of a small bucket that lies inside the page.
         offset: u64,
@@ -68,7 +64,6 @@ impl Place {
 /// Why a file could not be planned or written.
 #[derive(Debug)]
 pub enum WriteError {
-    /// The sink returned an error.
     Sink(io::Error),
     /// A bucket or a pair that bbolt would refuse, or that is out of order.
     Refused(String),

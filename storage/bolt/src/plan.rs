@@ -80,7 +80,6 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// A plan for an empty file.
     #[must_use]
     pub fn new() -> Self {
         Self { buckets: Vec::new(), open: None, pages: FIRST_PAGE }
@@ -142,7 +141,6 @@ impl Plan {
 }
 
 impl Layout {
-    /// Length of the file in bytes.
     pub fn file_bytes(&self) -> u64 {
         self.pages * PAGE
     }

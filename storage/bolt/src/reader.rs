@@ -77,7 +77,6 @@ impl<S: ReadAt> Reader<S> {
         self.unusable_meta.as_ref()
     }
 
-    /// Bytes of a page.
     pub fn page_size(&self) -> u32 {
         self.meta.page_size
     }
@@ -201,11 +200,12 @@ fn read_meta(source: &impl ReadAt, size: u64, place: Place) -> Result<FoundMeta,
     }))
 }
 
-/// Where the tree of a bucket begins.
 #[derive(Clone)]
 pub(crate) enum Root {
-    /// At a page of its own.
-    Page { id: u64, named_by: Place },
+    Page {
+        id: u64,
+        named_by: Place,
+    },
     /// Within the value that describes the bucket. It has only this page.
     Inline(Page),
 }

@@ -93,7 +93,6 @@ impl<W: Write> Writer<W> {
         tree.pair(key, value, &mut self.sink).map_err(|error| within(name, error))
     }
 
-    /// The sink that the pages are written to.
     pub fn sink_mut(&mut self) -> &mut W {
         &mut self.sink
     }
@@ -171,7 +170,6 @@ impl OpenTree {
         Ok(())
     }
 
-    /// Writes the branches.
     fn finish(mut self, sink: &mut impl Write) -> Result<(), WriteError> {
         if self.tree.nodes[0].count == 0 {
             self.write_leaf(sink)?;

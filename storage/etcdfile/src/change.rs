@@ -12,12 +12,10 @@ use prost::Message;
 
 use crate::state::{Member, flag, object};
 
-/// A change of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     /// A new member. The first members of a cluster have names.
     Add(Member),
-    /// A learner gets its vote.
     Promote(u64),
     /// Other peer URLs.
     Update(u64, Vec<String>),

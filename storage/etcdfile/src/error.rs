@@ -11,29 +11,20 @@ pub enum Error {
     Foreign,
     /// A row of a bucket is damaged.
     Row {
-        /// The bucket's name.
         bucket: &'static str,
         /// The row's key. Bytes that are not printable are escaped.
         key: String,
-        /// What is wrong.
         why: String,
     },
     /// The log is damaged or incomplete.
     Log {
-        /// The path of the file.
         file: String,
         /// Where in the file, in bytes.
         offset: u64,
-        /// What is wrong.
         why: String,
     },
     /// A file of the log cannot be read.
-    Unreadable {
-        /// The path of the file.
-        file: String,
-        /// The error of the system.
-        cause: io::Error,
-    },
+    Unreadable { file: String, cause: io::Error },
     /// The checksum at the end of a snapshot does not fit.
     Sum {
         /// The checksum in the file, in hexadecimal digits.

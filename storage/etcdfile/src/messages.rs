@@ -7,19 +7,15 @@
 /// A value of a key, as of one revision. A record of a deletion has only the key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyValue {
-    /// The user's key.
     #[prost(bytes = "vec", tag = "1")]
     pub key: Vec<u8>,
-    /// Revision in which the key was created.
     #[prost(int64, tag = "2")]
     pub create_revision: i64,
-    /// Revision in which the key got this value.
     #[prost(int64, tag = "3")]
     pub mod_revision: i64,
     /// How often the key was written since its creation, this time included.
     #[prost(int64, tag = "4")]
     pub version: i64,
-    /// The value.
     #[prost(bytes = "vec", tag = "5")]
     pub value: Vec<u8>,
     /// The lease that the key is attached to, or 0.
@@ -44,36 +40,28 @@ pub struct Lease {
 /// An alarm that a member has raised.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Alarm {
-    /// The member.
     #[prost(uint64, tag = "1")]
     pub member: u64,
-    /// The reason of the alarm.
     #[prost(enumeration = "AlarmKind", tag = "2")]
     pub kind: i32,
 }
 
-/// What an alarm is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum AlarmKind {
-    /// Nothing.
     None = 0,
-    /// The member has used up its space.
     NoSpace = 1,
     /// The member's data differ from those of others.
     Corrupt = 2,
 }
 
-/// A user.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct User {
-    /// The name.
     #[prost(bytes = "vec", tag = "1")]
     pub name: Vec<u8>,
     /// A bcrypt hash. Empty if the user has no password.
     #[prost(bytes = "vec", tag = "2")]
     pub password: Vec<u8>,
-    /// Names of roles.
     #[prost(string, repeated, tag = "3")]
     pub roles: Vec<String>,
     /// Missing for users that old versions have added.
@@ -81,7 +69,6 @@ pub struct User {
     pub options: Option<UserOptions>,
 }
 
-/// How a user was added.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct UserOptions {
     /// The user can only log in with a certificate.
@@ -89,13 +76,10 @@ pub struct UserOptions {
     pub no_password: bool,
 }
 
-/// A role.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Role {
-    /// The name.
     #[prost(bytes = "vec", tag = "1")]
     pub name: Vec<u8>,
-    /// What the role allows.
     #[prost(message, repeated, tag = "2")]
     pub permissions: Vec<Permission>,
 }
@@ -103,7 +87,6 @@ pub struct Role {
 /// What a role allows for a range of keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Permission {
-    /// Reading, writing or both.
     #[prost(enumeration = "PermissionKind", tag = "1")]
     pub kind: i32,
     /// The first key.
@@ -115,14 +98,10 @@ pub struct Permission {
     pub range_end: Vec<u8>,
 }
 
-/// What may be done with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum PermissionKind {
-    /// Reading.
     Read = 0,
-    /// Writing.
     Write = 1,
-    /// Both.
     ReadWrite = 2,
 }

@@ -22,18 +22,15 @@ const KEY_BYTES: usize = 17;
 /// Which change a record describes. Ordered as in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey {
-    /// The revision.
     pub main: i64,
     /// Counts the changes of one revision from 0.
     pub sub: i64,
-    /// The change deleted the key.
     pub deleted: bool,
 }
 
 /// A change of a key. See the head of this file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'c> {
-    /// Which change this is.
     pub key: RecordKey,
     /// The encoded [`KeyValue`].
     pub value: &'c [u8],

@@ -17,12 +17,9 @@ const SUM_BYTES: u64 = 32;
 /// Bytes that are read at once.
 const PART: u64 = 1 << 20;
 
-/// The result of [`check_sum`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sum {
-    /// The checksum is there and right.
     Right,
-    /// The file has no checksum.
     Missing,
 }
 

@@ -51,26 +51,19 @@ pub struct State {
     pub members: Vec<Member>,
     /// Ids of members that were removed. They may never be used again.
     pub members_removed: Vec<u64>,
-    /// The leases.
     pub leases: Vec<Lease>,
-    /// The alarms that are active.
     pub alarms: Vec<Alarm>,
-    /// Whether users must log in.
     pub auth_enabled: bool,
     /// Counts the changes of users and roles.
     pub auth_revision: u64,
-    /// The users.
     pub users: Vec<User>,
-    /// The roles.
     pub roles: Vec<Role>,
 }
 
 /// Which members vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfState {
-    /// Members that vote.
     pub voters: Vec<u64>,
-    /// Members that only follow.
     pub learners: Vec<u64>,
     /// Voters of the configuration that is being left.
     pub voters_outgoing: Vec<u64>,
@@ -85,22 +78,16 @@ pub struct ConfState {
 pub struct Downgrade {
     /// The older version. Empty if there is none.
     pub target_version: String,
-    /// Whether a downgrade is going on.
     pub enabled: bool,
 }
 
-/// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// The id.
     pub id: u64,
     /// Empty if the member has not started yet.
     pub name: String,
-    /// Where other members reach it.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// Whether it only follows.
     pub is_learner: bool,
 }
 

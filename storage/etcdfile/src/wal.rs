@@ -65,10 +65,8 @@ struct Content {
 /// The member that has written the log.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Metadata {
-    /// The id of the member.
     #[prost(uint64, tag = "1")]
     pub member: u64,
-    /// The id of its cluster.
     #[prost(uint64, tag = "2")]
     pub cluster: u64,
 }
@@ -76,10 +74,8 @@ pub struct Metadata {
 /// The state that Raft keeps durable besides the entries.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct HardState {
-    /// The latest term that the member has seen.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// The member that got its vote in that term.
     #[prost(uint64, tag = "2")]
     pub vote: u64,
     /// The last entry that is known to be committed. Later ones may be, too.
@@ -87,16 +83,13 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// An entry of the log.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entry {
     /// 0 is a request, 1 a change of the members.
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// The term of the leader that has created the entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// The position of the entry in the log.
     #[prost(uint64, tag = "3")]
     pub index: u64,
     /// Empty in a new leader's first entry.
@@ -208,7 +201,6 @@ impl<S: ReadAt> Log<S> {
         Ok(log)
     }
 
-    /// The member that has written the log.
     pub fn metadata(&self) -> Metadata {
         self.content.metadata
     }

@@ -105,7 +105,6 @@ impl<W: Write> Writer<W> {
         self.writer.pair(&key[..length], value)
     }
 
-    /// The sink that the file is written to.
     pub fn sink_mut(&mut self) -> &mut W {
         self.writer.sink_mut()
     }

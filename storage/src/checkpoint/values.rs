@@ -55,7 +55,6 @@ impl ValueFile {
         Ok(self.writer.pause(out))
     }
 
-    /// The value file that was written.
     pub(super) fn finish(self, name: FileName) -> Sealed {
         self.writer.finish(name)
     }

@@ -20,7 +20,6 @@ impl Buffer {
         Buffer { memory, len: 0 }
     }
 
-    /// A buffer holding `bytes`.
     pub fn from_slice(bytes: &[u8]) -> Buffer {
         let mut buffer = Buffer::with_capacity(bytes.len());
         buffer.extend(bytes);
@@ -43,7 +42,6 @@ impl Buffer {
         self.len = end;
     }
 
-    /// Keeps the first `len` bytes.
     pub fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
     }

@@ -32,7 +32,6 @@ const RESERVE: usize = 5;
 /// The pause before the next attempt, when the disk has nothing to close.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The descriptors of one file.
 pub(super) struct Handle {
     pub buffered: OwnedFd,
     /// The O_DIRECT descriptor, opened by the first write; `None` where the file system refuses it.
@@ -103,7 +102,6 @@ impl Descriptors {
         kept.reserve.len() == RESERVE && kept.reserve.pop().is_some()
     }
 
-    /// Sets the number of files that stay open.
     pub fn set_files_max(&self, files_max: usize) {
         let mut kept = self.lock();
         kept.files_max = files_max;
@@ -124,7 +122,6 @@ impl Descriptors {
         handle
     }
 
-    /// Follows the renaming of a file.
     pub fn renamed(&self, from: &FileName, to: &FileName) {
         let files = &mut self.lock().files;
         files.remove(to);

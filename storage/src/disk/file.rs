@@ -49,7 +49,6 @@ use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 const ZERO_CHUNK: usize = 256 << 10;
 const ZERO_CHUNKS_PER_SYNC: u64 = 32;
 
-/// Options of a [`FileDisk`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FileOptions {
     /// Never sync. A power cut may then lose or tear acknowledged writes. For tests.
@@ -111,12 +110,10 @@ impl FileDisk {
         held(&self.notes).clone()
     }
 
-    /// The options that it was opened with.
     pub fn options(&self) -> FileOptions {
         self.options
     }
 
-    /// The directory that was opened and locked.
     #[doc(hidden)]
     pub fn directory(&self) -> &OpenFolder {
         &self.tree.root
@@ -494,7 +491,6 @@ pub fn room_beside(file: &FileName, len: u64, checkpoint: u64, log: u64) -> u64 
     if file.folder() == "wal" && len > 0 { checkpoint } else { log }
 }
 
-/// Bytes of all parts.
 pub(super) fn length_of(parts: &[(u64, Buffer)]) -> usize {
     parts.iter().map(|(_, part)| part.len()).sum()
 }

@@ -25,17 +25,14 @@ use rustix::io::Errno;
 
 use super::{FileOptions, OpenFolder};
 
-/// Syncs a folder.
 type SyncFolder = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
-/// The folders of one disk.
 pub(super) struct Folders {
     /// Is called instead of the system.
     stand_in: Option<SyncFolder>,
 }
 
 impl Folders {
-    /// The folders of a disk with these options.
     pub fn new(options: FileOptions) -> Folders {
         match options.no_fsync {
             true => Folders::synced_by(Box::new(|_| Ok(()))),
@@ -43,7 +40,6 @@ impl Folders {
         }
     }
 
-    /// Syncs folders with this function.
     pub fn synced_by(sync: SyncFolder) -> Folders {
         Folders { stand_in: Some(sync) }
     }
@@ -100,7 +96,6 @@ impl Folders {
         unless_unsupported(self.try_sync(folder), folder)
     }
 
-    /// As [`Folders::sync`], for an open folder.
     pub fn sync_open(&self, folder: &OpenFolder) -> io::Result<()> {
         let synced = match &self.stand_in {
             Some(sync) => sync(folder.path()),
@@ -142,7 +137,7 @@ impl Folders {
     }
 }
 
-/// Law 4.
+/// Turns the error of a file system that cannot sync folders into one warning (law 4).
 fn unless_unsupported(synced: io::Result<()>, folder: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
     match synced {
@@ -161,7 +156,6 @@ fn unless_unsupported(synced: io::Result<()>, folder: &Path) -> io::Result<()> {
     }
 }
 
-/// The folder that contains this path.
 fn above(folder: &Path) -> &Path {
     match folder.parent() {
         Some(above) if above.as_os_str().is_empty() => Path::new("."),
@@ -173,9 +167,6 @@ fn above(folder: &Path) -> &Path {
 /// Makes a folder that only its owner may enter, and the missing folders above it. Its name is
 /// durable afterwards, even if the folder existed: an earlier process may have been killed before
 /// the sync.
-///
-/// # Errors
-/// The system refuses.
 pub fn make_folder(folder: &Path) -> io::Result<()> {
     let folders = Folders::new(FileOptions::default());
     match folder.is_dir() {
@@ -203,9 +194,6 @@ pub fn rename_file(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Makes the creation or the removal of a name durable.
-///
-/// # Errors
-/// The system refuses.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     Folders::new(FileOptions::default()).sync_name(path)
 }

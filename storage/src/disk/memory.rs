@@ -15,7 +15,6 @@ use super::{BLOCK, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 /// The bytes of every file.
 pub type Image = BTreeMap<FileName, Vec<u8>>;
 
-/// A [`Disk`] in memory.
 #[derive(Debug)]
 pub struct MemoryDisk {
     files: Mutex<Image>,
@@ -35,7 +34,6 @@ impl MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// A disk with these files.
     pub fn from_image(image: Image) -> MemoryDisk {
         let (files, capacity) = (Mutex::new(image), Mutex::new(1 << 40));
         MemoryDisk { files, capacity, overwrites_elsewhere: false }

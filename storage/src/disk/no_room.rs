@@ -24,7 +24,6 @@ use super::{Buffer, DiskOp, FileName};
 pub struct NoRoom {
     file: FileName,
     parts: Vec<(u64, Buffer)>,
-    /// The error of the system.
     cause: io::Error,
 }
 

@@ -40,9 +40,6 @@ pub struct OpenFolder {
 
 impl OpenFolder {
     /// Opens the folder that the path names now.
-    ///
-    /// # Errors
-    /// The system refuses.
     pub fn open(path: &Path) -> io::Result<OpenFolder> {
         Ok(OpenFolder::new(path.to_path_buf(), open_at(CWD, path, FOLDER)?))
     }
@@ -51,7 +48,6 @@ impl OpenFolder {
         OpenFolder { path, fd, failures: AtomicU32::new(0) }
     }
 
-    /// The path at which the folder was opened.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -129,7 +125,6 @@ impl OpenFolder {
         Ok(files)
     }
 
-    /// The size of the folder's file system.
     pub(super) fn space(&self) -> io::Result<DiskSpace> {
         let stat = rustix::fs::fstatvfs(self)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
@@ -195,7 +190,6 @@ impl OpenTree {
     }
 }
 
-/// The flags that open a folder.
 pub(super) const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 
 fn open_at(folder: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {

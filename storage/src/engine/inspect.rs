@@ -75,7 +75,6 @@ pub struct Inspection {
 /// What the superblock says about a member.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary {
-    /// The cluster and the member.
     pub identity: EngineIdentity,
     /// The birth of the data directory.
     pub birth: u64,
@@ -156,7 +155,6 @@ impl Inspection {
         }
     }
 
-    /// The damaged places.
     pub fn into_findings(self) -> Findings {
         self.findings
     }

@@ -32,7 +32,6 @@ pub struct KnownPeers {
 }
 
 impl KnownPeers {
-    /// The file's name.
     pub fn file() -> FileName {
         FileName::new("data", "peers")
     }

@@ -20,10 +20,8 @@ use holdfast_core::store::View;
 use super::Engine;
 use crate::disk::{DiskOp, Job};
 
-/// The most values of one load.
 const VALUES_MAX: usize = 64;
 
-/// The last load.
 #[derive(Debug, Default)]
 pub(super) struct Loads(Mutex<Load>);
 

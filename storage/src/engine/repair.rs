@@ -17,7 +17,6 @@ use crate::state_files::checked::StateFile;
 use crate::state_files::superblock::Superblock;
 
 impl Engine {
-    /// Whether [`Engine::mend`] has work.
     pub fn must_mend(&self) -> bool {
         self.repairs.is_due || self.state.values.source.findings.are_new()
     }

@@ -31,7 +31,6 @@ const PIECES_PER_STEP: usize = 4;
 /// The disk reads this many pieces ahead, so that the pass does not wait for each of them.
 const PIECES_AHEAD: usize = 16;
 
-/// The state of the passes.
 #[derive(Debug, Default)]
 pub(crate) struct Warming {
     /// The cache's count of disk reads at the end of the last pass.

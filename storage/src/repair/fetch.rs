@@ -87,7 +87,6 @@ enum Phase {
     Asking,
     /// A peer has these periods left for the question with this number.
     Waiting(MemberId, u64, u32),
-    /// The patch is complete.
     Patched,
 }
 
@@ -255,7 +254,6 @@ impl Fetcher {
         }
     }
 
-    /// Handles a peer's answer.
     pub(super) fn answered(
         &mut self,
         (peer, number): (MemberId, u64),

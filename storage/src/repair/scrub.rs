@@ -42,7 +42,6 @@ pub(super) struct Reading {
 }
 
 impl Scrubber {
-    /// Begins a pass.
     pub(super) fn begin(&mut self, context: &Context<'_>, work: &mut Work) {
         self.queue = context.files.iter().map(|file| file.file().name.clone()).collect();
         self.bytes = 0;

@@ -53,12 +53,10 @@ impl Journal {
         Journal { since: Some(manifest), ..Journal::default() }
     }
 
-    /// Notes that an entry of the tree was set.
     pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) {
         self.push(SET, &[key, value]);
     }
 
-    /// Notes that an entry of the tree was removed.
     pub(crate) fn remove(&mut self, key: &[u8]) {
         self.push(REMOVE, &[key]);
     }

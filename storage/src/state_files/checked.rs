@@ -50,11 +50,9 @@ pub(crate) fn is_page(block: &[u8], offset: u64) -> bool {
 pub(crate) enum Origin {
     /// The system's cache, if it has them.
     Cache,
-    /// The medium.
     Medium,
 }
 
-/// Reads one file.
 pub(crate) struct CheckedReader {
     file: StateFile,
     source: Source,

@@ -77,12 +77,10 @@ pub(crate) struct FileRef {
 }
 
 impl FileRef {
-    /// The reference to a sealed file.
     pub(crate) fn of(value_file: &Sealed) -> FileRef {
         FileRef { id: value_file.footer.file_id, len: value_file.file.len, crc: value_file.crc }
     }
 
-    /// The file that it refers to.
     pub(crate) fn file(self, kind: Kind) -> DataFile {
         DataFile::new(kind, self.id, self.len)
     }
@@ -166,38 +164,32 @@ impl Manifest {
     }
 }
 
-/// Appends a mark.
 pub(crate) fn put_mark(out: &mut Vec<u8>, mark: &Mark) {
     put_position(out, mark.applied);
     put_i64(out, mark.revision.0);
     put_i64(out, mark.compacted.0);
 }
 
-/// Reads a mark.
 pub(crate) fn take_mark(reader: &mut Reader<'_>) -> Option<Mark> {
     let applied = take_position(reader)?;
     let revision = Revision(reader.i64()?);
     Some(Mark { applied, revision, compacted: Revision(reader.i64()?) })
 }
 
-/// Appends the address of a page.
 pub(crate) fn put_page(out: &mut Vec<u8>, page: PageRef) {
     put_u64(out, page.page);
     put_u32(out, page.crc);
 }
 
-/// Reads the address of a page.
 pub(crate) fn take_page(reader: &mut Reader<'_>) -> Option<PageRef> {
     Some(PageRef { page: reader.u64()?, crc: reader.u32()? })
 }
 
-/// Appends a log position.
 pub(crate) fn put_position(out: &mut Vec<u8>, at: Position) {
     put_u64(out, at.index.0);
     put_u64(out, at.term.0);
 }
 
-/// Reads a log position.
 pub(crate) fn take_position(reader: &mut Reader<'_>) -> Option<Position> {
     let index = Index(reader.u64()?);
     Some(Position { index, term: Term(reader.u64()?) })

@@ -55,9 +55,7 @@ const CRC_AT: usize = 12;
 /// The owner of the state in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineIdentity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The member.
     pub member: MemberId,
 }
 
@@ -69,7 +67,6 @@ pub(crate) enum Pair {
 }
 
 impl Pair {
-    /// The other pair.
     pub(crate) fn other(self) -> Pair {
         match self {
             Pair::Low => Pair::High,
@@ -85,7 +82,6 @@ impl Pair {
     }
 }
 
-/// The fields of a superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) sequence: u64,
@@ -101,10 +97,8 @@ pub(crate) struct Superblock {
 }
 
 impl Superblock {
-    /// The length of the file.
     pub(crate) const FILE_BYTES: u64 = COPIES * STRIDE;
 
-    /// The file.
     pub(crate) fn file() -> FileName {
         FileName::new(FOLDER, "superblock")
     }

@@ -43,7 +43,6 @@ pub(crate) struct Arrived {
     pub(super) last_entry: Index,
 }
 
-/// One of these files.
 #[derive(Debug)]
 pub(super) struct ArrivedFile {
     /// Its final name and length.
@@ -97,7 +96,6 @@ impl Arrived {
         arrived
     }
 
-    /// The present names of the files.
     pub(crate) fn names(&self) -> BTreeSet<FileName> {
         self.files.iter().map(|one| one.target.clone()).collect()
     }
@@ -136,7 +134,6 @@ struct Checker {
     /// The file under its present name, with its final length.
     file: DataFile,
     content: Content,
-    /// The bytes that a step reads.
     step_bytes: u64,
     /// The bytes that were read, and showed no damage.
     read: u64,

@@ -174,7 +174,6 @@ impl Receiver {
         }
     }
 
-    /// Handles the completion of a disk operation.
     pub(crate) fn completed(
         &mut self,
         serial: u64,

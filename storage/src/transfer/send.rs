@@ -27,7 +27,6 @@ const TRIES_MAX: u32 = 20;
 pub(crate) struct FilePosition {
     /// The index of the file in the offer.
     pub(crate) file: u32,
-    /// The offset in the file.
     pub(crate) offset: u64,
 }
 

@@ -25,7 +25,6 @@ pub(super) fn data(image: &Image) -> &[u8] {
     &image[HEADER..HEADER + get_u16(image, field::COUNT)]
 }
 
-/// The next page of the chain.
 pub(super) fn next(image: &Image) -> Option<Frame> {
     let next = get_u32(image, field::NEXT);
     (next != END).then_some(Frame(next))
@@ -62,7 +61,6 @@ pub(super) fn frames_of(view: View<'_>, tail: Tail) -> impl Iterator<Item = Fram
     std::iter::successors(Some(tail.first), move |frame| next(view.image(*frame)))
 }
 
-/// Appends the bytes of a chain.
 pub(super) fn append(view: View<'_>, tail: Tail, out: &mut Vec<u8>) {
     out.reserve(tail.len as usize);
     for frame in frames_of(view, tail) {
@@ -70,7 +68,6 @@ pub(super) fn append(view: View<'_>, tail: Tail, out: &mut Vec<u8>) {
     }
 }
 
-/// Compares the bytes of a chain with `other`.
 pub(super) fn compare(view: View<'_>, tail: Tail, mut other: &[u8]) -> Ordering {
     for frame in frames_of(view, tail) {
         let part = data(view.image(frame));

@@ -13,7 +13,6 @@ use super::page::{
 use super::search::push_key;
 use super::{Tree, chain};
 
-/// Checks all invariants of a tree.
 pub(super) fn tree(tree: &Tree) -> Result<(), String> {
     let view = tree.view();
     let mut walk = Walk { view, seen: vec![false; tree.frames.ever()], keys: 0, reached: 0 };

@@ -15,7 +15,6 @@ use super::frame::{Frame, View};
 use super::page::Page;
 use super::search::{child_slot, find, push_key, value_of};
 
-/// See [`Tree::scan_dead`](super::Tree::scan_dead).
 pub(super) fn scan(
     view: View<'_>,
     top: Top,

@@ -56,7 +56,6 @@ impl EntryList {
         self.finish(key, item.flags, item.value, item.tail);
     }
 
-    /// The items from `at` on, as a new list.
     pub(super) fn from(&self, at: usize) -> EntryList {
         let mut rest = EntryList::default();
         for index in at..self.len() {
@@ -65,7 +64,6 @@ impl EntryList {
         rest
     }
 
-    /// Adds the entries `range` of a page.
     pub(super) fn push_page(&mut self, page: Page<'_>, range: Range<usize>) {
         for index in range {
             let entry = page.entry(index);

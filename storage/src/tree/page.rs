@@ -29,10 +29,8 @@ use super::frame::Frame;
 /// The size of a page, in bytes.
 pub(super) const SIZE: usize = BLOCK;
 
-/// The bytes of a page.
 pub(super) type Image = [u8; SIZE];
 
-/// The kind of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Leaf = 1,
@@ -56,7 +54,6 @@ pub(super) const KEY_HEAD: usize = 256;
 /// The longest prefix of a page. It leaves four bytes of every long key's part in the page for the
 /// head in the slot.
 pub(super) const PREFIX_MAX: usize = KEY_HEAD - 4;
-/// The longest value that is in the page.
 pub(super) const VALUE_INLINE_MAX: usize = 512;
 
 /// The size of the header, in bytes.
@@ -83,7 +80,6 @@ pub(super) mod field {
     pub const LOW: usize = 32; // disk
 }
 
-/// The part of `key` that is in its page.
 pub(super) fn inline_key(key: &[u8]) -> &[u8] {
     if key.len() > KEY_INLINE_MAX { &key[..KEY_HEAD] } else { key }
 }
@@ -186,7 +182,6 @@ pub(super) fn heap_bytes(suffix: usize, value: usize, tail: usize) -> usize {
     1 + lengths + suffix.saturating_sub(4) + value + tail
 }
 
-/// An entry as it is in a page.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) head: [u8; 4],
@@ -199,7 +194,6 @@ pub(super) struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Appends the suffix.
     pub(super) fn push_suffix(&self, key: &mut Vec<u8>) {
         key.extend_from_slice(&self.head[..self.suffix_len.min(4)]);
         key.extend_from_slice(self.rest);
@@ -287,7 +281,6 @@ impl<'a> Page<'a> {
         self.0[get_u16(self.0, self.slot_at(index) + 4)]
     }
 
-    /// Whether an entry is live.
     pub(super) fn entry_is_live(self, index: usize) -> bool {
         self.flags(index) & LIVE != 0
     }

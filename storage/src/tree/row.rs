@@ -36,7 +36,6 @@ pub(crate) enum TreeKey {
 const SHORT: usize = 128;
 
 impl TreeKey {
-    /// `key` of the table numbered `table`.
     pub(crate) fn new(table: u8, key: &[u8]) -> TreeKey {
         let len = key.len() + 1;
         if len <= SHORT {
@@ -84,7 +83,6 @@ impl std::ops::Deref for TreeKey {
     }
 }
 
-/// Appends the bytes of `row` to `out`.
 pub(crate) fn encode(row: &Row, out: &mut Vec<u8>) {
     out.push(ROW_FORMAT);
     put_varint(out, row.modified.main.0 as u64);
@@ -98,7 +96,6 @@ pub(crate) fn encode(row: &Row, out: &mut Vec<u8>) {
     put_varint(out, u64::from(row.value_len));
 }
 
-/// Decodes a row.
 pub(crate) fn decode(bytes: &[u8]) -> Row {
     try_decode(bytes).expect("rows are checked when they are written and when a tree is loaded")
 }

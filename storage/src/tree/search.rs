@@ -73,7 +73,6 @@ pub(super) fn child_slot(view: View<'_>, page: Page<'_>, key: &[u8]) -> usize {
     }
 }
 
-/// The value of `key`.
 pub(super) fn get<'a>(view: View<'a>, top: Top, key: &[u8]) -> Option<Value<'a>> {
     let mut page = Page(view.image(top.root));
     while !page.is_leaf() {
@@ -125,7 +124,6 @@ fn touch(page: &[u8]) {
     black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
-/// The whole value of an entry.
 pub(super) fn value_of<'a>(view: View<'a>, entry: &Entry<'a>) -> Cow<'a, [u8]> {
     match entry.value_tail() {
         None => Cow::Borrowed(entry.value),
@@ -299,7 +297,6 @@ impl std::ops::IndexMut<usize> for Path {
     }
 }
 
-/// The path to `key`.
 pub(super) fn locate(view: View<'_>, top: Top, key: &[u8]) -> Path {
     let mut path =
         Path { steps: [Step { frame: top.root, at: 0 }; LEVELS_MAX], len: 0, found: false };

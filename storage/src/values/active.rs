@@ -94,7 +94,6 @@ impl ActiveRun {
         }
     }
 
-    /// How many records.
     pub(crate) fn len(&self) -> u64 {
         self.end - self.start
     }
@@ -161,7 +160,6 @@ impl ActiveRun {
         self.start
     }
 
-    /// The record with an ordinal, if the run has it.
     pub(crate) fn get(&self, ordinal: u64) -> Option<&Record> {
         (self.start..self.end).contains(&ordinal).then(|| self.slot(ordinal))
     }
@@ -242,7 +240,6 @@ impl ActiveRun {
         self.chunks.get(*near)
     }
 
-    /// The ordinals of a chunk that the run has.
     fn ordinals(&self, entry: &ChunkEntry) -> Range<u64> {
         entry.base.max(self.start)..entry.end().min(self.end)
     }

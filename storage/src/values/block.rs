@@ -48,9 +48,7 @@ const HAS_PREV: u8 = 2;
 /// The expected address of a block, which its header must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockAddress {
-    /// The file's id.
     pub(crate) file_id: u64,
-    /// The number of the block in the file.
     pub(crate) number: u32,
     /// The revision of its first record.
     pub(crate) first: RevSub,
@@ -92,7 +90,6 @@ impl BlockBuilder {
         true
     }
 
-    /// The first record, if there is one.
     pub(crate) fn first(&self) -> Option<RevSub> {
         (!self.starts.is_empty()).then_some(self.first)
     }
@@ -288,7 +285,6 @@ impl Block {
         decode(&mut Reader::new(&self.0.bytes[start as usize..]))
     }
 
-    /// An iterator over its records.
     pub(crate) fn records(&self) -> Records<'_> {
         Records { reader: Reader::new(&self.0.bytes[BLOCK_HEADER..]) }
     }
@@ -310,7 +306,6 @@ impl Block {
     }
 }
 
-/// An iterator over the records of a block.
 #[derive(Debug)]
 pub(crate) struct Records<'a> {
     reader: Reader<'a>,

@@ -43,12 +43,9 @@ pub(crate) use shard::{ITEM_OVERHEAD, Item};
 const SHARD_BYTES: usize = 16 << 20;
 const SHARDS_MAX: usize = 256;
 
-/// Identifies a block of a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockId {
-    /// The id of the file.
     pub(crate) file_id: u64,
-    /// The number of the block in it.
     pub(crate) number: u32,
 }
 
@@ -81,11 +78,9 @@ pub struct ValueCache {
 /// The size of a [`ValueCache`], and how well it has served.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheCounts {
-    /// The bytes in use.
     pub bytes: usize,
     /// The most bytes that it may use now.
     pub limit: usize,
-    /// Look-ups that have found their value.
     pub hits: u64,
     /// Blocks that were read because a value was not cached.
     pub disk_reads: u64,
@@ -120,7 +115,6 @@ impl ValueCache {
         }
     }
 
-    /// The present counts.
     pub fn counts(&self) -> CacheCounts {
         let (limit, disk_reads) = (self.limit(), self.disk_reads());
         let mut counts = CacheCounts { limit, disk_reads, ..CacheCounts::default() };

@@ -45,7 +45,6 @@ pub(crate) struct BlockRef {
     pub(crate) first: RevSub,
 }
 
-/// The fields of a footer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub(crate) file_id: u64,
@@ -54,7 +53,6 @@ pub(crate) struct Footer {
     pub(crate) tombstones: u64,
     pub(crate) kv_bytes: u64,
     pub(crate) last: RevSub,
-    /// Whether any block is compressed.
     pub(crate) is_compressed: bool,
 }
 

@@ -54,7 +54,6 @@ impl Patch {
 }
 
 impl Gap {
-    /// The record at a revision.
     pub(crate) fn record(&self, at: RevSub) -> Result<Record, Fault> {
         let records = self.patch.as_ref().map_or(&[][..], |patch| &patch.records);
         let found = records.binary_search_by_key(&at, |record| record.at);
@@ -63,7 +62,6 @@ impl Gap {
 }
 
 impl Gaps {
-    /// The gap at a block.
     pub(crate) fn get(&self, number: usize) -> Option<Gap> {
         self.lock().get(&number).cloned()
     }
@@ -74,7 +72,6 @@ impl Gaps {
         !gaps.contains_key(&number) && gaps.insert(number, gap).is_none()
     }
 
-    /// Sets the patch of a gap.
     pub(crate) fn patch(&self, number: usize, patch: Patch) {
         self.lock().entry(number).and_modify(|gap| gap.patch = Some(patch));
     }
@@ -84,7 +81,6 @@ impl Gaps {
         self.lock().remove(&number);
     }
 
-    /// All gaps.
     pub(crate) fn all(&self) -> Vec<(usize, Gap)> {
         self.lock().iter().map(|(number, gap)| (*number, gap.clone())).collect()
     }

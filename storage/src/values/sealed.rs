@@ -47,7 +47,6 @@ impl Source {
     }
 }
 
-/// A sealed file.
 #[derive(Debug)]
 pub(crate) struct Sealed {
     pub(crate) file: Arc<DataFile>,
@@ -120,7 +119,6 @@ impl Sealed {
         len as usize
     }
 
-    /// The id of the block with this number.
     pub(crate) fn block_id(&self, number: usize) -> BlockId {
         BlockId { file_id: self.footer.file_id, number: number as u32 }
     }
@@ -204,7 +202,6 @@ impl Sealed {
         Ok(blocks)
     }
 
-    /// Verifies `bytes` as block `number`.
     pub(crate) fn verify(&self, number: usize, bytes: Bytes) -> Result<Block, Fault> {
         Block::verify(bytes, self.address(number))
             .map_err(|cause| self.damaged_block(number, &cause))
@@ -216,7 +213,6 @@ impl Sealed {
         BlockAddress { file_id: self.footer.file_id, number: number as u32, first }
     }
 
-    /// The fault that reports a damaged block.
     pub(crate) fn damaged_block(&self, number: usize, cause: &dyn std::fmt::Display) -> Fault {
         let offset = self
             .footer

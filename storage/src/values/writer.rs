@@ -20,7 +20,6 @@ use super::sealed::Sealed;
 use crate::data_files::{DataFile, Formats};
 use crate::disk::{BLOCK, Buffer, FileName};
 
-/// A file that is being written.
 #[derive(Debug)]
 pub(crate) struct ValueFileWriter {
     builder: BlockBuilder,
@@ -89,7 +88,6 @@ impl ValueFileWriter {
         self.crc.is_some()
     }
 
-    /// The file that was written.
     pub(crate) fn finish(self, name: FileName) -> Sealed {
         let crc = self.crc.expect("finish follows the last piece");
         let file = Arc::new(DataFile { name, len: self.written });

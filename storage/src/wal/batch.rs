@@ -39,20 +39,16 @@ pub const RESTART: u16 = 1;
 /// Flag of a batch behind a restart whose snapshot was never used. That restart did not happen.
 pub const VOID: u16 = 2;
 
-/// The header of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Checksum of the records.
     pub body_crc: u32,
     /// Checksum of the header of the batch before.
     pub chain: u32,
     /// [`RESTART`], [`VOID`].
     pub flags: u16,
-    /// Number of records.
     pub count: u32,
     /// Bytes of records.
     pub body_len: u32,
-    /// Offset of the header in the file.
     pub offset: u64,
     /// The life of the segment file in which it was written.
     pub uuid: u64,
@@ -66,11 +62,9 @@ pub struct Header {
     pub prev_term: Term,
     /// Term of the last record; without records the same as `prev_term`.
     pub last_term: Term,
-    /// The hard state as of this batch.
     pub hard_state: HardState,
     /// Every batch up to this number was durable when this one was issued.
     pub watermark: u64,
-    /// The run of the process that wrote it.
     pub incarnation: Incarnation,
     /// The kernel's boot id at that time, folded to 64 bits.
     pub boot: u64,
@@ -177,7 +171,6 @@ pub fn record_len(entry: &Entry) -> usize {
     (RECORD + entry.data.len()).next_multiple_of(RECORD_ALIGN)
 }
 
-/// Appends an entry to the records of a batch.
 pub fn push_record(into: &mut Buffer, entry: &Entry) {
     let mut head = [0; RECORD];
     let mut writer = Writer { bytes: &mut head, at: 4 };
@@ -249,20 +242,17 @@ fn decode_record(bytes: &[u8], index: Index) -> Option<(Entry, usize)> {
 
 /// Writes little-endian numbers one after the other.
 pub struct Writer<'a> {
-    /// The destination.
     pub bytes: &'a mut [u8],
     /// The position of the next number.
     pub at: usize,
 }
 
 impl Writer<'_> {
-    /// Four bytes.
     pub fn u32(&mut self, value: u32) {
         self.bytes[self.at..self.at + 4].copy_from_slice(&value.to_le_bytes());
         self.at += 4;
     }
 
-    /// Eight bytes.
     pub fn u64(&mut self, value: u64) {
         self.bytes[self.at..self.at + 8].copy_from_slice(&value.to_le_bytes());
         self.at += 8;
@@ -271,21 +261,18 @@ impl Writer<'_> {
 
 /// Reads little-endian numbers one after the other. The caller has checked the length.
 pub struct Reader<'a> {
-    /// The source.
     pub bytes: &'a [u8],
     /// The position of the next number.
     pub at: usize,
 }
 
 impl Reader<'_> {
-    /// Four bytes.
     pub fn u32(&mut self) -> u32 {
         let bytes = &self.bytes[self.at..self.at + 4];
         self.at += 4;
         u32::from_le_bytes(bytes.try_into().expect("four bytes"))
     }
 
-    /// Eight bytes.
     pub fn u64(&mut self) -> u64 {
         let bytes = &self.bytes[self.at..self.at + 8];
         self.at += 8;

@@ -26,15 +26,12 @@ pub struct Pending {
     pub buffer: Buffer,
     /// As [`Header::flags`](super::batch::Header).
     pub flags: u16,
-    /// Number of records.
     pub count: u32,
     /// Index of the first record; without records, the index that comes next.
     pub first: Index,
     /// Term of the entry before the first record.
     pub prev_term: Term,
-    /// Term of the last record.
     pub last_term: Term,
-    /// The newest hard state.
     pub hard_state: HardState,
     /// The newest append.
     pub seq: WalSeq,
@@ -65,7 +62,6 @@ impl Pending {
         self.flags == 0 && follows && self.buffer.len() + bytes_of(append) <= bytes_max
     }
 
-    /// Adds an append.
     pub fn add(&mut self, append: &Append) {
         for entry in &append.entries {
             let next = self.first.0 + u64::from(self.count);

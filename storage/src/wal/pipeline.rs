@@ -306,7 +306,6 @@ impl Wal {
         buffer
     }
 
-    /// A buffer that holds one block.
     pub(super) fn block(&mut self, bytes: &[u8]) -> Buffer {
         let mut buffer = self.blocks.pop().unwrap_or_else(|| Buffer::with_capacity(BLOCK));
         buffer.clear();

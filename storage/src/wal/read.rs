@@ -115,7 +115,6 @@ impl LogRead {
         LogRead { bytes_max: u64::MAX, is_check: true, ..self }
     }
 
-    /// The bytes of the batches that are read.
     pub fn disk_bytes(&self) -> u64 {
         self.spans.iter().map(|(span, _)| extent_of(span)).sum()
     }
@@ -125,7 +124,6 @@ impl LogRead {
         self.spans.last().map_or(self.from.next(), |(span, _)| span.last.next().min(self.below))
     }
 
-    /// Reads the entries.
     pub fn entries(&self, disk: &dyn Disk) -> Result<Vec<Entry>, Fault> {
         let LogRead { below, bytes_max, .. } = *self;
         let (mut entries, mut next, mut bytes) = (Vec::new(), self.from, 0);

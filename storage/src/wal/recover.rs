@@ -42,7 +42,6 @@ use replay::Replay;
 use scan::{Scan, scan, survey};
 use settled::settled;
 
-/// The content of a recovered log.
 #[derive(Default, Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredLog {
     /// The newest hard state. `commit` lies between the checkpoint and the last entry.
@@ -51,7 +50,6 @@ pub struct RecoveredLog {
     pub entries: Vec<Entry>,
     /// The core's number of the newest append in the log; 0 if there was none yet.
     pub last_seq: WalSeq,
-    /// Notes for the operator.
     pub notes: Vec<RecoveryNote>,
 }
 
@@ -110,7 +108,6 @@ fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
     disk.list(segment::FOLDER).map_err(|error| Fault::new("list the log's files", "wal", error))
 }
 
-/// A recovery in progress.
 struct Recovery<'a> {
     disk: &'a dyn Disk,
     identity: WalIdentity,

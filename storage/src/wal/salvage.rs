@@ -120,7 +120,7 @@ fn batches_of(scan: Scan, bytes: &[u8], after: Index) -> Vec<(u64, Batch)> {
     scan.found.into_iter().map(batch).collect()
 }
 
-/// Laws 2 and 3.
+/// Joins the readable entries, and finds the commit index and the virtual tail (laws 2 and 3).
 fn assemble(
     mut batches: Vec<Batch>,
     after: Position,

@@ -26,7 +26,6 @@ use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId};
 use super::batch::{FORMAT, HEADER, Reader, Writer};
 use crate::disk::{BLOCK, FileName};
 
-/// The folder of the log.
 pub const FOLDER: &str = "wal";
 /// The shortest file that has room for a batch. Any shorter file has been truncated.
 pub const LEN_MIN: u64 = (2 + LANES + 1) * BLOCK as u64;
@@ -41,7 +40,6 @@ const BLOCK_BYTES: u64 = BLOCK as u64;
 /// The size of a segment header without the zeros behind it, in bytes.
 const USED: usize = 96;
 
-/// The name of the segment with the number `sequence`.
 pub fn file_name(sequence: u64) -> FileName {
     FileName::new(FOLDER, &format!("{sequence:016x}.seg"))
 }
@@ -57,7 +55,6 @@ pub fn sequence_of(file: &FileName) -> Option<u64> {
     (file_name(sequence) == *file).then_some(sequence)
 }
 
-/// The layout of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Geometry {
     /// Bytes of the file.
@@ -105,12 +102,9 @@ impl Geometry {
     }
 }
 
-/// The header of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The cluster that the log belongs to.
     pub cluster: ClusterId,
-    /// The member that the log belongs to.
     pub member: MemberId,
     /// The run of the process that began this life.
     pub incarnation: Incarnation,
@@ -140,7 +134,6 @@ pub enum Unreadable {
 }
 
 impl SegmentHeader {
-    /// Encodes the header as one block.
     pub fn encode(&self) -> [u8; BLOCK] {
         let mut bytes = [0; BLOCK];
         let mut writer = Writer { bytes: &mut bytes, at: 0 };
@@ -162,7 +155,6 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Decodes a block.
     pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, Unreadable> {
         let bytes = bytes.get(..USED).ok_or(Unreadable::Nothing)?;
         let mut reader = Reader { bytes, at: 0 };

@@ -18,13 +18,11 @@ use holdfast_core::id::Index;
 /// The entries of one batch that still belong to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// First index of the batch.
     pub first: Index,
     /// Last index of the batch that still belongs to the log.
     pub last: Index,
     /// The number of the segment's file.
     pub sequence: u64,
-    /// Offset of the batch in the file.
     pub offset: u64,
     /// Bytes of records.
     pub body_len: u32,
@@ -51,12 +49,10 @@ impl Spans {
         self.0.push_back(span);
     }
 
-    /// Removes everything.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// The lowest index.
     pub fn first(&self) -> Option<Index> {
         self.0.front().map(|span| span.first)
     }

@@ -28,7 +28,6 @@ pub const READY_MAX: usize = 2;
 pub struct Spare {
     /// The number in its name.
     pub sequence: u64,
-    /// Its layout.
     pub geometry: Geometry,
 }
 
@@ -39,7 +38,6 @@ enum Step {
     Rename,
 }
 
-/// The spare files of a log.
 #[derive(Debug)]
 pub struct Spares {
     geometry: Geometry,
@@ -78,12 +76,10 @@ impl Spares {
         lengths.filter(is_removed).sum()
     }
 
-    /// Adds a spare.
     pub fn add(&mut self, spare: Spare) {
         self.ready.push(spare);
     }
 
-    /// The spares that are ready.
     pub fn ready(&self) -> &[Spare] {
         &self.ready
     }
@@ -98,7 +94,6 @@ impl Spares {
         self.geometry.room()
     }
 
-    /// Whether a spare is ready.
     pub fn is_ready(&self) -> bool {
         !self.ready.is_empty()
     }
@@ -144,7 +139,6 @@ impl Spares {
         DiskOp::Remove { file: new_name(spare.sequence) }
     }
 
-    /// Allows another attempt.
     pub fn retry(&mut self) {
         self.full = false;
     }

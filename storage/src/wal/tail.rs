@@ -44,7 +44,6 @@ impl Tail {
         tail
     }
 
-    /// Whether a batch of `bytes` bytes fits.
     pub fn has_room(&self, bytes: u64) -> bool {
         bytes <= self.geometry.len - self.at
     }

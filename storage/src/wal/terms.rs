@@ -15,7 +15,6 @@ use std::collections::VecDeque;
 
 use holdfast_core::id::{Index, Position, Term};
 
-/// The terms of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
     runs: VecDeque<Position>,
@@ -38,13 +37,11 @@ impl Terms {
         self.runs.iter().copied().collect()
     }
 
-    /// The last position.
     pub fn last(&self) -> Position {
         let run = self.runs.back().expect("law 1: there is the base");
         Position { term: run.term, index: self.last }
     }
 
-    /// The term at `index`, if it is known.
     pub fn at(&self, index: Index) -> Option<Term> {
         let above = self.runs.partition_point(|run| run.index <= index);
         let known = above > 0 && index <= self.last;

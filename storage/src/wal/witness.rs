@@ -48,7 +48,6 @@ const COPIES: u64 = 2;
 /// A durable batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
-    /// Its number.
     pub number: u64,
     /// The number in the name of its segment.
     pub sequence: u64,
@@ -163,7 +162,6 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// The file.
     pub fn file() -> FileName {
         FileName::new(FOLDER, "end")
     }

@@ -95,7 +95,6 @@ impl Rig {
         rig
     }
 
-    /// An engine without data.
     pub fn empty(member: u64, seed: u64) -> Rig {
         let disk = Arc::new(FaultyDisk::default());
         let genesis = Batch::new(Mark::EMPTY);
@@ -179,7 +178,6 @@ impl Rig {
         events
     }
 
-    /// Calls [`Engine::tend`].
     pub fn tend(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
         let mut ops = Vec::new();
         let events = self.engine.tend(out, &mut ops);

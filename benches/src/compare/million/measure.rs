@@ -32,7 +32,6 @@ const STREAMS: u16 = 30;
 /// A number that a row measures: its name in JSON, and its title in the table.
 type Quantity = (&'static str, &'static str);
 
-/// A workload.
 pub(super) struct Row {
     /// The name on the command line.
     pub id: &'static str,
@@ -124,7 +123,6 @@ pub(super) struct Size {
     pub seconds: f64,
 }
 
-/// The result of a run.
 pub(super) struct Measured {
     /// A value for each quantity of the row. A latency is `None` if no such call ended in time.
     pub values: Vec<Option<f64>>,
@@ -151,7 +149,6 @@ impl Store {
         Ok(store)
     }
 
-    /// Runs a row.
     pub fn measure(&mut self, row: &Row) -> Result<Measured, String> {
         self.cluster.check_alive()?;
         self.cluster.go_on()?;

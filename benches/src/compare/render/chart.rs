@@ -12,23 +12,16 @@ const BOTTOM: f64 = 52.0;
 
 /// A line: its name, its colour, its points.
 pub struct Series {
-    /// The name in the legend.
     pub name: &'static str,
-    /// The line's colour.
     pub colour: &'static str,
     /// The points. Values that are not above zero are not drawn.
     pub points: Vec<(f64, f64)>,
 }
 
-/// A chart.
 pub struct Chart<'a> {
-    /// The title.
     pub title: &'a str,
-    /// The label of the x axis.
     pub x_label: &'a str,
-    /// The label of the y axis.
     pub y_label: &'a str,
-    /// Its lines.
     pub series: Vec<Series>,
 }
 
@@ -66,7 +59,6 @@ impl Axis {
 }
 
 impl Chart<'_> {
-    /// The chart as SVG.
     pub fn svg(&self) -> String {
         let mut svg = Svg::new(WIDTH, HEIGHT);
         let points = || self.series.iter().flat_map(|series| &series.points);

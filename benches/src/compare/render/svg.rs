@@ -2,12 +2,9 @@
 
 use std::fmt::Write;
 
-/// The colour of etcd.
 pub const ETCD: &str = "#8a8f98";
-/// The colour of Holdfast.
 pub const HOLDFAST: &str = "#1f6feb";
 
-/// A picture.
 pub struct Svg {
     width: f64,
     height: f64,
@@ -17,16 +14,12 @@ pub struct Svg {
 /// The position of words relative to their point.
 #[derive(Clone, Copy, Debug)]
 pub enum Anchor {
-    /// They begin there.
     Start,
-    /// They are centred there.
     Middle,
-    /// They end there.
     End,
 }
 
 impl Svg {
-    /// An empty picture.
     pub fn new(width: f64, height: f64) -> Svg {
         Svg { width, height, body: String::new() }
     }
@@ -39,7 +32,6 @@ impl Svg {
         ));
     }
 
-    /// Straight lines from point to point.
     pub fn line(&mut self, points: &[(f64, f64)], colour: &str, width: f64) {
         let points: String = points.iter().map(|(x, y)| format!("{x:.1},{y:.1} ")).collect();
         self.push(&format!(
@@ -48,12 +40,10 @@ impl Svg {
         ));
     }
 
-    /// A dot.
     pub fn dot(&mut self, (x, y): (f64, f64), colour: &str) {
         self.push(&format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>"));
     }
 
-    /// Words.
     pub fn words(&mut self, (x, y): (f64, f64), anchor: Anchor, size: f64, words: &str) {
         let anchor = match anchor {
             Anchor::Start => "start",
@@ -70,7 +60,6 @@ impl Svg {
         writeln!(self.body, "{element}").expect("memory takes it");
     }
 
-    /// The whole picture.
     pub fn finish(self) -> String {
         let (width, height, body) = (self.width, self.height, self.body);
         format!(
@@ -81,7 +70,6 @@ impl Svg {
     }
 }
 
-/// Escapes words for XML.
 pub fn escape(words: &str) -> String {
     words.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -25,9 +25,7 @@ const CONN_WINDOW: u32 = 64 << 20;
 const MESSAGE_MAX: usize = 1 << 30;
 const BLOCK_MAX: usize = 1 << 20;
 
-/// Receives the answers.
 pub(in crate::loadgen) trait Answers {
-    /// A message on the slot's stream.
     fn message(&mut self, conn: &mut Conn, slot: usize, message: &[u8]);
     /// The next bytes of the answer to a RangeStream, whose messages are not joined.
     fn bytes(&mut self, _conn: &mut Conn, _slot: usize, _bytes: &[u8]) {}
@@ -60,7 +58,6 @@ struct Slot {
     http: Option<u32>,
 }
 
-/// A client connection.
 pub(in crate::loadgen) struct Conn {
     number: usize,
     authority: String,

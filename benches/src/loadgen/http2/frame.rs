@@ -20,7 +20,6 @@ pub(in crate::loadgen) const PRIORITY: u8 = 32;
 
 /// The first bytes of a client's connection.
 pub(in crate::loadgen) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes of a frame's head.
 pub(in crate::loadgen) const HEAD: usize = 9;
 /// Bytes before a gRPC message.
 pub(in crate::loadgen) const PREFIX: usize = 5;

@@ -30,7 +30,6 @@ use crate::node::output::Output;
 use crate::store::{Fault, Store};
 use crate::time::Instant;
 
-/// Most keys in a piece.
 const PIECE_KEYS: usize = 64;
 
 impl Node {

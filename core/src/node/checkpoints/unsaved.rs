@@ -140,7 +140,6 @@ impl Unsaved {
         self.retry_from = None;
     }
 
-    /// A snapshot has replaced the state.
     pub fn state_replaced(&mut self) {
         self.ordered();
         self.saved();

@@ -26,7 +26,6 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct ChangeError {
-    /// The answer for the client.
     pub rejection: Rejection,
     /// The reason with its numbers, for the log.
     pub reason: String,

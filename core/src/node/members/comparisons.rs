@@ -54,7 +54,7 @@ pub(in crate::node) struct Comparisons {
 }
 
 impl Comparisons {
-    /// Law 1.
+    /// The member acts on no message of a peer that contradicts it (law 1).
     pub fn is_contradicted_by(&self, peer: MemberId) -> bool {
         self.peers.get(&peer).is_some_and(|it| it.relation.contradicts())
     }
@@ -151,7 +151,7 @@ impl Node {
         }
     }
 
-    /// Law 2, and law 6 of `disputes.rs`.
+    /// Lets peers with later committed entries win elections (law 2, and law 6 of `disputes.rs`).
     pub(in crate::node) fn defer_to_peers(&mut self, now: Instant) {
         let patience = self.config.limits.election_timeout * PATIENCE_TIMEOUTS;
         let counts = |(peer, it): &(&MemberId, &ComparedPeer)| {

@@ -89,7 +89,6 @@ const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
 
 /// The end of a member.
 pub(in crate::node) enum Verdict {
-    /// It halts now.
     Halt(Fault),
     /// It was removed, and halts after it has lingered.
     Leave,
@@ -378,7 +377,7 @@ impl Disputes {
         is_own && intro.members().iter().any(is_news)
     }
 
-    /// Laws 1 to 3.
+    /// Decides whether the peers' refusals stop this member (laws 1 to 3).
     fn weigh(&mut self, node: &NodeContext<'_>) -> Option<Verdict> {
         let timeout = node.limits.election_timeout;
         let dispute = |peer: &MemberId| Some((*peer, self.dispute(node, peer)?));

@@ -31,12 +31,10 @@ const REPORT_TIMEOUTS: u32 = 30;
 /// Election timeouts without a leader after which a member reports that.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
-/// A finding, with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Found {
     pub finding: Finding,
-    /// The peers that it is about.
     pub peers: Vec<MemberId>,
     /// What the member has seen, as a sentence.
     pub seen: String,
@@ -74,7 +72,6 @@ impl Findings {
 }
 
 impl Node {
-    /// The reason for which this member is fenced, if it is.
     pub(in crate::node) fn fence(&self) -> Option<Finding> {
         let finding = self.findings.present.as_ref()?.finding;
         (finding.consequence() == Consequence::Fenced).then_some(finding)

@@ -57,7 +57,7 @@ impl Placement {
         self.doubt = None;
     }
 
-    /// Law 2.
+    /// Puts this process in doubt, because another one runs for its member (law 2).
     pub fn meet_twin(&mut self, now: Instant) {
         self.doubt.get_or_insert((now, TWIN)).1 = TWIN;
     }

@@ -40,10 +40,8 @@ pub(in crate::node) struct Queue {
     usual: usize,
 }
 
-/// Description of a queued command.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) struct QueuedCommand {
-    /// The request of the command.
     pub id: RequestId,
     /// Whether it revokes an expired lease, or notes the remaining time of leases.
     pub is_of_lessor: bool,
@@ -193,7 +191,6 @@ impl Queue {
         }
     }
 
-    /// Drops the commands that `keep` refuses.
     pub fn retain(&mut self, mut keep: impl FnMut(&QueuedCommand) -> bool) {
         if self.waiting.iter().all(&mut keep) {
             return;

@@ -88,7 +88,6 @@ impl Appends {
         self.under_way.front()
     }
 
-    /// The commit index in the durable log.
     pub fn durable_commit(&self) -> Index {
         self.durable_commit
     }

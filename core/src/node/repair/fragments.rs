@@ -26,12 +26,10 @@ impl Fragments {
         known.prev_term = known.prev_term.min(fragment.prev_term);
     }
 
-    /// Drops the entries up to an index.
     pub fn forget_upto(&mut self, index: Index) {
         self.0 = self.0.split_off(&(index.next(), Term(0)));
     }
 
-    /// The entries from an index on, in order.
     pub fn from(&self, index: Index) -> impl Iterator<Item = &Fragment> {
         self.0.range((index, Term(0))..).map(|(_, fragment)| fragment)
     }

@@ -170,7 +170,7 @@ impl Node {
         self.refill_log(out);
     }
 
-    /// Law 5.
+    /// Lowers the virtual tail to a committed command that this run has proposed (law 5).
     pub(in crate::node) fn own_command_committed(&mut self, at: Position) {
         if self.lost_tail().is_some_and(|tail| tail.term <= at.term) {
             self.raft.lower_tail(at);
@@ -189,7 +189,7 @@ impl Node {
         }
     }
 
-    /// Laws 1 and 3.
+    /// Appends gathered entries, and gives up the tail if no voter has more (laws 1 and 3).
     fn continue_log(&mut self, tail: Position) {
         let LogRefill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
         let last = self.raft.last();

@@ -70,7 +70,7 @@ impl StateHealth {
         }
     }
 
-    /// The report of a member that waits.
+    /// Tells the operator why the member applies no entries; `None` if it waits for nothing.
     pub fn waits_for(self) -> Option<String> {
         let what = match self {
             StateHealth::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),

@@ -13,7 +13,6 @@ use crate::id::{EDGES_MAX, RequestId};
 use crate::support::ascending::Ascending;
 use crate::time::Instant;
 
-/// A request that waits.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) struct OpenRequest {
     pub deadline: Instant,
@@ -49,7 +48,6 @@ impl BySequence {
         ring.is_some_and(|ring| ring.contains(sequence))
     }
 
-    /// Removes a request, if it waits.
     pub(in crate::node) fn remove(&mut self, sequence: u64) -> Option<OpenRequest> {
         let waiting = self.rings.get_mut(RequestId::edge_of(sequence))?.remove(sequence)?;
         self.len -= 1;

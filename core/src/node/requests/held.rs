@@ -10,7 +10,6 @@ use crate::entry::command::Command;
 use crate::id::RequestId;
 use crate::limits::Limits;
 
-/// Writes that wait.
 #[derive(Debug, Default)]
 pub(in crate::node) struct HeldWrites {
     /// Each write and its bytes in the log, by the number of its request.

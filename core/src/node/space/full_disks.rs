@@ -198,7 +198,7 @@ impl Node {
         }
     }
 
-    /// Laws 2 and 3.
+    /// Hands over if this disk is full, or raises NOSPACE if no majority has room (laws 2 and 3).
     fn lead_with_full_disks(&mut self, now: Instant, out: &mut Output) {
         let with_room = self.voters_with_room(now);
         let has_majority = self.is_majority(&with_room);

@@ -81,7 +81,6 @@ pub(in crate::node) struct Entries {
     pub has_orders: bool,
 }
 
-/// What a turn does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct Plan {
     /// Does a slice of the physical compaction.
@@ -98,12 +97,10 @@ pub(in crate::node) struct Plan {
 /// How much of the committed entries a turn applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Applies {
-    /// A slice.
     Slice,
     /// A slice, but no further than to the end of the entry that is applied in part, because
     /// compaction waits for that.
     EntryInPart,
-    /// Nothing.
     Nothing,
 }
 

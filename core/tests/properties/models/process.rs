@@ -16,7 +16,6 @@ use super::member::{Event, Member, Reaction, Start, Summary};
 /// The cache is emptied at this size.
 const CACHED_MAX: usize = 500_000;
 
-/// A process at one moment.
 pub struct Process {
     number: u64,
     origin: Origin,

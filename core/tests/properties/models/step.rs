@@ -1,6 +1,5 @@
 //! The steps between two states of a cluster. Numbers name machines.
 
-/// One step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Step {
     /// A client of this machine puts a new key.
@@ -54,7 +53,6 @@ pub enum Step {
 /// After these steps n1 leads, and all members have committed its first entry.
 pub const FOUNDING: [Step; 3] = [Step::elect(1, 2), Step::replicate(1, 2), Step::replicate(1, 3)];
 
-/// Which messages of a step are lost.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Lost {
     Nothing,

@@ -19,7 +19,6 @@ use crate::proto::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchRespon
 /// After this time without a response, a watcher asks for a progress report.
 const SILENCE_MAX: Duration = Duration::from_millis(100);
 
-/// The prefix of each watcher of a workload.
 pub(super) fn prefixes(workload: Workload) -> &'static [&'static str] {
     match workload {
         Workload::Watches => &[area::WATCHED; 3],

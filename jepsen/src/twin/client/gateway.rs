@@ -47,9 +47,7 @@ const USUAL: &str = "200 content-type=application/json grpc-metadata-content-typ
 pub struct GatewayRequest {
     /// `/v3/kv/range`
     pub path: String,
-    /// The JSON.
     pub body: String,
-    /// The type of the answers.
     pub answer: MessageDescriptor,
     /// Whether each answer is a line of its own.
     pub streams: bool,

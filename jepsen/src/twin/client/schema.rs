@@ -23,9 +23,7 @@ pub struct Method {
     pub path: String,
     /// `/v3/kv/put`, if the call is to go through the JSON gateway.
     pub json: Option<String>,
-    /// The request's type.
     pub input: MessageDescriptor,
-    /// The answer's type.
     pub output: MessageDescriptor,
     /// Whether the server may answer with any number of messages.
     pub streams: bool,
@@ -142,7 +140,6 @@ pub fn decode(bytes: &Bytes, message: &MessageDescriptor) -> Result<DynamicMessa
         .map_err(|cause| format!("{}: {cause}: {bytes:?}", message.name()))
 }
 
-/// A message as text.
 pub fn print(message: &DynamicMessage) -> String {
     let options =
         FormatOptions::new().skip_unknown_fields(false).print_message_fields_in_index_order(false);

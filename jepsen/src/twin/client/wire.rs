@@ -22,10 +22,8 @@ use super::gateway::GatewayRequest;
 use super::schema::Method;
 use crate::harness::MemberAccess;
 
-/// The metadata of a call.
 #[derive(Clone, Debug, Default)]
 pub struct CallMetadata {
-    /// The token.
     pub token: Option<String>,
     /// Whether `hasleader: true` is sent.
     pub require_leader: bool,
@@ -90,7 +88,6 @@ pub async fn call(
 /// An item of a call that goes on.
 #[derive(Debug)]
 pub enum Item {
-    /// A message.
     Message(Bytes),
     /// The end. `None` is success.
     End(Option<Status>),
@@ -101,7 +98,6 @@ pub enum Item {
 pub struct Ongoing {
     /// Sends further messages. `None` if the client sends no more.
     pub sender: Option<mpsc::UnboundedSender<Bytes>>,
-    /// The items that have come.
     pub received: mpsc::UnboundedReceiver<Item>,
     task: tokio::task::JoinHandle<()>,
 }
@@ -177,7 +173,6 @@ async fn follow(
     Ok(())
 }
 
-/// A queue as a stream.
 struct Queue(mpsc::UnboundedReceiver<Bytes>);
 
 impl Stream for Queue {

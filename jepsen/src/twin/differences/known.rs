@@ -10,14 +10,12 @@ use crate::twin::script::step::Step;
 
 /// An intended difference.
 pub struct Listed {
-    /// The name in reports.
     pub name: &'static str,
     /// Words of its row in `docs/DIFFERENCES.md`.
     pub row: &'static str,
     fits: fn(&Step, &[String], &[String]) -> bool,
 }
 
-/// All listed differences.
 pub const LISTED: &[Listed] = &[
     Listed {
         name: "update-bad-urls",

@@ -30,7 +30,6 @@ pub struct Names {
 }
 
 impl Names {
-    /// Gives `value` this name.
     pub fn bind(&mut self, name: &str, value: &str) {
         if value.is_empty() || value == "0" {
             return;

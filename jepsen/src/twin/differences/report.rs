@@ -13,7 +13,6 @@ use crate::twin::script::step::Step;
 pub struct Difference {
     /// The number of the step in its script, from 1.
     pub at: usize,
-    /// The step.
     pub step: Step,
     /// etcd's lines.
     pub theirs: Vec<String>,
@@ -32,7 +31,6 @@ impl Difference {
         format!("{} {}", self.step.method().unwrap_or("gather"), fields.join(" "))
     }
 
-    /// The whole difference as text.
     pub fn text(&self) -> String {
         let mut out = format!("step {}\n  > {}\n", self.at, shorten(&self.step.to_string()));
         for (who, lines) in [("etcd    ", &self.theirs), ("holdfast", &self.ours)] {

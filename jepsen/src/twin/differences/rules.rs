@@ -17,19 +17,14 @@ use crate::twin::client::schema::Method;
 pub struct Asked<'a> {
     /// The method's short name.
     pub method: &'a str,
-    /// The cluster's id.
     pub cluster: u64,
-    /// The id of the member that was asked.
     pub member: u64,
     /// The names of the server's values.
     pub names: &'a Names,
 }
 
-/// One rule about answers.
 pub struct Rule {
-    /// The name of the rule.
     pub name: &'static str,
-    /// The reason for the rule.
     pub reason: &'static str,
     apply: fn(&Asked<'_>, &mut DynamicMessage),
 }
@@ -254,7 +249,6 @@ fn revision_of_last(events: &str) -> Option<i64> {
     number_behind(&events[at..], "mod_revision:")
 }
 
-/// The number after a name in a text.
 pub fn number_behind(text: &str, name: &str) -> Option<i64> {
     let rest = &text[text.find(name)? + name.len()..];
     let end = rest.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(rest.len());
@@ -284,7 +278,6 @@ fn signed_at(message: &DynamicMessage, path: &str) -> i64 {
     number_at(message, path).cast_signed()
 }
 
-/// The texts at a path of fields.
 pub fn texts_at(message: &DynamicMessage, path: &str) -> Vec<String> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),

@@ -3,7 +3,6 @@
 use super::Draw;
 use crate::twin::script::step::Step;
 
-/// A step.
 pub fn step(draw: &mut Draw) -> Step {
     match draw.below(100) {
         0..40 => Step::call("KV.Put", put(draw)),

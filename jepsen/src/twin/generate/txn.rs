@@ -4,7 +4,6 @@
 use super::{Draw, kv};
 use crate::twin::script::step::Step;
 
-/// A step.
 pub fn step(draw: &mut Draw) -> Step {
     match draw.below(100) {
         0..12 => Step::call("KV.Put", kv::put(draw)),

@@ -26,7 +26,6 @@ use std::fmt;
 pub struct Caller {
     /// The number of the member, from 0.
     pub member: usize,
-    /// The token, or its name.
     pub token: Option<String>,
     /// The name of the certificate for TLS. `None`: the certificate without a user's name.
     pub certificate: Option<String>,
@@ -34,14 +33,12 @@ pub struct Caller {
     pub require_leader: bool,
 }
 
-/// The action of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
     /// A call whose answer is awaited.
     Call {
         /// The method's short name.
         method: String,
-        /// The message as text.
         message: String,
     },
     /// A call that goes on.
@@ -62,14 +59,11 @@ pub enum Act {
     },
     /// A further message of a call that goes on.
     Send {
-        /// The call's name.
         name: String,
-        /// The message as text.
         message: String,
     },
     /// The client sends no more messages on this call.
     Close(String),
-    /// The client cancels this call.
     Cancel(String),
     /// Collects all messages that have come on calls that go on.
     Gather,
@@ -77,12 +71,10 @@ pub enum Act {
     Wait(u64),
 }
 
-/// One step of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The client, and the member that it asks.
     pub caller: Caller,
-    /// The action.
     pub act: Act,
 }
 
@@ -103,19 +95,16 @@ impl Step {
         Act::Send { name: name.to_owned(), message: message.into() }.into()
     }
 
-    /// The same step with a token.
     pub fn with_token(mut self, token: &str) -> Step {
         self.caller.token = Some(token.to_owned());
         self
     }
 
-    /// The same step with a certificate.
     pub fn with_certificate(mut self, name: &str) -> Step {
         self.caller.certificate = Some(name.to_owned());
         self
     }
 
-    /// The same step at another member.
     pub fn at(mut self, member: usize) -> Step {
         self.caller.member = member;
         self

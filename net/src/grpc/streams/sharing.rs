@@ -104,7 +104,6 @@ impl Streams {
         self.give_grants(&mut pools, || timer.now());
     }
 
-    /// Returns the memory of a connection that has ended.
     pub(super) fn return_memory(&self, shared: &SharedConnection) {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
         pools.count(shared.counted.take(), MemoryUse::default());

@@ -40,7 +40,6 @@ pub enum Taken {
 }
 
 impl Connection {
-    /// Takes a reply to the call in a slot.
     pub fn reply(&mut self, slot: u32, reply: Reply) -> Taken {
         let taken = match reply {
             Reply::Message { stream, message, last } => {

@@ -131,7 +131,6 @@ impl Connection {
         }
     }
 
-    /// Handles everything that is due at `now`.
     pub fn tick(&mut self, now: Instant) {
         if self.end.is_some() {
             return;

@@ -17,7 +17,6 @@ use super::*;
 /// The most bytes of a request's body that are read at once.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// The stream of a page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageId {
     slot: u32,
@@ -27,7 +26,6 @@ pub(crate) struct PageId {
 /// A part of a page. The head comes first, and only once.
 #[derive(Debug)]
 pub(crate) enum PagePart {
-    /// The status and the header fields.
     Head(u16, PageFields),
     Data(Bytes),
     End,

@@ -49,7 +49,7 @@ pub(in crate::http2) enum Grant {
     Asked(u32, Ticket),
     /// The bytes that count as granted. They are 0 after the grant has lapsed.
     Given(usize),
-    /// The same, after the request is complete.
+    /// The bytes that count as granted, after the request is complete.
     Used(usize),
 }
 
@@ -281,7 +281,6 @@ impl Connection {
         self.sharing.is_blocked = is_blocked;
     }
 
-    /// Whether [`Connection::unpark`] would do something.
     pub(super) fn can_unpark(&self) -> bool {
         !self.sharing.parked.is_empty() && (self.sharing.credit > 0 || self.is_output_free())
     }

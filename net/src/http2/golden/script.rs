@@ -335,7 +335,6 @@ fn options_of(words: &[&str]) -> Said<Http2Options> {
     Ok(options)
 }
 
-/// Appends the client's frame.
 fn client_frame(words: &[&str], out: &mut Vec<u8>) -> Said<()> {
     let has = |word: &str| words.contains(&word);
     let end = if has("end") { END_STREAM } else { 0 };

@@ -27,7 +27,6 @@ pub struct Field<'a> {
     pub(in crate::http2) tag: Tag,
 }
 
-/// Reads the header blocks of one connection.
 pub struct Decoder {
     table: Table,
     name: Vec<u8>,
@@ -35,7 +34,6 @@ pub struct Decoder {
 }
 
 impl Default for Decoder {
-    /// A decoder for a new connection.
     fn default() -> Decoder {
         Decoder { table: Table::new(TABLE_BYTES_MAX), name: Vec::new(), value: Vec::new() }
     }

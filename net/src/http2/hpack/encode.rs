@@ -36,7 +36,6 @@ const STATIC_STATUS_200: u8 = 0x88;
 const STATIC_STATUS: usize = 8;
 const STATIC_CONTENT_TYPE: usize = 31;
 
-/// Writes the header blocks of one connection.
 pub(in crate::http2) struct Encoder {
     limit: usize,
     /// The lowest limit since the last block, if it changed.
@@ -99,7 +98,6 @@ impl Encoder {
         string(b"text/plain; charset=utf-8", out);
     }
 
-    /// The head of a page.
     pub(in crate::http2) fn page_head(
         &mut self,
         http: u16,

@@ -96,7 +96,6 @@ fn switch(ids: &[u64]) -> Op {
     Op::Takeover(TakeoverOp::Switch { members: ids.iter().copied().map(MemberId).collect() })
 }
 
-/// An entry that an etcd of this release has sent.
 fn sent_by(release: Release, identity: Identity, op: Op) -> Entry {
     let data = codec::encode_entry(&[Command::of_etcd(release, 7, identity, op)]);
     Entry { data, ..own_entry(Identity::SYSTEM, Op::AlarmList) }

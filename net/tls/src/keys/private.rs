@@ -24,7 +24,6 @@ use x509_parser::asn1_rs::{Any, FromDer, Sequence, Tag, ToDer};
 
 use super::{Hash, Kind, PublicKey, Scheme, TLS_SCHEMES, fields, positive, rsa_numbers};
 
-/// A private key.
 #[derive(Clone)]
 pub struct PrivateKey {
     secret: Arc<Secret>,

@@ -23,7 +23,6 @@ pub struct Etcd<'a> {
     folder: &'a Path,
 }
 
-/// A running etcd.
 pub struct Member {
     _process: Process,
     port: u16,
@@ -76,7 +75,6 @@ impl Etcd<'_> {
 }
 
 impl Member {
-    /// Whether the member answers this client.
     pub fn accepts(&self, mut client: ClientConnection) -> bool {
         let mut socket = TcpStream::connect(("127.0.0.1", self.port)).expect("the member listens");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is a socket");

@@ -59,7 +59,6 @@ pub fn oid(text: &str) -> Vec<u8> {
     value(6, text.parse::<Oid<'_>>().expect("it is an object identifier").as_bytes())
 }
 
-/// An extension of a certificate.
 #[derive(Clone)]
 pub struct Extension {
     pub id: &'static str,
@@ -106,7 +105,6 @@ pub enum Signing {
     Forged,
 }
 
-/// The description of a certificate.
 #[derive(Clone)]
 pub struct Spec {
     pub key: Vec<u8>,
@@ -117,13 +115,11 @@ pub struct Spec {
     pub dates: [&'static str; 2],
     /// A string in DER.
     pub common_name: Vec<u8>,
-    /// Whether the subject is that of the issuer.
     pub is_self_issued: bool,
     pub extensions: Vec<Extension>,
     pub edit: Option<(Part, Edit)>,
 }
 
-/// A part of a certificate.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Part {
     Version,

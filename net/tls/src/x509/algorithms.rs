@@ -21,7 +21,6 @@ const CURVE: &[u8] = &oid!(raw 1.2.840.10045.2.1);
 const ED25519: &[u8] = &oid!(raw 1.3.101.112);
 const MGF1: &[u8] = &oid!(raw 1.2.840.113549.1.1.8);
 
-/// An AlgorithmIdentifier.
 #[derive(Clone, Copy)]
 pub(super) struct Algorithm<'a> {
     id: &'a [u8],

@@ -20,7 +20,6 @@ use super::policies::Policies;
 use crate::keys::{PublicKey, Scheme};
 use crate::names::{Names, without_zeros};
 
-/// A certificate that was read.
 #[derive(Debug, Default)]
 pub(crate) struct Certificate {
     pub der: Vec<u8>,
@@ -66,7 +65,6 @@ impl Names {
 }
 
 impl Certificate {
-    /// Reads a certificate in DER.
     pub fn of(der: &[u8]) -> Result<Certificate, String> {
         let names = Names { is_for_servers: true, is_for_clients: true, ..Names::default() };
         let mut certificate = Certificate {
@@ -185,7 +183,6 @@ impl Certificate {
         self.key.as_ref().filter(|key| key.rsa_exponent_bits().is_none_or(|bits| bits <= 31))
     }
 
-    /// Checks that the key of `issuer` has signed this certificate.
     pub(super) fn check_signature(&self, issuer: &Certificate) -> Result<(), String> {
         let why = match (issuer.checking_key(), self.scheme) {
             (Some(key), Some(scheme)) if key.has_signed(scheme, &self.signed, &self.signature) => {

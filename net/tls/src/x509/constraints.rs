@@ -22,7 +22,6 @@ const HOST: u8 = 0x82;
 pub(super) const URI: u8 = 0x86;
 const ADDRESS: u8 = 0x87;
 
-/// An alternative name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Name {
     Host(String),
@@ -31,7 +30,6 @@ pub(super) enum Name {
     Uri(String),
 }
 
-/// The name constraints of an authority.
 #[derive(Debug)]
 pub(super) struct NameConstraints {
     permitted: Subtrees,

@@ -17,7 +17,6 @@ pub const SET: u8 = 0x31;
 /// The whole value NULL.
 pub const NULL: &[u8] = &[0x05, 0];
 
-/// One value.
 #[derive(Clone, Copy)]
 pub struct Value<'a> {
     pub tag: u8,

@@ -26,7 +26,6 @@ const MAPPINGS: &[u8] = &oid!(raw 2.5.29.33);
 const CONSTRAINTS: &[u8] = &oid!(raw 2.5.29.36);
 const END_OF_ANY: &[u8] = &oid!(raw 2.5.29.54);
 
-/// The extensions that concern policies.
 pub(super) const EXTENSIONS: [&[u8]; 4] = [POLICIES, MAPPINGS, CONSTRAINTS, END_OF_ANY];
 
 /// What the [`EXTENSIONS`] of a certificate say.

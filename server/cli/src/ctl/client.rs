@@ -18,7 +18,6 @@ use super::settings::Settings;
 /// Calls one cluster. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// The settings from the flags.
     pub settings: Arc<Settings>,
     cluster: ClusterClient,
 }

@@ -24,44 +24,28 @@ use help::{page, usage};
 use table::ROOT;
 pub use table::watch_flags;
 
-/// The action of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Reads keys.
     Get,
-    /// Writes a key.
     Put,
-    /// Deletes keys.
     Del,
     /// Runs a transaction from the standard input.
     Txn,
-    /// Follows changes.
     Watch,
-    /// Drops history.
     Compaction,
-    /// Makes a lease.
     LeaseGrant,
-    /// Ends a lease.
     LeaseRevoke,
-    /// Shows a lease.
     LeaseTimeToLive,
-    /// Shows all leases.
     LeaseList,
-    /// Renews a lease.
     LeaseKeepAlive,
     /// Asks each endpoint whether it can commit.
     EndpointHealth,
-    /// Asks each endpoint about itself.
     EndpointStatus,
-    /// Asks each endpoint for the hash of its keys.
     EndpointHashKv,
-    /// Shows the raised alarms.
     AlarmList,
-    /// Clears the raised alarms.
     AlarmDisarm,
     /// Asks members to give back space.
     Defrag,
-    /// Hands leadership over.
     MoveLeader,
     /// Saves a copy of a member's data.
     SnapshotSave,
@@ -69,27 +53,20 @@ pub enum Action {
     CheckPerf,
     /// Tests how much memory data takes.
     CheckDatascale,
-    /// Takes a lock and holds it.
     Lock,
     /// Campaigns, or observes.
     Elect,
-    /// Shows the members.
     MemberList,
     /// Manages authentication, users and roles.
     Auth(Verb),
-    /// Adds a member.
     MemberAdd,
-    /// Removes a member.
     MemberRemove,
-    /// Gives a member other peer URLs.
     MemberUpdate,
-    /// Gives a learner its vote.
     MemberPromote,
     /// Copies keys to another cluster, and follows their changes.
     MakeMirror,
     /// Prepares the cluster for an older version, or stops that.
     Downgrade(DowngradeAction),
-    /// Shows this program's version.
     Version,
     /// Reports that `help` was given an unknown command. A known one gives [`Parsed::Help`].
     Help,
@@ -110,50 +87,37 @@ pub enum Action {
     Console,
 }
 
-/// A command or a group of commands.
 #[derive(Debug)]
 pub struct Command {
-    /// Its name on the command line.
     pub name: &'static str,
     /// Its operands, for the help page.
     usage: &'static str,
-    /// What it does, for the help page.
     help: &'static str,
     /// Further text for its help page.
     details: &'static str,
-    /// Its own flags.
     flags: &'static [Flag],
     /// Flags of every command below it.
     shared: &'static [Flag],
-    /// The commands below it.
     below: &'static [Command],
     /// Its action; `None` for a group.
     action: Option<Action>,
 }
 
-/// A parsed command line.
 #[derive(Debug)]
 pub struct Invocation {
-    /// The action.
     pub action: Action,
-    /// The values of all its flags.
     pub flags: Flags,
     /// The flags that environment variables may set.
     pub inherited: Vec<&'static str>,
-    /// The arguments that are no flags.
     pub operands: Operands,
 }
 
-/// The meaning of a command line.
 #[derive(Debug)]
 pub enum Parsed {
-    /// A command to run.
     Run(Invocation),
-    /// A page to print.
     Help(String),
 }
 
-/// Parses a command line.
 pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
     let (path, rest) = find(args)?;
     let command = path[path.len() - 1];
@@ -178,7 +142,6 @@ pub(crate) fn is_command(word: &str) -> bool {
     ROOT.below.iter().any(|command| command.name == word)
 }
 
-/// The usage of the whole tool.
 pub(super) fn root_usage() -> String {
     usage(&[&ROOT])
 }

@@ -43,7 +43,6 @@ pub fn value<'a>(env: &'a [Variable], wanted: &str) -> &'a [u8] {
     found.map_or(b"", |(_, value)| value)
 }
 
-/// The variable of a flag.
 pub fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }

@@ -20,7 +20,6 @@ use std::time::Duration;
 use holdfast_settings::config::size;
 use holdfast_settings::go_notation;
 
-/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// True when given without a value.
@@ -29,7 +28,6 @@ pub enum Kind {
     Number,
     /// A number from 0 on, in Go's notations.
     Count,
-    /// Any text.
     Text,
     /// A span of time in Go's notation.
     Span,
@@ -37,18 +35,14 @@ pub enum Kind {
     List,
 }
 
-/// A known flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
     /// Its long name, without dashes.
     pub name: &'static str,
-    /// Its one-letter name.
     pub short: Option<char>,
-    /// The type of its value.
     pub kind: Kind,
     /// Its default as text. The empty text means the zero value of its type.
     pub default: &'static str,
-    /// What it does, for the help page.
     pub help: &'static str,
 }
 
@@ -63,12 +57,10 @@ impl Flag {
         Flag { name, short: None, kind: Kind::Number, default: "", help }
     }
 
-    /// A text.
     pub const fn text(name: &'static str, default: &'static str, help: &'static str) -> Flag {
         Flag { name, short: None, kind: Kind::Text, default, help }
     }
 
-    /// A span of time.
     pub const fn span(name: &'static str, default: &'static str, help: &'static str) -> Flag {
         Flag { name, short: None, kind: Kind::Span, default, help }
     }
@@ -111,10 +103,8 @@ fn list(text: &str) -> Vec<String> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
 }
 
-/// Why arguments are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FlagError {
-    /// The arguments ask for the help page.
     Help,
     /// pflag's message.
     Bad(String),
@@ -138,7 +128,6 @@ pub struct Flags {
     changed: BTreeSet<&'static str>,
 }
 
-/// The arguments that are no flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operands {
     /// All of them in order, without `--`.
@@ -162,7 +151,6 @@ impl Flags {
         Flags { values: values.collect(), vocabulary, changed: BTreeSet::new() }
     }
 
-    /// Parses the flags in `args`, and returns the operands.
     pub fn parse(&mut self, args: &[Vec<u8>]) -> Result<Operands, FlagError> {
         let mut operands = Operands::default();
         let mut rest = args.iter();
@@ -278,17 +266,14 @@ impl Flags {
         }
     }
 
-    /// Whether a flag was given.
     pub fn changed(&self, name: &str) -> bool {
         self.changed.contains(name)
     }
 
-    /// The value of a switch.
     pub fn switch(&self, name: &str) -> bool {
         matches!(self.values.get(name), Some(Value::Switch(true)))
     }
 
-    /// The value of a number.
     pub fn number(&self, name: &str) -> i64 {
         match self.values.get(name) {
             Some(Value::Number(number)) => *number,
@@ -296,7 +281,6 @@ impl Flags {
         }
     }
 
-    /// The value of a count.
     pub fn count(&self, name: &str) -> u64 {
         match self.values.get(name) {
             Some(Value::Count(count)) => *count,
@@ -321,7 +305,6 @@ impl Flags {
         }
     }
 
-    /// The value of a span of time.
     pub fn span(&self, name: &str) -> Duration {
         match self.values.get(name) {
             Some(Value::Span(span)) => *span,
@@ -329,7 +312,6 @@ impl Flags {
         }
     }
 
-    /// The value of a list.
     pub fn list(&self, name: &str) -> &[String] {
         match self.values.get(name) {
             Some(Value::List(items)) => items,

@@ -10,16 +10,13 @@ use std::fmt::{self, Display, Formatter, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-/// A value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
     /// No value; Go's nil.
     Null,
-    /// A boolean.
     Bool(bool),
     /// A signed or unsigned number of 64 bits.
     Number(i128),
-    /// A text.
     Text(String),
     /// Values in order.
     Array(Vec<Json>),
@@ -32,7 +29,6 @@ pub enum Json {
 pub struct Object(Vec<(&'static str, Json)>);
 
 impl Object {
-    /// Adds a field.
     pub fn add(mut self, name: &'static str, value: impl Into<Json>) -> Object {
         self.0.push((name, value.into()));
         self
@@ -74,7 +70,6 @@ impl Json {
         Json::Text(BASE64_STANDARD.encode(bytes))
     }
 
-    /// An array with the value of each item.
     pub fn array<T>(items: &[T], each: impl Fn(&T) -> Json) -> Json {
         Json::Array(items.iter().map(each).collect())
     }

@@ -10,21 +10,16 @@ use holdfast_net::proto::etcdserverpb as pb;
 
 use crate::ctl::client::Client;
 
-/// A place in a line.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Makes calls about the line, without a time limit.
     pub client: Client,
-    /// The key of the place.
     pub key: Vec<u8>,
     place: lock_queue::Place,
 }
 
 impl Place {
     /// Takes a place at the end of the line.
-    ///
-    /// # Errors
-    /// The call failed.
     pub async fn take(
         client: &Client,
         name: &[u8],
@@ -49,9 +44,6 @@ impl Place {
     }
 
     /// Reads the key of the place.
-    ///
-    /// # Errors
-    /// The call failed.
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         self.place.read().await
     }

@@ -23,17 +23,14 @@ use super::commands::maintenance::Hash;
 use super::flags::Flags;
 use super::say;
 
-/// An output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Lines.
     #[default]
     Simple,
     /// One JSON value on each line.
     Json,
     /// A line for each field, with its name.
     Fields,
-    /// A table with borders.
     Table,
     /// The server's encoded message.
     Protobuf,
@@ -54,40 +51,28 @@ impl Format {
     }
 }
 
-/// An answer that a command shows.
 #[derive(Clone, Debug)]
 pub enum Answer {
     /// The answer to `get`, or the key that a lock or an election holds.
     Get(pb::RangeResponse),
-    /// The answer to `put`.
     Put(pb::PutResponse),
-    /// The answer to `del`.
     Del(pb::DeleteRangeResponse),
-    /// The answer to `txn`.
     Txn(pb::TxnResponse),
-    /// One message of a watch.
     Watch(pb::WatchResponse),
-    /// The answer to `lease grant`.
     Grant(pb::LeaseGrantResponse),
     /// The id of the lease, and the answer to `lease revoke`.
     Revoke(i64, pb::LeaseRevokeResponse),
-    /// One renewal of a lease.
     KeepAlive(pb::LeaseKeepAliveResponse),
     /// The answer to `lease timetolive`, and whether its keys were asked for.
     TimeToLive(pb::LeaseTimeToLiveResponse, bool),
-    /// The answer to `lease list`.
     Leases(pb::LeaseLeasesResponse),
     /// The answer to `member add`, and the member as the command line gave it.
     MemberAdd(pb::MemberAddResponse, NewMember),
     /// The change that `member remove`, `update` or `promote` has made, and the members after it.
     MemberChange(Change, pb::MemberListResponse),
-    /// The answer to `member list`.
     Members(pb::MemberListResponse),
-    /// The answer to `endpoint health`.
     Health(Vec<Health>),
-    /// The answer to `endpoint status`.
     Status(Vec<Status>),
-    /// The answer to `endpoint hashkv`.
     Hashes(Vec<Hash>),
     /// The ids of the old and the new leader, and the answer to `move-leader`.
     MoveLeader(u64, u64, pb::MoveLeaderResponse),
@@ -100,38 +85,30 @@ pub enum Answer {
     Done(Vec<u8>, Option<pb::ResponseHeader>),
     /// The name of the role, and the answer to `role get`.
     Role(String, pb::AuthRoleGetResponse),
-    /// The answer to `role list`.
     Roles(pb::AuthRoleListResponse),
     /// The name of the user, and the answer to `user get`.
     User(String, pb::AuthUserGetResponse),
-    /// The answer to `user list`.
     Users(pb::AuthUserListResponse),
-    /// The answer to `auth status`.
     AuthStatus(pb::AuthStatusResponse),
 }
 
 /// The flags and operands for a new member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMember {
-    /// Its name.
     pub name: Vec<u8>,
     /// Its peer URLs, separated by commas.
     pub urls: String,
 }
 
-/// A change of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// The id of the member.
     pub id: u64,
     /// The words between the member and the cluster in the output, such as `removed from`.
     pub what: &'static str,
 }
 
-/// The output format and its options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Printer {
-    /// The format.
     pub format: Format,
     /// Whether to print bytes as `\x61` instead of raw, and ids in hexadecimal in the formats in
     /// which etcdctl does so.

@@ -21,18 +21,14 @@ use super::flags::Flags;
 use super::print::Printer;
 use super::{Session, complain, env, lookup};
 
-/// The settings of a command.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The endpoints to connect to.
     pub endpoints: Vec<String>,
-    /// How answers are printed.
     pub printer: Printer,
     /// The time limit of a command. Commands that wait for something have none.
     pub time: Duration,
     /// When the time limit ends.
     pub deadline: Instant,
-    /// See [`Options::dial_timeout`].
     pub dial_timeout: Duration,
     /// How often to check that the connection is alive, and how long to wait for the answer. An
     /// interval of 0 means never.
@@ -43,7 +39,6 @@ pub struct Settings {
     pub receive_max: usize,
     /// Which endpoints use TLS, and how.
     pub secure: Secure,
-    /// The identity of the caller.
     pub caller: Caller,
 }
 

@@ -20,7 +20,6 @@ use super::Failure;
 use super::print::{Field, Form, print};
 use super::status::key_digest;
 
-/// The output of the command.
 pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Failure> {
     let file = open_snapshot(Path::new(filename))?;
     let damaged = |error: Error| Failure::from(format!("{}: {error}", filename.display()));

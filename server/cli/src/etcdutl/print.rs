@@ -38,7 +38,6 @@ pub struct Field {
     pub value: Value,
 }
 
-/// The output of a command with these fields.
 pub fn print(fields: &[Field], form: Form) -> Result<String, Failure> {
     let texts = || fields.iter().map(|field| field.text.clone()).collect::<Vec<_>>();
     Ok(match form {

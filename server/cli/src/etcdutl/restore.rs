@@ -71,7 +71,6 @@ fn bump_revision(flags: &Restore) -> Result<Option<u64>, Failure> {
     }
 }
 
-/// The configuration of the new member.
 fn config(flags: &Restore) -> Result<Config, Failure> {
     let initial = InitialFlags {
         name: &flags.name,

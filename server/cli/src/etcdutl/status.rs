@@ -19,7 +19,6 @@ use sha2::{Digest, Sha256};
 use super::Failure;
 use super::print::{Field, Form, print};
 
-/// The output of the command.
 pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
     let file = open_snapshot(Path::new(filename))?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));

@@ -14,7 +14,6 @@ use holdfast_settings::log_options::{Format, Level, LogOptions, Output};
 
 use crate::ctl::flags::{Flag, FlagError, Flags, Kind};
 
-/// The kind of a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proxy {
     /// Forwards connections.
@@ -24,7 +23,6 @@ pub enum Proxy {
 }
 
 impl Proxy {
-    /// The proxy of this name.
     pub fn of(name: &str) -> Option<Proxy> {
         [Proxy::Gateway, Proxy::Grpc].into_iter().find(|proxy| proxy.name() == name)
     }
@@ -55,28 +53,22 @@ impl Proxy {
 /// A proxy that is to be run.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The kind of the proxy.
     pub proxy: Proxy,
-    /// All its flags.
     pub flags: Flags,
     /// Further words, which have no meaning. etcd ignores them silently.
     pub strays: Vec<String>,
 }
 
 impl Order {
-    /// The level, format and output of the log.
     pub fn log(&self) -> LogOptions {
         let level = if self.flags.switch("debug") { Level::Debug } else { Level::Info };
         LogOptions { level, format: Format::Json, outputs: vec![Output::Stderr], rotation: None }
     }
 }
 
-/// The meaning of a command line.
 #[derive(Clone, Debug)]
 pub enum Parsed {
-    /// Print this.
     Help(String),
-    /// Run this.
     Run(Order),
 }
 

@@ -10,9 +10,7 @@ use super::dns::{Resolver, SrvRecord};
 /// An address at which clients can reach a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The SRV record.
     pub service: SrvRecord,
-    /// Whether the endpoint uses TLS.
     pub is_secure: bool,
 }
 

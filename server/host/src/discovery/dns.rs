@@ -36,12 +36,10 @@ const ATTEMPTS_MAX: usize = 5;
 
 type HostName = Name<Vec<u8>>;
 
-/// The content of an SRV record: a host that offers a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SrvRecord {
     /// The host's name, without a dot at its end.
     pub host: String,
-    /// The port on which the host listens.
     pub port: u16,
     /// Hosts with a smaller priority are used first.
     pub priority: u16,

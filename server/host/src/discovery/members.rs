@@ -26,7 +26,6 @@ use super::dns::Resolver;
 /// A member as its flags describe it.
 #[derive(Clone, Copy, Debug)]
 pub struct Own<'a> {
-    /// `--name`
     pub name: &'a str,
     /// `--initial-advertise-peer-urls`
     pub peer_urls: &'a [MemberUrl],

@@ -41,7 +41,6 @@ const ROOT: &str = "/_etcd/registry";
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Why a request to the service failed.
 enum Trouble {
     /// A later attempt may succeed.
     Passing(String),

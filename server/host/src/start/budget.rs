@@ -50,7 +50,6 @@ const WARNING_PERIODS: u32 = 300;
 pub struct Budget(pub usize);
 
 impl Budget {
-    /// The budget as configured or chosen.
     pub fn of(config: &Config) -> Budget {
         let chosen = || Budget::chosen(memory::available(Path::new("/")));
         config.memory_bytes.map_or_else(chosen, Budget)

@@ -34,7 +34,6 @@ pub(super) struct PeerNetwork<'a, R> {
     pub tls: &'a MemberTls,
 }
 
-/// A listener at a peer URL.
 pub(super) struct PeerListener<R: Runtime> {
     pub listener: R::Listener,
     pub has_tls: bool,
@@ -97,7 +96,6 @@ impl<R: Runtime> PeerNetwork<'_, R> {
         race(places, |place| attempt(place.to_string()), |pause| self.runtime.sleep(pause)).await
     }
 
-    /// Listens at a peer URL of this member.
     pub async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
         let refused =
             |error| Fault::new("listening, as --listen-peer-urls wants", url.address(), error);

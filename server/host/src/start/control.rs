@@ -17,7 +17,6 @@ use tokio::sync::{SetOnce, oneshot, watch};
 /// The most bytes on their way in each direction of a connection in memory.
 const PIPE_BYTES: usize = 256 << 10;
 
-/// A way to stop a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stop {
     /// The member hands over the leadership, lets open calls end, and saves its state.
@@ -67,7 +66,6 @@ pub struct Control {
 }
 
 impl Control {
-    /// Orders the member to stop.
     pub fn stop(&self, how: Stop) {
         self.stop.send_modify(|stop| *stop = Some(how).max(*stop));
     }
@@ -101,7 +99,6 @@ impl Control {
         Some(MemberId(self.id.load(Ordering::Acquire))).filter(|id| id.0 != 0)
     }
 
-    /// The leader that the member knows.
     pub fn leader(&self) -> Option<MemberId> {
         Some(MemberId(self.leader.load(Ordering::Acquire))).filter(|id| id.0 != 0)
     }

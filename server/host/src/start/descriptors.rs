@@ -37,7 +37,6 @@ const CLIENTS_MIN: usize = 4;
 /// Connections get at most the limit less this number, or half of a low limit.
 const LEFT_TO_OTHERS: usize = 1024;
 
-/// The shares of one limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
     limit: usize,
@@ -99,7 +98,7 @@ impl Shares {
         })
     }
 
-    /// `configured` descriptors depend on the member's flags.
+    /// The descriptors left for clients if the flags need `configured`; `None` if too few are.
     fn clients_beside(self, configured: usize) -> Option<usize> {
         let shares = 2 * self.files + self.strangers + self.scrapers;
         let left = self.limit.checked_sub(PROCESS + DISK + PEERS + configured + shares)?;

@@ -53,12 +53,9 @@ pub(super) const SOUGHT: Duration = Duration::from_millis(1200);
 /// The longest wait for the TLS handshake and the greeting on an accepted connection.
 const GREETING: Duration = Duration::from_secs(1);
 
-/// The identity of a member, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
-    /// The member's id.
     pub member: MemberId,
-    /// The cluster's id.
     pub cluster: ClusterId,
     /// The members that the cluster began with.
     pub genesis: Vec<Member>,

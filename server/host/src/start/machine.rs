@@ -47,7 +47,6 @@ const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 pub trait Machine: Copy + Send + 'static {
     /// Its network, tasks and clock.
     type Runtime: Runtime;
-    /// An open data directory.
     type Directory: Directory;
 
     /// Does `work`, which may block, away from the member's event loop. `None` if the member is told
@@ -106,7 +105,6 @@ pub trait Directory: Send + 'static {
         self.disk().misplacement()
     }
 
-    /// Whether [`Directory::give_up_files`] is possible.
     fn can_give_up_files(&self) -> bool;
 
     /// Closes the directory. It is empty when it is next opened.

@@ -38,9 +38,7 @@ enum Version {
 /// A mount point of the groups that limit memory.
 struct Mount<'a> {
     version: Version,
-    /// The group at the top of the mount.
     top: &'a str,
-    /// The path of the mount.
     place: &'a str,
 }
 

@@ -53,7 +53,6 @@ pub(super) enum Past {
     Empty,
     /// There is a log without a state. Recovery tells whether it is from an interrupted first start.
     Unclear,
-    /// It has lost its identity.
     Lost,
     /// It was removed. It returns only if the cluster has a later member with its name and its peer
     /// URLs, and the peers dial that member here. An unused learner is joined, and any other is claimed.

@@ -35,13 +35,10 @@ const NOTE_LOG_END: Duration = Duration::from_secs(1);
 /// The edges of a member beside the one on the driver's thread.
 #[expect(async_fn_in_trait, reason = "the future stays on the driver's thread")]
 pub trait FurtherEdges {
-    /// Tells all edges to stop.
     fn stop(&self);
 
-    /// The number of their connections.
     fn connections(&self) -> usize;
 
-    /// Waits until an edge has failed.
     async fn failed(&self) -> Fault;
 }
 

@@ -41,7 +41,6 @@ use super::serving::{FurtherEdges, serve_until_stopped};
 use crate::edge_threads::EdgeThreads;
 use crate::features::archive;
 
-/// How a process ended.
 #[derive(Debug)]
 pub enum Ended {
     /// By this signal. The member has stopped in an orderly way.
@@ -50,19 +49,14 @@ pub enum Ended {
     Fault(Fault),
 }
 
-/// The settings of a process.
 pub struct ProcessConfig {
-    /// The member.
     pub member: MemberConfig,
     /// `--experimental-disk-driver`.
     pub disk_driver: DiskBackend,
-    /// `--socket-reuse-port`
     pub reuse_port: bool,
     /// `--listen-metrics-urls`, as `host:port`, with `https://` before it for TLS.
     pub listen_metrics: Vec<String>,
-    /// The settings of HTTP for clients.
     pub http: HttpFlags,
-    /// The metrics.
     pub metrics: Rc<Metrics>,
     /// `--experimental-archive-url` and the flags that belong to it.
     pub archive: Option<ArchiveFlags>,

@@ -41,7 +41,6 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// How long a token is valid if `ttl` is not given (etcd's default).
 const TTL: Duration = Duration::from_secs(300);
 
-/// The content of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     pub user: Bytes,
@@ -60,7 +59,6 @@ pub struct Signer {
     ttl: Duration,
 }
 
-/// A signing method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     /// HMAC, with the bits of its hash.
@@ -71,7 +69,6 @@ pub(crate) enum Method {
     Ps(u16),
     /// ECDSA, with the bits of its hash: 512 means the curve P-521.
     Es(u16),
-    /// Ed25519.
     EdDsa,
 }
 
@@ -102,16 +99,13 @@ impl Method {
     }
 }
 
-/// The options after `jwt,`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JwtOptions {
-    /// `sign-method`
     pub sign_method: String,
     /// `pub-key`: a file; empty when not given.
     pub pub_key: String,
     /// `priv-key`: a file; empty when not given.
     pub priv_key: String,
-    /// `ttl`
     pub ttl: Option<Duration>,
 }
 
@@ -140,12 +134,10 @@ impl Signer {
         Ok(Signer { method, key, ttl: options.ttl.unwrap_or(TTL) })
     }
 
-    /// Whether the key can sign, not only verify.
     pub fn can_sign(&self) -> bool {
         self.key.can_sign()
     }
 
-    /// The claims of a new token.
     pub fn claims(&self, user: &str, revision: u64, now: u64) -> Claims {
         let user = Bytes::copy_from_slice(user.as_bytes());
         Claims { user, revision, expires: now + self.ttl.as_secs() }

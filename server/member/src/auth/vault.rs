@@ -31,7 +31,6 @@ use backlog::Backlog;
 /// A slow computation.
 #[derive(Debug)]
 pub enum Work {
-    /// Hash a new password.
     Hash {
         /// At most [`PASSWORD_BYTES_MAX`](super::PASSWORD_BYTES_MAX) bytes.
         password: Secret,
@@ -40,26 +39,20 @@ pub enum Work {
         /// Unique for each hash.
         salt: [u8; 16],
     },
-    /// Compare a password with a hash.
     Verify {
         /// The password that the client has sent.
         password: Secret,
-        /// The stored hash.
         hash: Secret,
     },
-    /// Sign a token.
     Sign {
         claims: Claims,
-        /// The method and the key.
         signer: Signer,
     },
 }
 
-/// The result of a computation.
 #[derive(Debug)]
 pub enum Done {
     Hashed(Secret),
-    /// Whether the password matches the hash.
     Verified(bool),
     /// The token; `None` if the key can only verify.
     Signed(Option<Secret>),
@@ -73,7 +66,6 @@ pub trait Vault {
     /// Fills `bytes` with random data that nobody can guess.
     fn draw(&mut self, bytes: &mut [u8]);
 
-    /// Seconds since 1970.
     fn unix_seconds(&self) -> u64;
 
     /// Starts a piece of work under a number.

@@ -12,7 +12,6 @@ use holdfast_etcdfile::{
     Alarm, ConfState, Lease, Member, Permission, Role, State, User, UserOptions,
 };
 
-/// The content for this state.
 #[doc(hidden)]
 pub fn of(view: &dyn View) -> State {
     let (mark, membership) = (view.mark(), machine::membership(view));

@@ -35,7 +35,6 @@ pub(super) struct Archiving {
     /// on a member without an archive.
     hold: Option<(Index, u64)>,
     delayed: Option<DelayedPurge>,
-    /// The result of the archive's read.
     pub(super) read: Option<Result<Vec<Entry>, Fault>>,
 }
 

@@ -38,11 +38,7 @@ pub enum DriverInput {
     /// A message from a peer.
     Message { from: MemberId, message: Message },
     /// A connection to a peer has opened, and its handshake was checked.
-    Connected {
-        peer: MemberId,
-        /// The peer's introduction.
-        hello: PeerHello,
-    },
+    Connected { peer: MemberId, hello: PeerHello },
     /// The connection over which this member sends to a peer is closed.
     Disconnected { peer: MemberId },
     /// A peer's process has ended: its connections are closed, and its address refuses new ones.
@@ -90,11 +86,9 @@ pub struct Publication {
 pub struct Reply {
     /// The request's id. It names the edge, too.
     pub id: RequestId,
-    /// The answer, or why the request was refused.
     pub result: Result<Response, Rejection>,
 }
 
-/// The results of a turn.
 #[derive(Debug, Default)]
 pub struct TurnOutput {
     /// For the disk and the peers (law 1).
@@ -103,7 +97,6 @@ pub struct TurnOutput {
     pub publications: Vec<Publication>,
     /// Answers for the edges (law 2).
     pub replies: Vec<Reply>,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// What happened, for logs, metrics and checkers.
     pub facts: Vec<Fact>,

@@ -24,7 +24,6 @@ pub(crate) mod old_copy;
 
 use damaged::Opening;
 
-/// The settings for opening a member.
 #[derive(Clone, Debug)]
 pub struct BootConfig {
     pub cluster: ClusterId,
@@ -42,7 +41,6 @@ pub struct BootConfig {
     pub engine: EngineOptions,
     /// `--force-new-cluster`: this member removes all others.
     pub force_new: bool,
-    /// Whether the member has an archive.
     pub archives: bool,
     /// The name and the URLs of this process.
     pub advertised: Option<Advertised>,

@@ -31,7 +31,7 @@ use holdfast_storage::engine::{Engine, KnownPeers};
 /// The shortest time between two warnings.
 const WARNING_PAUSE: Duration = Duration::from_secs(30);
 
-/// The members of law 1.
+/// The peers that count as members when they send a message (law 1).
 #[derive(Default)]
 pub(super) struct Senders {
     members: BTreeSet<MemberId>,

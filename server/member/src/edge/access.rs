@@ -42,7 +42,6 @@ pub(super) struct Access {
     now: Instant,
 }
 
-/// The tokens that this member accepts.
 enum Tokens {
     Simple(SimpleTokens),
     Signed { signer: Signer, verified: BTreeMap<Box<str>, Claims> },
@@ -88,7 +87,6 @@ impl Access {
         }
     }
 
-    /// Whether authentication is on, and the auth revision.
     pub(super) fn state(&self) -> AuthState {
         self.guard.state()
     }

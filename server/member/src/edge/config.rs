@@ -18,7 +18,6 @@ pub struct EdgeConfig {
     /// The first request number minus one. The edges of one run use disjoint ranges of numbers.
     pub sequence_base: u64,
     pub limits: Limits,
-    /// Bounds of the watch hub.
     pub hub: HubOptions,
     /// Seeds the generator of lease ids.
     pub seed: u64,
@@ -29,7 +28,6 @@ pub struct EdgeConfig {
     pub hash_checks: HashChecks,
     /// The hashes of the member's last compactions.
     pub compaction_hashes: CompactionHashes,
-    /// Passwords and tokens.
     pub auth: AuthOptions,
     /// The memory for answers, shared by all edges of the member.
     pub answers: AnswerMemory,

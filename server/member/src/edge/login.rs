@@ -39,7 +39,6 @@ use crate::auth::vault::{Done, Vault, Work};
 use crate::auth::{AuthOptions, Caller, PASSWORD_BYTES_MAX};
 use crate::driver::DriverInput;
 
-/// A login.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
     call: StreamId,
@@ -79,7 +78,6 @@ impl Checked {
 enum Job {
     /// Propose a user with this password.
     NewUser(Caller, String),
-    /// Propose this password.
     NewPassword(Caller, String),
     /// Propose the login if the password was right.
     Login(Box<Checked>),
@@ -120,7 +118,6 @@ impl Job {
     }
 }
 
-/// The handler of calls with passwords.
 pub(super) struct PasswordHandler<'a> {
     pub state: &'a MemberState,
     pub access: &'a mut Access,

@@ -12,7 +12,6 @@ use holdfast_core::machine;
 
 use super::state::MemberState;
 
-/// The answer to Status.
 pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     let (snapshot, status) = (state.snapshot(), state.status());
     let stored = i64::try_from(reported_size(machine::stored_bytes(snapshot))).unwrap_or(i64::MAX);

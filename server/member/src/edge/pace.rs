@@ -33,7 +33,7 @@ const REST_PERCENT_MAX: u64 = 3000;
 pub(super) struct Rest(Arc<AtomicU64>);
 
 impl Rest {
-    /// The rest after a piece that has taken this long.
+    /// The pause after a piece of work that has taken this long.
     pub(super) fn after(&self, piece: Duration) -> Duration {
         (piece * self.0.load(Ordering::Relaxed) as u32 / 100).min(REST_MAX)
     }

@@ -66,7 +66,6 @@ use super::slice::Slice;
 use super::work::{Lease, LeasesLeft, ReadWork};
 use crate::auth::Credential;
 
-/// A call that reads.
 #[derive(Clone, Debug)]
 pub(super) struct PendingRead {
     pub call: StreamId,
@@ -74,7 +73,6 @@ pub(super) struct PendingRead {
     pub read: Read,
 }
 
-/// The read that a call wants.
 #[derive(Clone, Debug)]
 pub(super) enum Read {
     /// Whether a password is right. The edge does this itself, once the state is new enough.

@@ -143,7 +143,6 @@ impl Rig {
         self.edge.flush(self.now, &mut self.inbox);
     }
 
-    /// The id of the newest request.
     fn asked(&mut self) -> RequestId {
         match self.inbox.pop() {
             Some(DriverInput::Request(request)) => request.id,

@@ -54,7 +54,6 @@ pub(super) enum ReadWork {
         found: Pairs,
         hold: Hold,
     },
-    /// The keys of a lease.
     LeaseKeys {
         reader: Option<KeyReader>,
         lease: Lease,

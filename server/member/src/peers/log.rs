@@ -64,7 +64,7 @@ pub fn log_activity(own: MemberId, peer: MemberId, is_active: bool) {
 }
 
 impl Peers {
-    /// Law 1.
+    /// Logs each change. A peer is active from its first answer to a ping (law 1).
     pub(super) fn set_active(&self, peer: MemberId, queue: &Queue, is_active: bool) {
         if queue.is_active.replace(is_active) != is_active {
             queue.next_unhealthy.set(None);

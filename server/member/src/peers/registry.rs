@@ -83,7 +83,6 @@ impl Peers {
         }
     }
 
-    /// Whether the replicated state says that this peer was removed.
     pub(super) fn is_removed(&self, peer: MemberId) -> bool {
         self.admission.borrow().membership().removed.contains(&peer)
     }
@@ -240,7 +239,6 @@ impl Peers {
     }
 }
 
-/// The addresses in these URLs, as [`Places`] has them.
 fn places_of(urls: &[String]) -> Vec<String> {
     urls.iter().map(|url| place_of(url)).collect()
 }

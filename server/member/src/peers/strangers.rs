@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-/// These connections, the oldest first.
+/// The connections whose other end has not identified itself, the oldest first.
 pub(super) struct Strangers {
     open: RefCell<VecDeque<Rc<Notify>>>,
     pub max: Cell<usize>,
@@ -29,7 +29,6 @@ impl Strangers {
         Strangers { open: RefCell::default(), max: Cell::new(max) }
     }
 
-    /// The number of connections.
     pub fn get(&self) -> usize {
         self.open.borrow().len()
     }

@@ -15,7 +15,6 @@ use holdfast_core::time::Instant;
 
 use crate::telemetry::series::{Counter, Histogram};
 
-/// The counters of one peer.
 #[derive(Debug)]
 pub struct PeerTally {
     /// Bytes sent to the peer, on both connections.
@@ -30,9 +29,7 @@ pub struct PeerTally {
     pub lost: Counter,
     /// Seconds from a ping to its answer.
     pub round_trips: Histogram,
-    /// Snapshots sent to the peer.
     pub sending: Shipments,
-    /// Snapshots received from the peer.
     pub receiving: Shipments,
     /// When the last ping without an answer was sent.
     pinged: Cell<Option<Instant>>,
@@ -111,7 +108,6 @@ pub struct Shipped {
     pub index: Index,
     /// The sum of its files' lengths.
     pub bytes: u64,
-    /// The duration of the transfer.
     pub took: Duration,
 }
 

@@ -8,7 +8,6 @@ use holdfast_net::peer::Refusal;
 
 const PROVEN: Refusal = Refusal::Twin { is_proven: true };
 
-/// The twins of one peer.
 #[derive(Default)]
 pub(super) struct Twins {
     /// The run and the URLs of the last twin. They are noted before the proof, because a twin gives the peer's

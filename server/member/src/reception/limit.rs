@@ -28,7 +28,6 @@ const RETRY: Duration = Duration::from_millis(50);
 const AT_LIMIT: &str = "the limit of connections is reached";
 const NO_DESCRIPTOR: &str = "no file descriptor is left";
 
-/// The limits on the connections of one listener.
 #[derive(Clone)]
 pub struct ConnectionLimit {
     /// Who connects, for the log.

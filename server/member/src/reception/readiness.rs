@@ -22,7 +22,6 @@ impl Readiness {
         Readiness { is_ready: Rc::new(Cell::new(true)), ..Readiness::default() }
     }
 
-    /// The member is ready from now on.
     pub fn set_ready(&self) {
         self.is_ready.set(true);
         self.changed.notify_waiters();

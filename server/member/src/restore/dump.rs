@@ -35,7 +35,7 @@ const VERSION: u32 = 1;
 /// No record or row of the format is longer: a request has at most 2 GiB.
 const LENGTH_MAX: u32 = i32::MAX as u32;
 
-/// Whether a file is such a snapshot, by its first bytes.
+/// Whether a file has the format dump 1, by its first bytes.
 pub(super) fn is_dump(file: &File) -> bool {
     let mut magic = [0; MAGIC.len()];
     std::os::unix::fs::FileExt::read_exact_at(file, &mut magic, 0).is_ok() && magic == *MAGIC

@@ -32,7 +32,6 @@ use super::applier::Applier;
 
 /// The log of an archive after a snapshot.
 pub struct Logs<'a> {
-    /// Reads a piece of the log.
     pub segment: &'a dyn Fn(&Object) -> Result<Piece, String>,
     /// The pieces, and the snapshot.
     pub plan: &'a Plan,
@@ -82,7 +81,6 @@ impl Logs<'_> {
     }
 }
 
-/// Why a replay has failed.
 #[derive(Debug)]
 pub enum ReplayError {
     /// The log ends before the wanted revision. The names of the pieces do not always show that.
@@ -111,7 +109,6 @@ impl fmt::Display for ReplayError {
 /// The place in the log at which to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// At the end of the log.
     End,
     /// After this entry.
     Entry(Index),

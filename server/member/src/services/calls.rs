@@ -24,7 +24,6 @@ use super::watches::WatchStream;
 use crate::auth::Credential;
 use crate::telemetry::slow_log::{EndedCall, SlowCalls, SlowOptions};
 
-/// A call that has not ended.
 pub(super) struct OpenCall {
     pub method: Method,
     pub arrived_at: Instant,
@@ -57,7 +56,6 @@ pub(super) enum CallState {
     Renewals(RenewalStream),
     /// A health watch that has reported the server as serving.
     ServingHealth,
-    /// A backup, with its caller.
     Backup(Credential),
     /// A multi-step call, or another health watch.
     Other,

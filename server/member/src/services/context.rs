@@ -62,7 +62,6 @@ impl CallContext {
         }
     }
 
-    /// Reads the clock.
     pub fn now(&self) -> Instant {
         (self.clock)()
     }
@@ -148,7 +147,6 @@ impl CallContext {
         taken
     }
 
-    /// Ends a call with a status.
     pub fn end(&mut self, stream: StreamId, status: GrpcStatus) {
         self.forget(stream);
         self.calls.send_status(stream, status);

@@ -30,7 +30,7 @@ use crate::telemetry::slow_log::SlowOptions;
 
 /// The most slow calls of a period. The slowest are kept.
 const SLOW_CALLS_MAX: usize = 8;
-/// Checking a password is slow on purpose.
+/// Logins have their own limit, because checking a password is slow on purpose.
 const SLOW_LOGIN: Duration = Duration::from_secs(1);
 const WATCHES_MAX: usize = 100;
 /// A stream that has got no event for this long, and could take one, has caught up.

@@ -41,7 +41,6 @@ use lock::Lock;
 use observe::Observe;
 use range_stream::RangeStream;
 
-/// The next step of a multi-step call.
 #[derive(Debug)]
 pub enum Step {
     /// Ask this query. [`MultiStepCall::answered`] takes the answer.
@@ -57,11 +56,9 @@ pub enum Step {
     Tell(Vec<Bytes>, Box<Step>),
     /// Send the last message.
     Done(Payload),
-    /// End the call with this status.
     End(GrpcStatus),
 }
 
-/// A multi-step call under way.
 #[derive(Debug)]
 pub struct MultiStepCall {
     origin: Origin,
@@ -78,7 +75,7 @@ enum Kind {
     Single(Single),
 }
 
-/// The method of such a call.
+/// The methods that need only one request.
 #[derive(Debug)]
 enum Single {
     Unlock,
@@ -95,7 +92,6 @@ struct Proclaim {
     value: Bytes,
 }
 
-/// Whether this module serves a method.
 pub fn is_multi_step(method: Method) -> bool {
     matches!(
         method,
@@ -146,7 +142,6 @@ impl MultiStepCall {
         Ok((MultiStepCall { origin, kind }, step))
     }
 
-    /// Takes the answer to the last request.
     pub fn answered(&mut self, answered: Answered) -> Step {
         if let Kind::RangeStream(stream) = &mut self.kind {
             return stream.answered(self.origin, answered);
@@ -167,7 +162,6 @@ impl MultiStepCall {
         }
     }
 
-    /// Takes a response of the watch.
     pub fn watched(&mut self, response: &WatchResponse) -> Step {
         match &mut self.kind {
             Kind::Lock(lock) => lock.watched(response),

@@ -26,7 +26,6 @@ use super::multi_step::{MultiStepCall, Step};
 use crate::auth::{Caller, Credential};
 use crate::telemetry::load::Subject;
 
-/// The multi-step calls under way.
 #[derive(Default)]
 pub(super) struct MultiStepCalls {
     running: BTreeMap<StreamId, Running>,
@@ -39,7 +38,6 @@ pub(super) struct MultiStepCalls {
     responses: Vec<WatchResponse>,
 }
 
-/// A multi-step call, and what it waits for.
 struct Running {
     call: MultiStepCall,
     /// The credential for all its requests.

@@ -23,9 +23,7 @@ use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
 
 pub(super) struct RenewalStream {
-    /// The credential for all renewals.
     by: Credential,
-    /// Number of renewals without an answer.
     unanswered: usize,
     /// Whether the edge has refused the last renewal at once. The refusal arrives with the answers.
     is_refused: bool,

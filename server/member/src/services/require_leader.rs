@@ -14,7 +14,6 @@ use holdfast_net::wire;
 /// Election timeouts without a leader after which the streams end.
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
-/// The open streams that require a leader.
 pub(super) struct RequireLeader {
     streams: BTreeSet<StreamId>,
     /// When the streams end. `None` while there is a leader.

@@ -48,7 +48,6 @@ pub struct LoadAnswer {
     pub json: Bytes,
 }
 
-/// The load of one edge in one period.
 #[derive(Debug, Default)]
 pub struct EdgeLoad {
     pub traffic: TrafficTable,
@@ -182,7 +181,7 @@ impl Sampler {
         (self.left == 0).then(|| self.draw_next())
     }
 
-    /// Returns the distance that has ended.
+    /// Draws the distance to the next sample, and returns the previous distance.
     #[cold]
     fn draw_next(&mut self) -> u64 {
         self.seen += self.distance;

@@ -21,7 +21,6 @@ pub struct TurnTimes {
     pub asked: bool,
     /// The last log entry that is durable on this member's disk.
     pub durable: Index,
-    /// Whether it published a new state.
     pub published: bool,
 }
 
@@ -47,7 +46,6 @@ pub trait Observer {
     /// Called when a log write has become durable, with its size and duration.
     fn synced(&self, bytes: u64, took: Duration);
 
-    /// Called with a warning for the operator.
     fn warn(&self, message: &str);
 
     /// Called with a warning of the first edge, which compares the data of the members.

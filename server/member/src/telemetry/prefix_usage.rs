@@ -143,7 +143,6 @@ pub(crate) fn prefix_of(key: &[u8]) -> &[u8] {
     slashes.take(2).last().map_or(&[], |(at, _)| &key[..=at])
 }
 
-/// Appends the series of the tables of all threads.
 pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
     let mut sums: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for row in tables.iter().flat_map(|table| &table.rows) {

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 use std::fmt::{Display, Write};
 
-/// A number that only goes up.
 #[derive(Debug, Default)]
 pub struct Counter(Cell<u64>);
 
@@ -20,7 +19,6 @@ impl Counter {
     }
 }
 
-/// A number that can be set.
 #[derive(Debug, Default)]
 pub struct Gauge(Cell<u64>);
 
@@ -34,7 +32,6 @@ impl Gauge {
     }
 }
 
-/// A distribution of values.
 #[derive(Debug)]
 pub struct Histogram {
     /// Upper bounds in ascending order, each with the number of values above the bound before it
@@ -51,12 +48,10 @@ impl Histogram {
         Histogram { buckets: bounds.collect(), above: Cell::new(0), sum: Cell::new(0.0) }
     }
 
-    /// The sum of all values.
     pub fn sum(&self) -> f64 {
         self.sum.get()
     }
 
-    /// Counts a value.
     pub fn observe(&self, value: f64) {
         let bucket = self.buckets.iter().find(|(bound, _)| value <= *bound);
         let count = bucket.map_or(&self.above, |(_, count)| count);
@@ -71,22 +66,18 @@ pub struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// A page that is appended to `out`.
     pub fn new(out: &'a mut String) -> Page<'a> {
         Page { out }
     }
 
-    /// Begins a gauge.
     pub fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "gauge")
     }
 
-    /// Begins a counter.
     pub fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "counter")
     }
 
-    /// Begins a histogram.
     pub fn histogram(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "histogram")
     }
@@ -98,7 +89,6 @@ impl<'a> Page<'a> {
     }
 }
 
-/// The series of one metric.
 pub struct Family<'a> {
     out: &'a mut String,
     name: &'static str,

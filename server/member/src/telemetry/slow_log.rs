@@ -80,7 +80,6 @@ impl RateLimit {
 #[derive(Debug)]
 pub struct EndedCall<'a> {
     pub method: Method,
-    /// The client's address.
     pub remote: Option<SocketAddr>,
     /// The beginning of the request, if it is one of the KV service.
     pub request: &'a [u8],
@@ -92,7 +91,6 @@ pub struct EndedCall<'a> {
     pub answer: Option<(&'a Answer, usize)>,
 }
 
-/// Logs the slow calls of one thread.
 #[derive(Debug)]
 pub struct SlowCalls {
     options: SlowOptions,
@@ -201,7 +199,6 @@ impl EndedCall<'_> {
     }
 }
 
-/// Operations of a transaction that are shown.
 const OPERATIONS_SHOWN: usize = 16;
 
 /// `None` for 0, which leaves the field out.

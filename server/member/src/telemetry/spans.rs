@@ -38,7 +38,6 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 /// The span of a call that has ended.
 #[derive(Clone, Debug)]
 pub struct Span {
-    /// The id of the trace that the span belongs to.
     pub trace: [u8; 16],
     pub id: [u8; 8],
     /// The client's span, if it has one.

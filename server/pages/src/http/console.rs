@@ -89,7 +89,6 @@ pub(super) fn takes<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// The console of a member.
 pub struct Console {
     /// `None` if only `ctl console` is served.
     policy: Option<Policy>,
@@ -158,7 +157,6 @@ impl Console {
         self.policy.is_some()
     }
 
-    /// Answers a request that the console [`takes`].
     pub(super) async fn answer(&self, request: Request<RequestBody>, line: HangUp) -> Reply {
         let path = request.uri().path().to_owned();
         let refusal = self.policy.as_ref().and_then(|policy| policy.refusal(&request));

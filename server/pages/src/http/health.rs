@@ -11,10 +11,8 @@ use super::query::Query;
 use super::{PLAIN, Probe, Reply, error, json, plain, typed};
 use crate::metrics::Check;
 
-/// One of the paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// `/health`
     Health,
     /// `/livez` and below.
     Livez(&'static [Test]),
@@ -27,11 +25,8 @@ pub enum Endpoint {
 pub enum Test {
     /// No CORRUPT alarm is active, and no data wait for a repair.
     DataCorruption,
-    /// This member can read its own data.
     SerializableRead,
-    /// This member can make a linearizable read.
     LinearizableRead,
-    /// This member is no learner.
     NonLearner,
 }
 
@@ -65,7 +60,6 @@ impl Test {
 }
 
 impl Endpoint {
-    /// The endpoint of a path.
     pub fn of(path: &str) -> Option<Endpoint> {
         match path {
             "/health" => Some(Endpoint::Health),
@@ -82,7 +76,6 @@ impl Endpoint {
         }
     }
 
-    /// Answers a GET.
     pub async fn answer(self, probe: &impl Probe, query: &Query) -> Reply {
         match self {
             Endpoint::Health => health(probe, query).await,

@@ -26,7 +26,6 @@ use super::Sleep;
 /// The most bytes that are read before hyper asks for them.
 const AHEAD_BYTES_MAX: usize = 4096;
 
-/// A connection for hyper.
 pub struct HyperConnection<T> {
     line: Rc<RefCell<Line<T>>>,
     reads: Rc<Reads>,

@@ -51,15 +51,12 @@ pub use streaming_call::StreamingCall;
 /// How long a request's JSON may take to arrive.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The JSON gateway of a member.
 pub struct Gateway {
-    /// Makes calls to the member's services.
     pub inside: MemberServices,
     /// Memory for large messages.
     pub room: MemoryBudget,
     /// The most bytes that the JSON of one request message may have.
     pub json_bytes_max: usize,
-    /// Makes a pause of this length.
     pub sleep: fn(Duration) -> Sleep,
 }
 
@@ -225,7 +222,6 @@ fn refusal(status: &Status) -> Response<Body> {
 
 const JSON: &str = "application/json";
 
-/// The HTTP status for a gRPC status.
 pub(super) fn http_status(code: Code) -> StatusCode {
     let number = match code {
         Code::Ok => 200,

@@ -69,7 +69,6 @@ impl MemberProbe {
         MemberProbe { ready, ..self }
     }
 
-    /// The same probe for a member that may serve a console.
     pub fn with_console(self, console: Option<Rc<Console>>) -> MemberProbe {
         MemberProbe { console, ..self }
     }
@@ -258,7 +257,6 @@ impl HttpGate {
         HttpGate { demands_certificate, ..self }
     }
 
-    /// Serves a connection of HTTP/1.
     pub(super) fn serve_http1(
         &self,
         io: MaybeTls<Socket>,

@@ -29,7 +29,6 @@ const HERTZ: i32 = 100;
 /// The default length of a profile.
 const SECONDS: u64 = 30;
 
-/// The longest profile.
 const SECONDS_MAX: u64 = 600;
 
 /// The most bytes of addresses in one request for their names.

@@ -20,17 +20,14 @@ impl Query {
         Query(pairs.collect())
     }
 
-    /// Every value of a name.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    /// The first value of a name.
     pub fn first(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether the query has this name.
     pub fn has(&self, name: &str) -> bool {
         self.first(name).is_some()
     }

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::{Reply, typed};
 use crate::metrics::resident_bytes;
 
-/// The page.
 pub fn page() -> Reply {
     let arguments = holdfast_tls::secrets::command_line(std::env::args_os());
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);

@@ -11,7 +11,6 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-/// The journal of this machine.
 pub struct Journal {
     socket: UnixDatagram,
     identifier: String,

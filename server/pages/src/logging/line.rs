@@ -36,7 +36,6 @@ pub fn of(event: &Event<'_>, format: Format, at: SystemTime) -> Vec<u8> {
     compose(format, [level, &timestamp(at), &caller, message], &fields.json)
 }
 
-/// The line that reports dropped lines.
 pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
     let caller = caller(file!(), line!());
     let message = "log lines were dropped: the log's output is too slow";

@@ -21,7 +21,6 @@ use holdfast_member::telemetry::notation::timestamp;
 use holdfast_settings::log_options::Rotation;
 use holdfast_storage::disk::rename_file;
 
-/// A log file that rotates.
 pub struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
@@ -32,9 +31,6 @@ pub struct RotatedFile {
 
 impl RotatedFile {
     /// Opens the file, to append to it. As in etcd, its folder is made if it is missing.
-    ///
-    /// # Errors
-    /// The system refuses.
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let file = append(path)?;
@@ -91,7 +87,6 @@ impl Write for RotatedFile {
     }
 }
 
-/// Opens a log file, to append to it.
 pub(super) fn append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(path)
 }

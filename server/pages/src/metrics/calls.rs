@@ -39,7 +39,6 @@ const CODE_NAMES: [&str; CODES] = [
     "Unauthenticated",
 ];
 
-/// Selects a counter of a method.
 type Pick = fn(&MethodTally) -> &Count;
 
 /// Appends the series. With `extensive`, this includes the duration of calls by method.

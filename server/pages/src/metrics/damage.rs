@@ -12,7 +12,6 @@ use serde_json::json;
 
 use super::recent::Recent;
 
-/// The counters of damage.
 #[derive(Debug, Default)]
 pub struct Damage {
     pub found: Counter,
@@ -27,7 +26,6 @@ pub struct Damage {
 }
 
 impl Damage {
-    /// Takes a fact.
     pub fn learn(&self, fact: &Fact) {
         let note = |kind| self.events.add(json!({ "kind": kind, "text": fact.to_string() }));
         match fact {
@@ -57,7 +55,6 @@ impl Damage {
         }
     }
 
-    /// Appends the metrics.
     pub fn render(&self, page: &mut Page<'_>) {
         let help = "Damaged places that this member has found in its files.";
         page.counter("holdfast_damage_found_total", help).value(self.found.get());

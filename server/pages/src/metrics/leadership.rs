@@ -41,7 +41,6 @@ const REASONS: [(&str, Why); 5] = [
     ("majority_lost", Why::OwnLoss),
 ];
 
-/// The counters of leadership changes.
 #[derive(Debug, Default)]
 pub struct Leadership {
     /// The last known leader.
@@ -57,7 +56,6 @@ pub struct Leadership {
     /// How often this member offered its leadership because its disk was slow.
     offers: Counter,
     pub elections: Recent,
-    /// The term of the newest election.
     elected_in: Cell<Term>,
 }
 
@@ -110,7 +108,6 @@ impl Leadership {
         }
     }
 
-    /// Appends the series.
     pub fn render(&self, page: &mut Page<'_>) {
         let help = "Elections that this member has won, by what was wrong with the leader before.";
         let mut family = page.counter("holdfast_elections_won_total", help);

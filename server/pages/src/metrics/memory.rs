@@ -16,9 +16,7 @@ use super::{StoreFacts, resident_bytes};
 pub struct MemorySources {
     /// `--experimental-memory-bytes`, as configured or chosen.
     pub budget_bytes: usize,
-    /// The cache of values.
     pub cache: Arc<ValueCache>,
-    /// The memory of large answers.
     pub answers: AnswerMemory,
 }
 

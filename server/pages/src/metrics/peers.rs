@@ -94,7 +94,6 @@ const SNAPSHOTS: [SnapshotRow; 4] = [
     ),
 ];
 
-/// Appends the series of all peers of this member.
 pub fn render(page: &mut Page<'_>, own: MemberId, peers: &Peers) {
     let (mut any, mut arriving) = (false, false);
     peers.tallies(&mut |_, peer, _| {

@@ -166,7 +166,6 @@ impl Phases {
         self.slow[slowest].add(1);
     }
 
-    /// Appends the series.
     pub fn render(&self, page: &mut Page<'_>) {
         let help = "Where the entries of the log spend their time, by phase.";
         let mut family = page.histogram("holdfast_write_phase_seconds", help);

@@ -36,10 +36,8 @@ const SAMPLE: u64 = 1024;
 /// Number of parts in the result: the largest by keys, and as many by bytes.
 const PARTS_MAX: usize = 10;
 
-/// A part of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The prefix, as a label.
     pub prefix: String,
     /// Number of live keys.
     pub keys: u64,
@@ -55,7 +53,6 @@ struct Folder {
     bytes: Option<u64>,
 }
 
-/// The largest parts of the store.
 pub fn largest(view: &impl View) -> Vec<Part> {
     let mut parts: BTreeMap<String, Part> = BTreeMap::new();
     for folder in search(view) {
@@ -75,10 +72,8 @@ pub fn largest(view: &impl View) -> Vec<Part> {
     parts
 }
 
-/// Selects a number of a part.
 type Number = fn(&Part) -> u64;
 
-/// Appends the series of the parts that were found.
 pub fn render(page: &mut Page<'_>, parts: &[Part]) {
     let numbers: [(&'static str, &str, Number); 2] = [
         ("holdfast_prefix_keys", "Keys of the largest parts of the store.", |part| part.keys),
@@ -172,7 +167,6 @@ fn estimate(view: &impl View, folder: &Folder) -> u64 {
     u64::try_from(estimated).unwrap_or(u64::MAX)
 }
 
-/// All keys with a prefix.
 fn below(prefix: &[u8]) -> KeyRange {
     between(prefix, after(prefix))
 }

@@ -54,7 +54,6 @@ fn octets(netstat: &str, field: &str) -> Option<u64> {
     values.split_whitespace().nth(place)?.parse().ok()
 }
 
-/// The resident memory of the process in bytes.
 pub fn resident_bytes() -> Option<u64> {
     kib(&status(), "VmRSS:")
 }

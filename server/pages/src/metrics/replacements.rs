@@ -6,7 +6,6 @@
 use holdfast_core::node::Replacement;
 use holdfast_member::telemetry::series::{Counter, Page};
 
-/// The counters of replacements.
 #[derive(Debug, Default)]
 pub struct Replacements {
     begun: Counter,
@@ -14,7 +13,6 @@ pub struct Replacements {
 }
 
 impl Replacements {
-    /// Takes an event.
     pub fn learn(&self, event: &Replacement) {
         match event {
             Replacement::Begun { .. } => self.begun.add(1),
@@ -23,7 +21,6 @@ impl Replacements {
         }
     }
 
-    /// Appends the metrics.
     pub fn render(&self, page: &mut Page<'_>) {
         let help = "Replacements of members without data that this member has begun as the leader.";
         page.counter("holdfast_replacements_begun_total", help).value(self.begun.get());

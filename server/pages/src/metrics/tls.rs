@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_member::telemetry::series::Page;
 use holdfast_tls::Tallies;
 
-/// Selects one of the counters.
 type Count = fn(&Tallies) -> u64;
 
 /// Appends the series of each kind of connection that uses TLS.

@@ -146,7 +146,6 @@ impl Work {
         late
     }
 
-    /// Appends the series.
     pub fn render(&self, page: &mut Page<'_>) {
         let counters: [(&'static str, &str, &Counter); 6] = [
             ("etcd_mvcc_put_total", "Puts applied by this member.", &self.puts),

@@ -40,7 +40,6 @@ pub struct ResourceSpans {
 /// A process.
 #[derive(Clone, PartialEq, Message)]
 pub struct Resource {
-    /// Its names.
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<KeyValue>,
 }
@@ -48,10 +47,8 @@ pub struct Resource {
 /// The spans of a part of a process.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScopeSpans {
-    /// The part.
     #[prost(message, optional, tag = "1")]
     pub scope: Option<Scope>,
-    /// The spans.
     #[prost(message, repeated, tag = "2")]
     pub spans: Vec<SpanRecord>,
 }
@@ -59,10 +56,8 @@ pub struct ScopeSpans {
 /// A part of a program.
 #[derive(Clone, PartialEq, Message)]
 pub struct Scope {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its version.
     #[prost(string, tag = "2")]
     pub version: String,
 }
@@ -102,7 +97,6 @@ pub struct SpanRecord {
 /// An error.
 #[derive(Clone, PartialEq, Message)]
 pub struct SpanStatus {
-    /// Its text.
     #[prost(string, tag = "2")]
     pub message: String,
     /// 2 for an error.
@@ -110,32 +104,24 @@ pub struct SpanStatus {
     pub code: i32,
 }
 
-/// An attribute.
 #[derive(Clone, PartialEq, Message)]
 pub struct KeyValue {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Its value.
     #[prost(message, optional, tag = "2")]
     pub value: Option<AnyValue>,
 }
 
-/// Text or a number.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnyValue {
-    /// The text or the number.
     #[prost(oneof = "Value", tags = "1, 3")]
     pub value: Option<Value>,
 }
 
-/// See [`AnyValue`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Value {
-    /// Text.
     #[prost(string, tag = "1")]
     Text(String),
-    /// A number.
     #[prost(int64, tag = "3")]
     Number(i64),
 }

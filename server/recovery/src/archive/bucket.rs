@@ -49,7 +49,6 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(600);
 /// The most pages in a row without an object. S3 sends such pages where many were deleted.
 const EMPTY_PAGES_MAX: usize = 10_000;
 
-/// The client for a bucket.
 pub struct Bucket {
     store: AmazonS3,
     uploads: Uploads,

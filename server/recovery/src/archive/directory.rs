@@ -45,7 +45,6 @@ const DIGITS: usize = 20;
 /// More levels of folders than an archive has. The limit ends a circle of symbolic links.
 const DEPTH_MAX: usize = 5;
 
-/// The directory.
 #[derive(Debug)]
 pub struct Directory {
     root: PathBuf,
@@ -345,7 +344,6 @@ fn described(location: ObjectPath, file: &Metadata) -> io::Result<ObjectMeta> {
     Ok(ObjectMeta { location, last_modified, size: file.len(), e_tag: None, version: None })
 }
 
-/// An empty listing.
 pub fn nothing() -> ListResult {
     ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() }
 }

@@ -110,7 +110,6 @@ impl Write for Sealed {
 }
 
 impl Sealing {
-    /// Begins an object.
     pub fn begin(keys: Option<&PublicKeys>) -> Sealing {
         let Some(keys) = keys else { return Sealing::Plain };
         let recipients = keys.0.iter().map(|key| key as &dyn age::Recipient);

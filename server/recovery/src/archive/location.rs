@@ -35,7 +35,6 @@ use super::keys::ENDING;
 
 mod survey;
 
-/// The objects of a listing, as the store sends them.
 type Listed = futures_util::stream::BoxStream<'static, object_store::Result<ObjectMeta>>;
 
 /// The directory or bucket of `--experimental-archive-url`.
@@ -43,7 +42,6 @@ type Listed = futures_util::stream::BoxStream<'static, object_store::Result<Obje
 pub struct ArchiveLocation {
     store: Arc<dyn ObjectStore>,
     folder: ObjectPath,
-    /// The URL, for messages.
     url: Arc<str>,
 }
 
@@ -138,7 +136,6 @@ impl ArchiveLocation {
         u64::from_str_radix(name, 16).ok().map(ClusterId)
     }
 
-    /// The folder of a cluster's archive.
     pub fn of(&self, cluster: ClusterId) -> Folder {
         self.folder_at(self.folder.clone().join(format!("{:016x}", cluster.0)))
     }
@@ -252,15 +249,11 @@ impl Folder {
         result
     }
 
-    /// Whether it is in a directory of this machine.
     pub fn is_directory(&self) -> bool {
         matches!(kind(&self.place.url), Ok(Kind::Directory(_)))
     }
 
     /// The content of an object, as a stream.
-    ///
-    /// # Errors
-    /// It cannot be read.
     pub async fn read(
         &self,
         found: &Found,

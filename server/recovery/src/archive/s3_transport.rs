@@ -72,7 +72,6 @@ pub struct Network {
 /// What a client talks to.
 #[derive(Clone)]
 pub enum Service {
-    /// The object store.
     Store,
     /// The service that gives credentials to a machine or pod.
     Credentials {

@@ -27,7 +27,6 @@ use rustix::io::Errno;
 
 /// The data of a stopped etcd.
 pub struct EtcdDir {
-    /// The database.
     pub database: Database<File>,
     /// Everything in the database except the keys. The members are those that etcd would list.
     pub state: State,
@@ -41,7 +40,6 @@ pub struct EtcdDir {
     _locked: File,
 }
 
-/// The path of etcd's database in a data directory.
 pub fn database_file(data_dir: &Path) -> PathBuf {
     data_dir.join("member/snap/db")
 }
@@ -186,13 +184,11 @@ fn damaged(path: &Path, error: &holdfast_etcdfile::Error) -> String {
     )
 }
 
-/// Whether an error's text names the file.
 fn names_file(error: &holdfast_etcdfile::Error) -> bool {
     use holdfast_etcdfile::Error;
     matches!(error, Error::Log { .. } | Error::Unreadable { .. })
 }
 
-/// Whether a folder has files of etcd's log.
 pub fn has_log(folder: &Path) -> io::Result<bool> {
     let files = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -67,7 +67,6 @@ pub(super) const FENCE: &str = "a newer release of Holdfast has used it; start t
 pub(crate) struct Layout {
     pub data_dir: PathBuf,
     pub member: PathBuf,
-    /// The side folder.
     pub side: PathBuf,
 }
 
@@ -267,7 +266,6 @@ pub(super) fn names(folder: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(paths)
 }
 
-/// Whether a folder has a file with one of these extensions.
 pub(crate) fn has_file(folder: &Path, extensions: &[&str]) -> Result<bool, String> {
     Ok(names(folder)?.iter().any(|file| has_extension(file, extensions)))
 }

@@ -35,7 +35,6 @@ pub(super) const MARK: &str = "data-dir";
 /// The file that ties a log directory to a member's folder. It moves with the log's files.
 pub(super) const ID: &str = "log-id";
 
-/// The extensions of the files in a log of etcd.
 pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
 /// The place of a data directory's log.
@@ -44,7 +43,6 @@ enum Log {
     Nowhere,
     /// Below the data directory.
     Inside,
-    /// In this directory.
     Elsewhere(PathBuf),
 }
 

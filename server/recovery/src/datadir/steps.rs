@@ -40,8 +40,10 @@ pub(super) enum Step {
     Write(PathBuf, String),
     /// Gives a file a second name, or copies it there.
     Copy(PathBuf, PathBuf),
-    /// Makes a symbolic link `at` a path.
-    Link { target: PathBuf, at: PathBuf },
+    Link {
+        target: PathBuf,
+        at: PathBuf,
+    },
     /// Renames a file or a folder, also into another folder.
     Rename(PathBuf, PathBuf),
     /// Removes a file, a link or a whole folder, if it exists.

@@ -150,12 +150,11 @@ impl Volumes {
     }
 }
 
-/// One of `parts` equal parts of a volume.
 fn share(volume: u64, parts: u64) -> u64 {
     volume.max(VOLUME_MIN) / parts
 }
 
-/// Law 1.
+/// Limits a default size to `share`. A size that the user has changed stays (law 1).
 fn unless_changed(given: u64, default: u64, share: u64) -> u64 {
     if given == default { given.min(share) } else { given }
 }

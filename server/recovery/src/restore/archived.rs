@@ -38,9 +38,7 @@ pub struct Archived {
     runtime: Runtime,
     keys: Option<SecretKeys>,
     folder: Folder,
-    /// The cluster that wrote the archive.
     pub cluster: ClusterId,
-    /// The archive's timelines.
     pub catalog: Catalog,
     found: RefCell<Vec<Found>>,
 }
@@ -325,7 +323,6 @@ const REVISIONS_TO_SPARE: u64 = 1_000_000_000;
 
 /// A restored state. No member starts from it: its data is copied or compared.
 pub struct RestoredState {
-    /// The state.
     pub store: Import,
     /// The snapshot's content besides the keys.
     state: State,

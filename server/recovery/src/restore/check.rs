@@ -180,7 +180,6 @@ impl fmt::Display for Start {
     }
 }
 
-/// What the advice depends on.
 struct Advice<'a> {
     path: &'a Path,
     name: &'a str,

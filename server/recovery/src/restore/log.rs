@@ -51,7 +51,6 @@ use crate::datadir::etcd_dir::{EtcdDir, may_be_before};
 /// What happens to the members of etcd's cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembersAfter {
-    /// They stay members.
     Same,
     /// Only this member stays (`--force-new-cluster`).
     Alone,
@@ -59,14 +58,12 @@ pub enum MembersAfter {
     New,
 }
 
-/// How to apply the log.
 #[derive(Clone, Copy)]
 pub struct Replay<'a> {
     /// The configuration, for its limits and the cost of password hashes.
     pub config: &'a Config,
     /// All applied requests count as this entry. The new log begins after it.
     pub at: Position,
-    /// What happens to the members.
     pub fate: MembersAfter,
 }
 

@@ -47,7 +47,6 @@ use replay::{Doubt, Replayed, replay};
 /// The TTL of a lease that only its keys still name. It gives the owner time to renew the lease.
 const UNKNOWN_TTL_SECONDS: i64 = 3600;
 
-/// The result of a salvage.
 pub struct Salvaged {
     /// The state of the snapshot. It also has the rows of the keys whose values are lost.
     state: Inspection,
@@ -179,9 +178,6 @@ impl Salvaged {
     }
 
     /// Writes the report. Keys are quoted, and all bytes but printable ASCII are escaped.
-    ///
-    /// # Errors
-    /// `out` fails.
     pub fn report(&self, output: &Path, out: &mut dyn Write) -> io::Result<()> {
         let all = KeyRange { start: Bytes::new(), end: RangeEnd::Open };
         let (keys, revision) =
@@ -282,7 +278,6 @@ impl Salvaged {
 
 const ANY_KEY: &str = "they may also have created, changed or deleted keys that are not listed";
 
-/// Visits the keys that exist.
 fn each_key(state: &Inspection, visit: &mut dyn FnMut(&[u8], &Row)) {
     state.scan(&KeyRange { start: Bytes::new(), end: RangeEnd::Open }, &mut |key, row| {
         if !row.is_tombstone() {

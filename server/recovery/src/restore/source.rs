@@ -19,13 +19,11 @@ use crate::datadir::etcd_dir::EtcdDir;
 /// The checksum of a longer snapshot is verified while the snapshot is imported.
 const CHECKED_FIRST_BYTES: u64 = 8 << 20;
 
-/// A source that is ready to be read.
 pub(super) enum OpenSource {
     /// A snapshot, with its path if its checksum must still be verified.
     Snapshot(File, Option<PathBuf>),
     /// The data of a stopped etcd, with the entries that its database may lack.
     Etcd(Box<EtcdDir>),
-    /// The state of a stopped Holdfast.
     Holdfast(Stopped),
     #[cfg(feature = "archive")]
     Archive(Box<ArchiveMoment>),

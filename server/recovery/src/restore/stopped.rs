@@ -293,7 +293,6 @@ pub(super) fn engine_options() -> EngineOptions {
     EngineOptions { cache: Arc::new(ValueCache::new(CACHE_BYTES)), ..EngineOptions::default() }
 }
 
-/// The identity with which a member's log is read.
 pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -> WalIdentity {
     WalIdentity { cluster, member, incarnation: Incarnation(1), boot: identity::boot_id() }
 }

@@ -26,7 +26,6 @@ use yaml::{Setting, Value};
 /// The configuration file that values come from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The path of the file.
     pub path: String,
     /// The line of each flag that the file sets.
     lines: BTreeMap<&'static str, usize>,
@@ -49,7 +48,6 @@ impl Origin {
     }
 }
 
-/// The values of a file.
 pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, ConfigError> {
     let text =
         text(bytes).map_err(|why| ConfigError::unfit(format!("--config-file {path}: {why}")))?;

@@ -5,16 +5,13 @@
 mod documented;
 pub(super) mod removed;
 
-/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text.
     Text,
     /// Go's booleans; the value needs `=`.
     Switch,
     /// A number that is not negative.
     Count,
-    /// A number.
     Signed,
     /// Go's durations.
     Duration,
@@ -26,10 +23,8 @@ pub enum Kind {
     Stage,
 }
 
-/// Whether a flag has an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// It has its effect.
     Served,
     /// It is accepted, but has no effect. If it is set, a warning gives the reason (`help`).
     Accepted,
@@ -37,22 +32,17 @@ pub enum Support {
     Ignored,
 }
 
-/// One flag.
 #[derive(Debug)]
 pub struct Flag {
     /// The name without dashes.
     pub name: &'static str,
-    /// The type of its value.
     pub kind: Kind,
-    /// Whether it has an effect.
     pub standing: Support,
-    /// Its value if it is not given.
     pub default: &'static str,
     /// The text for `--help`, or for the warning.
     pub help: &'static str,
 }
 
-/// The flag of this name.
 pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
 }

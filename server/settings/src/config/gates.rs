@@ -14,11 +14,9 @@ use super::value;
 /// A gate of etcd 3.7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate {
-    /// Its name.
     pub name: &'static str,
     /// ALPHA or BETA.
     pub stage: &'static str,
-    /// Whether it is on by default.
     pub default: bool,
     /// Why a value other than the default changes nothing here; empty if it has an effect.
     inert: &'static str,
@@ -91,7 +89,6 @@ impl FeatureGates {
         }
     }
 
-    /// Whether this gate is on.
     pub fn is_on(&self, name: &str) -> bool {
         let at = GATES.iter().position(|gate| gate.name == name);
         at.is_some_and(|at| self.0[at])

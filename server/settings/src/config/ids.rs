@@ -10,13 +10,10 @@ use super::{Config, InitialMember, NO_MACHINE, build};
 /// The flags that determine the ids of a member and of its new cluster.
 #[doc(hidden)]
 pub struct InitialFlags<'a> {
-    /// `--name`
     pub name: &'a str,
     /// `--initial-advertise-peer-urls`
     pub peer_urls: &'a str,
-    /// `--initial-cluster`
     pub cluster: &'a str,
-    /// `--initial-cluster-token`
     pub token: &'a str,
 }
 
@@ -38,7 +35,6 @@ impl InitialFlags<'_> {
     }
 }
 
-/// The id of a member in `--initial-cluster`.
 fn initial_id(member: &InitialMember, token: &str) -> MemberId {
     member_id(member.peer_urls.iter().map(|url| url.as_str()), token)
 }
@@ -58,7 +54,6 @@ pub fn initial_members(config: &Config) -> Vec<Member> {
     members
 }
 
-/// The ids of this member and its cluster, derived from the configuration.
 pub fn of(config: &Config) -> (MemberId, ClusterId) {
     let token = &config.initial_cluster_token;
     let own = config.initial_cluster.iter().find(|member| member.name == config.name);

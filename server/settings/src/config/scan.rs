@@ -16,11 +16,8 @@ use super::sections::cluster;
 use super::url::{self, MemberUrl};
 use super::{ConfigError, Machine, size, value};
 
-/// The request of a command line.
 pub enum Scanned {
-    /// `-h`, `--help` or `help`.
     Help,
-    /// `--version`.
     Version,
     /// Anything else: start a member with these values.
     Values(Values),
@@ -32,7 +29,6 @@ pub struct Values {
     pub(super) given: BTreeMap<&'static str, String>,
     /// The values that a file gives as lists. Their items may contain commas.
     pub(super) lists: BTreeMap<&'static str, Vec<String>>,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// The configuration file that all values come from, if there is one.
     pub origin: Option<Origin>,
@@ -362,12 +358,10 @@ impl Values {
         self.list(name) == value::list(default(name))
     }
 
-    /// A switch.
     pub fn switch(&self, name: &str) -> bool {
         value::switch(self.text(name)).expect(CHECKED)
     }
 
-    /// A number.
     pub fn count(&self, name: &str) -> u64 {
         value::count(self.text(name)).expect(CHECKED)
     }
@@ -385,12 +379,10 @@ impl Values {
         usize::try_from(self.count(name)).unwrap_or(usize::MAX)
     }
 
-    /// A number that may be negative.
     pub fn signed(&self, name: &str) -> i64 {
         value::signed(self.text(name)).expect(CHECKED)
     }
 
-    /// A duration.
     pub fn duration_ns(&self, name: &str) -> i64 {
         value::duration_ns(self.text(name)).expect(CHECKED)
     }
@@ -403,7 +395,6 @@ impl Values {
         }
     }
 
-    /// A list of URLs.
     pub fn urls(&self, name: &str) -> Vec<MemberUrl> {
         url::list(&self.list(name)).expect(CHECKED)
     }

@@ -53,7 +53,6 @@ impl MemberUrl {
         Ok(MemberUrl { text: format!("{scheme}://{address}"), port })
     }
 
-    /// The URL as text.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -63,7 +62,6 @@ impl MemberUrl {
         address_of(&self.text)
     }
 
-    /// Whether the URL names a Unix socket.
     pub fn is_unix(&self) -> bool {
         self.text.starts_with("unix")
     }

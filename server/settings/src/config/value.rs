@@ -6,7 +6,6 @@
 use super::size;
 use crate::go_notation;
 
-/// On or off.
 pub fn switch(text: &str) -> Result<bool, String> {
     go_notation::parse_bool(text).map_err(|_| MALFORMED.into())
 }
@@ -21,7 +20,6 @@ pub fn count(text: &str) -> Result<u64, String> {
     u64::from_str_radix(&digits, base).map_err(|_| OUT_OF_RANGE.into())
 }
 
-/// A number with an optional sign.
 pub fn signed(text: &str) -> Result<i64, String> {
     let (negative, magnitude) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),

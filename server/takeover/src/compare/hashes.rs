@@ -30,7 +30,7 @@ const VERIFIED_MAX: usize = 16;
 pub(super) struct Compactions(Revision);
 
 impl Compactions {
-    /// Law 3.
+    /// Compares the hashes of the last compaction but one (law 3).
     pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
         let state = pair.state_behind_etcd().await?;
         let earlier = std::mem::replace(&mut self.0, state.mark().compacted);
@@ -58,7 +58,6 @@ impl Compactions {
 }
 
 impl Pair<'_> {
-    /// Compares fresh hashes.
     pub(super) async fn compare_hashes(&self) -> Result<(), String> {
         let state = self.state_behind_etcd().await?;
         let (revision, compacted) = (state.mark().revision, state.mark().compacted);

@@ -17,7 +17,6 @@ use crate::rig::{Server, delete, get, put, range, refused};
 /// The longest wait for a message.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A Watch stream.
 pub struct Watching {
     requests: mpsc::Sender<pb::WatchRequest>,
     pub responses: Streaming<pb::WatchResponse>,

@@ -309,14 +309,12 @@ async fn members_compare_their_hashes_and_find_nothing() {
     }
 }
 
-/// A request that requires a leader.
 pub fn requiring<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", "true".parse().expect("it is text"));
     request
 }
 
-/// The error that ends a stream.
 async fn end<T: prost::Message + Default>(mut stream: Streaming<T>) -> (Code, String) {
     let end = async {
         loop {

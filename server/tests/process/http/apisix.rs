@@ -21,7 +21,6 @@ const ROUTES: [&str; 2] = ["L2FwaXNpeC9yb3V0ZXMvMQ==", "L2FwaXNpeC9yb3V0ZXMvMg==
 /// `{"uri":"/a"}`
 const VALUE: &str = "eyJ1cmkiOiIvYSJ9";
 
-/// A worker of APISIX with its connection.
 struct Worker {
     port: u16,
     stream: TcpStream,

@@ -14,7 +14,6 @@ use crate::tools::proxies::Proxy;
 
 const OWN: &str = "host: localhost:1\r\norigin: http://localhost:1\r\nx-holdfast-console: 1\r\n";
 
-/// A running `ctl console`.
 struct Console {
     process: Child,
     port: u16,

@@ -30,7 +30,6 @@ impl Response {
         String::from_utf8(body).expect("the body is text")
     }
 
-    /// The whole body as JSON.
     pub fn json(self) -> Value {
         let text = self.text();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
@@ -69,7 +68,6 @@ pub fn send(port: u16, request: &[u8]) -> Response {
     read(stream)
 }
 
-/// Reads the headers of a response.
 pub fn read(stream: TcpStream) -> Response {
     let mut body = BufReader::new(stream);
     let mut head = String::new();
@@ -88,7 +86,6 @@ pub fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
     send(port, &[head.as_bytes(), body.as_bytes()].concat())
 }
 
-/// Sends a POST.
 pub fn post(port: u16, path: &str, body: &str) -> Response {
     post_with(port, path, "", body)
 }

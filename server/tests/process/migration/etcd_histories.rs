@@ -34,11 +34,8 @@ mod history;
 /// The files of a killed member, and what etcd serves from them.
 struct Case {
     files: Files,
-    /// See [`answers::all`].
     answers: Value,
-    /// The member's name.
     name: String,
-    /// See [`answers::members`].
     members: Vec<Value>,
     v2_keys: u64,
 }

@@ -72,7 +72,6 @@ impl Server {
         self.wait_for_end(0).await.expect("it stops");
     }
 
-    /// Asserts that the member runs.
     pub fn assert_running(&mut self) {
         assert!(self.process(0).is_some(), "it was not started");
         self.check_alive().expect("it goes on");

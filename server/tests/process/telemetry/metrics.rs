@@ -137,7 +137,6 @@ fn manual(file: &str) -> String {
     std::fs::read_to_string(path).expect("the manual has it")
 }
 
-/// A page of metrics, parsed.
 struct Page {
     types: BTreeMap<String, String>,
     series: BTreeMap<String, f64>,

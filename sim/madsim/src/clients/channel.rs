@@ -36,7 +36,6 @@ pub(crate) struct Channel {
     task: AbortHandle,
 }
 
-/// How a call has ended.
 pub(super) enum End {
     /// With gRPC's code and text.
     Status(u32, String),
@@ -44,7 +43,6 @@ pub(super) enum End {
     Lost,
 }
 
-/// An open call.
 pub(super) struct CallStream {
     sender: SendStream<Bytes>,
     response: ResponseFuture,

@@ -14,7 +14,6 @@ use madsim::time::{sleep, timeout};
 use super::{Channel, PAUSE, User, in_use, known_revisions};
 use crate::world::{Phase, World, truth};
 
-/// Runs the watching client with this number, for ever.
 pub(crate) async fn run(world: &World, number: usize, client: &RefCell<WatchClient>) {
     loop {
         let requests = client.borrow_mut().open(world.hosts.len());

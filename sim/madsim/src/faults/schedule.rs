@@ -16,7 +16,6 @@ use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 /// The lowest rate of a clock.
 pub(crate) const RATE_SLOWEST: u64 = RATE_TRUE / 2;
 
-/// One fault of the schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault {
     pub ordinal: u32,
@@ -27,11 +26,14 @@ pub(crate) struct Fault {
     pub kind: Kind,
 }
 
-/// The kind of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The process ends. With `power` the machine loses its power, and does so during `again` starts.
-    Crash { power: bool, when: When, again: u8 },
+    Crash {
+        power: bool,
+        when: When,
+        again: u8,
+    },
     /// All machines lose their power.
     PowerCut,
     /// The process is told to stop.
@@ -43,16 +45,24 @@ pub(crate) enum Kind {
     /// The host is cut off again and again, for about an election timeout each.
     Flap,
     /// All links lose this percentage of their packets, and are slow.
-    Loss { percent: u64, delay: Duration },
+    Loss {
+        percent: u64,
+        delay: Duration,
+    },
     /// The connections of the host with its peers, or with its clients, are reset.
-    Reset { of_clients: bool },
+    Reset {
+        of_clients: bool,
+    },
     /// The clock changes its rate.
-    Drift { rate: u64 },
+    Drift {
+        rate: u64,
+    },
     /// The monotonic clock jumps ahead, as that of a virtual machine may when it is moved.
     Jump,
     /// Disk operations take longer by this factor.
-    SlowDisk { factor: u32 },
-    /// The disk is full.
+    SlowDisk {
+        factor: u32,
+    },
     FullDisk,
     /// The disk damages data, or fails.
     BadDisk(BadDisk),
@@ -63,7 +73,9 @@ pub(crate) enum Kind {
     /// All other members are lost, and this one starts with `--force-new-cluster`.
     ForceNew,
     /// The operator adds a member.
-    Grow { is_learner: bool },
+    Grow {
+        is_learner: bool,
+    },
     /// The operator removes the member.
     Shrink,
 }

@@ -26,7 +26,6 @@ use holdfast_sim::shared::Asked;
 use crate::network::Stream;
 use crate::runtime::HostRuntime;
 
-/// See the module.
 pub(super) struct Edges {
     runtime: HostRuntime,
     /// One for each edge, also for the first.

@@ -67,7 +67,6 @@ pub(crate) struct HostState {
     pub is_wiped: bool,
 }
 
-/// A running process.
 #[derive(Default)]
 pub(crate) struct Process {
     pub control: Arc<Control>,
@@ -140,7 +139,6 @@ impl Host {
         self.state.borrow().member.as_ref().map(|(number, _)| *number)
     }
 
-    /// The id of that member.
     pub fn id(&self) -> Option<MemberId> {
         self.state.borrow().member.as_ref().map(|(_, boot)| boot.member)
     }

@@ -7,11 +7,9 @@ use holdfast_sim::config::{RngPurpose, SeedConfig};
 
 use crate::certificates::Certificates;
 
-/// See the module.
 pub(crate) struct Settings {
     /// Whether peers use TLS, with certificates on both ends.
     pub peer_tls: bool,
-    /// Whether clients use TLS.
     pub client_tls: bool,
     /// `--experimental-auto-replace`
     pub auto_replace: bool,
@@ -27,10 +25,8 @@ pub(crate) struct InitialCluster {
     pub is_new: bool,
 }
 
-/// The address of all clients.
 pub(crate) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
-/// The address of a host.
 pub(crate) fn address(host: usize) -> IpAddr {
     IpAddr::from([10, 0, 0, 1 + host as u8])
 }

@@ -17,33 +17,22 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Event {
     /// A lease exists at least until a certain time.
     Lives {
-        /// The lease.
         lease: i64,
         /// The time on the true clock, in nanoseconds.
         until: u64,
     },
     /// A lease has ended, or another one with the same id was granted. Earlier `Lives` events prove
     /// nothing any more.
-    Ended {
-        /// The lease.
-        lease: i64,
-    },
+    Ended { lease: i64 },
     /// A client learns that it holds the lock.
     Holds {
-        /// Its lease.
         lease: i64,
-        /// Its token.
         token: i64,
         /// The time on the true clock, in nanoseconds.
         now: u64,
     },
     /// A client learns that its write succeeded.
-    Wrote {
-        /// The client's token.
-        token: i64,
-        /// The revision of the write.
-        revision: i64,
-    },
+    Wrote { token: i64, revision: i64 },
 }
 
 /// All events so far.

@@ -41,17 +41,14 @@ pub enum Action {
     Swap {
         /// The expected value.
         old: Option<u64>,
-        /// The new value.
         new: u64,
         /// Whether the register had the expected value.
         done: Option<bool>,
     },
 }
 
-/// One request for the register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// The client.
     pub client: u64,
     /// The request and its answer.
     pub action: Action,
@@ -61,7 +58,6 @@ pub struct Access {
     pub returned: Option<u64>,
 }
 
-/// The result of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// There is a valid order.

@@ -18,35 +18,24 @@ pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The default size of windows.
 pub const WINDOW: i64 = 65_535;
-/// The longest payload of a frame.
 pub const PAYLOAD_MAX: usize = 16_384;
 
 const HEAD: usize = 9;
 
 /// A frame type.
 pub const DATA: u8 = 0;
-/// A frame type.
 pub const HEADERS: u8 = 1;
-/// A frame type.
 pub const RST_STREAM: u8 = 3;
-/// A frame type.
 pub const SETTINGS: u8 = 4;
-/// A frame type.
 pub const PING: u8 = 6;
-/// A frame type.
 pub const GOAWAY: u8 = 7;
-/// A frame type.
 pub const WINDOW_UPDATE: u8 = 8;
-/// A frame type.
 pub const CONTINUATION: u8 = 9;
 
 /// A flag of a frame.
 pub const END_STREAM: u8 = 1;
-/// A flag of a frame.
 pub const ACK: u8 = 1;
-/// A flag of a frame.
 pub const END_HEADERS: u8 = 4;
-/// A flag of a frame.
 pub const PADDED: u8 = 8;
 
 /// The setting SETTINGS_INITIAL_WINDOW_SIZE.
@@ -59,39 +48,28 @@ pub const REFUSED_STREAM: u32 = 7;
 /// The reason of a reset if the stream is not needed any more.
 pub const CANCEL: u32 = 8;
 
-/// A frame from a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// The head or the trailers of an answer.
     Headers {
-        /// The stream.
         stream: u32,
         /// The fields, in order.
         fields: Vec<Field>,
-        /// Whether the stream ends here.
         end: bool,
     },
     /// A part of an answer.
     Data {
-        /// The stream.
         stream: u32,
-        /// The bytes.
         bytes: Bytes,
-        /// Whether the stream ends here.
         end: bool,
     },
-    /// The server resets a stream.
     Reset {
-        /// The stream.
         stream: u32,
         /// The error code.
         reason: u32,
     },
-    /// The server's settings.
     Settings(Vec<(u16, u32)>),
-    /// The server acknowledges the client's settings.
     SettingsAck,
-    /// The server sends a ping.
     Ping([u8; 8]),
     /// The server answers a ping.
     Pong([u8; 8]),
@@ -106,7 +84,6 @@ pub enum Frame {
     },
     /// The server enlarges a window. Stream 0 is the connection.
     Window {
-        /// The stream.
         stream: u32,
         /// The additional bytes.
         by: u32,
@@ -125,7 +102,6 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Adds received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.drain(..std::mem::take(&mut self.at));
         self.bytes.extend_from_slice(bytes);
@@ -244,7 +220,6 @@ fn control(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Result<Frame, Br
     }
 }
 
-/// Appends a frame.
 pub fn put(out: &mut Vec<u8>, kind: u8, flags: u8, (stream, payload): (u32, &[u8])) {
     let [_, length @ ..] = (payload.len() as u32).to_be_bytes();
     out.extend_from_slice(&length);
@@ -253,7 +228,6 @@ pub fn put(out: &mut Vec<u8>, kind: u8, flags: u8, (stream, payload): (u32, &[u8
     out.extend_from_slice(payload);
 }
 
-/// Appends SETTINGS.
 pub fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     let mut payload = Vec::new();
     for (name, value) in settings {

@@ -17,7 +17,6 @@ use holdfast_core::support::rng::Rng;
 
 use super::{Breach, huffman};
 
-/// A name and a value.
 pub type Field = (String, String);
 
 /// The bytes that an entry of the table counts in addition to its text.
@@ -76,7 +75,6 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    /// Encodes a block of fields.
     pub fn block(&mut self, rng: &mut Rng, fields: &[(&str, &str)]) -> Vec<u8> {
         let mut out = Vec::new();
         for (name, value) in fields {

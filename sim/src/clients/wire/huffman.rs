@@ -45,7 +45,6 @@ pub(super) fn decode(coded: &[u8]) -> Result<Vec<u8>, Breach> {
     if length < 8 && code == (1 << length) - 1 { Ok(out) } else { Err("Huffman padding".into()) }
 }
 
-/// The symbol with this code.
 fn symbol(code: u32, length: u32) -> Option<u8> {
     let (mut first, mut at) = (0, 0);
     for (bits, symbols) in SYMBOLS {

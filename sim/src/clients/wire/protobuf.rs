@@ -56,10 +56,8 @@ impl Writer {
     }
 }
 
-/// The value of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// A varint.
     Int(u64),
     /// A length-delimited value.
     Bytes(&'a [u8]),

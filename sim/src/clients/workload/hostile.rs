@@ -48,7 +48,6 @@ const KINDS: [Kind; 9] = [
     Kind::Silent,
 ];
 
-/// A hostile client.
 #[derive(Debug)]
 pub struct Hostile {
     rng: Rng,

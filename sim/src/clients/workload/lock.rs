@@ -46,9 +46,7 @@ pub struct Contender {
 /// A call of the services Lock and Election, with the client's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockCall {
-    /// Acquires the lock.
     Lock(LeaseId),
-    /// Releases the lock.
     Unlock(LeaseId),
     /// Waits until the client is elected.
     Campaign(LeaseId),
@@ -61,11 +59,8 @@ pub enum LockCall {
 /// The meaning of an answer for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockResult {
-    /// The client holds the lock.
     Holds {
-        /// The client's lease.
         lease: i64,
-        /// The client's token.
         token: i64,
     },
     /// Another client holds the lock.
@@ -162,7 +157,6 @@ fn write(lease: LeaseId, token: i64) -> Query {
     Query::Txn(Txn { compares: vec![created(lease, token)], success, failure: Vec::new() })
 }
 
-/// The lock key of a client with this lease.
 pub fn key(lease: LeaseId) -> Bytes {
     format!("{PREFIX}{:x}", lease.0).into()
 }

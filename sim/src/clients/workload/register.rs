@@ -18,7 +18,6 @@ use holdfast_core::id::LeaseId;
 use super::Client;
 use crate::hardware::clock::Moment;
 
-/// The prefix of register keys.
 pub const PREFIX: &str = "reg/";
 
 /// Clients use a set of registers for this time, in nanoseconds.

@@ -19,10 +19,8 @@ use holdfast_member::auth::Credential;
 use crate::clients::history::{OpId, Outcome};
 use crate::config::member_id;
 
-/// The user of a client.
 #[derive(Clone, Debug)]
 pub struct Account {
-    /// The user's name.
     pub name: String,
     rng: Rng,
     /// Whether the client tries the second of the two passwords.

@@ -34,16 +34,11 @@ const UNHEARD_MAX: u32 = 4;
 /// Identifies a watcher for the whole run, by its client and its index in the client.
 pub type WatcherId = (usize, usize);
 
-/// The options of a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchSpec {
-    /// Its id.
     pub id: WatcherId,
-    /// The watched keys.
     pub keys: KeyRange,
-    /// Excludes puts.
     pub no_put: bool,
-    /// Excludes deletes.
     pub no_delete: bool,
     /// Includes previous pairs.
     pub prev_kv: bool,
@@ -60,14 +55,10 @@ impl WatchSpec {
     }
 }
 
-/// One event that a watcher has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedEvent {
-    /// Its revision.
     pub revision: Revision,
-    /// Its key.
     pub key: Bytes,
-    /// Whether it is a deletion.
     pub delete: bool,
     /// The encoded pair.
     pub kv: Bytes,
@@ -89,7 +80,6 @@ pub enum Notice {
     },
     /// The member refuses to create the watcher, for this reason.
     Refused(String),
-    /// Events.
     Events(Vec<ReceivedEvent>),
     /// The watcher has received all events up to this revision.
     Progress(Revision),
@@ -142,7 +132,6 @@ impl Watcher {
     }
 }
 
-/// A watching client, with its stream.
 pub struct WatchClient {
     rng: Rng,
     /// Draws the watchers that are added later.
@@ -151,7 +140,6 @@ pub struct WatchClient {
     keys: u64,
     number: usize,
     watchers: Vec<Watcher>,
-    /// The member of its stream.
     pub member: usize,
     /// The number of the present stream, if there is one. Each client numbers its streams.
     pub stream: Option<u64>,

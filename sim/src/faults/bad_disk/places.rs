@@ -27,7 +27,6 @@ const STATE: [&str; 6] = [".values", ".values", ".values", ".pages", ".changes",
 
 /// A byte of a file, and the damage for it.
 pub struct Place {
-    /// The file.
     pub file: FileName,
     at: usize,
     damage: Damage,

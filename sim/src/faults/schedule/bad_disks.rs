@@ -15,14 +15,11 @@ pub use crate::hardware::disk::failure::Failure;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The fault of a bad disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadDisk {
     /// Files of one member are damaged.
     Damage {
-        /// The kind of damage.
         damage: Damage,
-        /// The kind of files.
         files: Files,
         /// Whether the member crashes at that moment, so that its next start finds the damage.
         stops: bool,
@@ -40,15 +37,12 @@ pub enum BadDisk {
 pub enum Files {
     /// Values, key index or manifest.
     State,
-    /// Segments of the log.
     Log,
     /// The segment with the newest entries.
     EndOfLog,
     /// Both segments and files of the state.
     LogAndState,
-    /// The superblock.
     Superblock,
-    /// The witness of the log.
     Witness,
 }
 

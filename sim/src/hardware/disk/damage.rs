@@ -15,12 +15,10 @@ use holdfast_storage::engine::Engine;
 
 use super::{EIO, File, SECTOR, SimDisk};
 
-/// A kind of damage at one place of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Damage {
     /// One bit flips.
     Bit,
-    /// The sector is zeroed.
     Zeroes,
     /// The block of 4 KiB has random bytes.
     Garbage,
@@ -36,12 +34,10 @@ pub enum Damage {
     UnreadableOnce,
     /// The file ends before the sector.
     Cut,
-    /// The file is gone.
     Deleted,
 }
 
 impl Damage {
-    /// All kinds.
     pub const ALL: [Damage; 10] = [
         Damage::Bit,
         Damage::Zeroes,
@@ -225,7 +221,6 @@ impl SimDisk {
 }
 
 impl File {
-    /// Marks the sectors that have these bytes.
     pub(super) fn mark(&mut self, bytes: &Range<usize>, mark: Mark) {
         self.marks.extend((bytes.start / SECTOR..bytes.end.div_ceil(SECTOR)).map(|at| (at, mark)));
     }

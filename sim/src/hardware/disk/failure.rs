@@ -11,7 +11,6 @@ use holdfast_storage::disk::{DiskOp, FileName};
 use super::damage::Mark;
 use super::{EIO, Loss, SECTOR, SimDisk, State};
 
-/// A way in which a disk fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
     /// The next write fails.
@@ -20,7 +19,6 @@ pub enum Failure {
     Flush,
     /// All writes fail, and no file can be created.
     AllWrites,
-    /// All flushes fail.
     AllFlushes,
     /// All writes outside the log fail, as with a log on a disk of its own.
     AllWritesOfState,
@@ -62,7 +60,6 @@ impl SimDisk {
         self.lock().failures.effects
     }
 
-    /// Whether the disk has faked a flush.
     #[doc(hidden)]
     pub fn has_faked_flush(&self) -> bool {
         !self.lock().failures.faked.is_empty()

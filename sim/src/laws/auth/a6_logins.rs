@@ -26,7 +26,6 @@ pub(in crate::laws) struct Logins {
     passwords: BTreeMap<String, Vec<(usize, Password)>>,
 }
 
-/// The password of a user.
 #[derive(Clone, PartialEq, Eq)]
 enum Password {
     /// There is no such user, or the user has no password.

@@ -275,7 +275,6 @@ impl TokensEnd {
         }
     }
 
-    /// Ends a use of a token.
     fn end(&mut self, scene: &Scene<'_>, of: &Use) {
         if let Some(lately) = self.lately.get_mut(&(of.member, of.token)) {
             lately.open -= 1;

@@ -15,7 +15,6 @@ use super::ranges::{answered_ranges, named};
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct OldRevisions;
 
 impl Checker for OldRevisions {

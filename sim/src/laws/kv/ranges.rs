@@ -10,9 +10,7 @@ use holdfast_core::id::Revision;
 use crate::clients::history::{OpId, Outcome};
 use crate::laws::Scene;
 
-/// One range of an answer.
 pub(in crate::laws) struct AnsweredRange {
-    /// The request.
     pub range: Range,
     /// The result that the client got.
     pub answer: RangeAnswer,

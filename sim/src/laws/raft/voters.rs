@@ -16,7 +16,6 @@ use holdfast_core::node::fact::Fact;
 use crate::hardware::clock::Moment;
 use crate::laws::{Scene, Seen};
 
-/// The voting members.
 pub(in crate::laws) type Voters = BTreeSet<MemberId>;
 
 /// The configurations of a run.

@@ -37,7 +37,6 @@ const SMALL_WAITING_BYTES: u64 = 64 << 10;
 /// snapshots that have failed.
 const NOTICED: Duration = Duration::from_secs(10);
 
-/// The losses of a run.
 pub(super) struct Losses {
     /// The most bytes of log that a member keeps for the archive.
     pub waiting_bytes: u64,

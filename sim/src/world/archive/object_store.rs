@@ -23,7 +23,6 @@ use holdfast_storage::snapshot::Snapshot;
 use super::{KEPT_MS, Objects};
 use crate::hardware::clock::Moment;
 
-/// A simulated object store.
 pub(super) struct ObjectStore {
     pub objects: Objects,
     /// The objects that were removed for their age.
@@ -110,7 +109,6 @@ impl ObjectStore {
         }
     }
 
-    /// Whether a request fails.
     fn fails(&mut self) -> bool {
         if self.is_calm {
             return self.is_away == Some(true);

@@ -20,7 +20,6 @@ pub(super) const BEHIND_MAX: u64 = 600;
 /// The smallest jump, in milliseconds.
 pub(super) const JUMP_MIN: u64 = 2 * 60 * 60 * 1000;
 
-/// All wall clocks of a run.
 #[derive(Clone, Debug)]
 pub(super) struct WallClocks {
     /// The true time at the start of the run.
@@ -59,7 +58,6 @@ impl WallClocks {
         Time(self.epoch.0 + now.0 / 1_000_000)
     }
 
-    /// The time on a member's clock.
     pub fn of_member(&self, member: usize, now: Moment) -> Time {
         let jump = self.jump.as_ref().filter(|jump| jump.during.contains(&now));
         let jump = jump.filter(|jump| jump.member.is_none_or(|only| only == member));

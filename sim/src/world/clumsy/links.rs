@@ -65,7 +65,6 @@ impl Site {
         self.machines[a].side == self.machines[b].side
     }
 
-    /// The machine with this peer URL.
     pub fn machine_at(&self, url: &str) -> Option<usize> {
         (0..self.machines.len()).find(|at| peer_url(*at) == url)
     }

@@ -162,7 +162,6 @@ impl Site {
         }
     }
 
-    /// Counts a comparison of a law.
     pub fn count(&mut self, law: &'static str) {
         *self.compared.entry(law).or_default() += 1;
     }

@@ -65,7 +65,6 @@ struct Route {
     connection: Option<u64>,
 }
 
-/// A packet on its way.
 pub(super) struct Delivery(Route, Packet);
 
 impl Links {

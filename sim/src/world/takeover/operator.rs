@@ -33,7 +33,6 @@ const PATIENCE: Duration = Duration::from_secs(90);
 /// The unused members that a complete take-over can need. Detours use only the others.
 const RESERVE: usize = 6;
 
-/// See the module.
 pub(super) struct Operator {
     pub is_done: bool,
     /// The applied entries that the etcds keep in their logs.

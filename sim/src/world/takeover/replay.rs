@@ -20,7 +20,6 @@ use super::{Verdict, decode};
 use crate::clients::wire::protobuf::Writer;
 use crate::model::{Change, Model, Step};
 
-/// See the module.
 pub(super) struct Replay {
     /// It has one step for each entry.
     pub model: Model,

@@ -15,7 +15,6 @@ use super::pieces::READS_MAX;
 use super::{Archiver, Question, UnderWay};
 use crate::catalog::Catalog;
 
-/// A survey, and its result.
 pub(super) type Surveyed = Box<(UnderWay, Catalog)>;
 
 impl Archiver {

@@ -24,7 +24,6 @@ use crate::name::Name;
 /// Most names in one order to remove objects (S3's limit for one request).
 const REMOVED_MAX: usize = 1000;
 
-/// The state of the removal of expired objects.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
     /// A listing that waits for the next reading of the clock (law 2).

@@ -20,7 +20,6 @@ use crate::time::Time;
 /// With more records in the archive, their removal has failed (law 3).
 const STORED_MAX: usize = 16;
 
-/// The state of the completion records.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
     claim: Option<Claim>,

@@ -86,14 +86,10 @@ pub enum Order {
     List(Option<(Timeline, Index)>),
     /// Write an object, then remove the one that it replaces.
     Write {
-        /// Its name.
         name: Name,
-        /// Its content.
         segment: Piece,
-        /// The object to remove.
         replaces: Option<Name>,
     },
-    /// Remove these objects.
     Remove(Vec<Name>),
     /// Write an empty object for each of these names.
     Sign(Vec<Owner>),
@@ -104,20 +100,16 @@ pub enum Order {
     /// Write a completion record, then remove those that it replaces. The result is
     /// [`Done::Written`].
     Complete {
-        /// Its name.
         name: Name,
-        /// The records to remove.
         replaces: Vec<Name>,
     },
 }
 
-/// A question for the member itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Read durable entries from the log, and pass them to
     /// [`Archiver::read`](super::Archiver::read).
     Entries {
-        /// The first entry.
         from: Index,
         /// The end of the range, exclusive.
         below: Index,
@@ -132,17 +124,13 @@ pub enum Question {
 /// The result of an order. `Err` stands for a failure that the caller has reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// For [`Order::List`].
     Listed(Result<Listing, ()>),
     /// For [`Order::Write`]: the size.
     Written(Result<u64, ()>),
-    /// For [`Order::Remove`].
     Removed(Result<(), ()>),
-    /// For [`Order::Sign`].
     Signed(Result<(), ()>),
     /// For [`Order::Save`]: the size.
     Saved(Result<u64, ()>),
-    /// For [`Order::Survey`].
     Surveyed(Result<Listing, ()>),
     /// Follows [`Done::Written`] if a replaced object could not be removed.
     Left,
@@ -157,14 +145,10 @@ pub enum Gap {
     Emptied,
 }
 
-/// Counters for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Objects written.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
-    /// Orders that have failed.
     pub failures: u64,
     /// How often the member has found a [`Gap`].
     pub gaps: u64,

@@ -31,7 +31,6 @@ use crate::time::Time;
 /// A clock that differs from another one by more than this is broken, not just inexact.
 pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
-/// Reads a piece of the log.
 pub type ReadPiece<'a> = dyn Fn(&Object) -> Result<Piece, String> + 'a;
 
 /// The place in the log that a time stands for.

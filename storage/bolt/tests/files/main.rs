@@ -17,7 +17,6 @@ struct Content {
     buckets: Vec<(Vec<u8>, Content)>,
 }
 
-/// Reads all buckets.
 fn read_all(source: impl ReadAt) -> Result<Content, Error> {
     read_bucket(&Reader::open(source)?.root(), 0)
 }

@@ -21,7 +21,6 @@ fn file(version: &str) -> Vec<u8> {
     bytes
 }
 
-/// The content of a log.
 #[derive(Clone, Debug, PartialEq)]
 struct Content {
     metadata: Metadata,

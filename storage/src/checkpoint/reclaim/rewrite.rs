@@ -72,7 +72,6 @@ impl Rewriting {
         Ok(writer.pause(out))
     }
 
-    /// The file that was written.
     pub(crate) fn finish(self, name: FileName) -> Sealed {
         self.writer.finish(name)
     }

@@ -52,7 +52,6 @@ impl DiskThread {
         DiskThread { shared, thread: Some(thread) }
     }
 
-    /// Adds an operation to the queue.
     pub fn submit(&self, token: Token, op: DiskOp) {
         self.shared.queue.push(token, op);
     }

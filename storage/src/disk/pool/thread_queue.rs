@@ -46,7 +46,6 @@ impl ThreadQueue {
         self.arrived.notify_one();
     }
 
-    /// Whether the queue is empty.
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.waiting.load(Ordering::Acquire) == 0

@@ -74,11 +74,8 @@ pub(super) enum Piece {
     Flush,
 }
 
-/// The rest of a part.
 pub struct Rest<'a> {
-    /// Its offset in the file.
     pub offset: u64,
-    /// Its bytes.
     pub bytes: &'a [u8],
     /// Whether it is written with O_DIRECT.
     pub direct: bool,
@@ -160,7 +157,6 @@ impl Flight {
         self.pending == 0
     }
 
-    /// Ends the operation.
     pub fn end(self) -> Completion {
         assert!(self.is_idle(), "the kernel may still read the buffers (law 1)");
         let whole = self.parts.iter().all(|part| part.written == part.bytes.len());

@@ -130,9 +130,6 @@ impl Ring {
     }
 
     /// Waits until the kernel has completed something, if it has any pieces.
-    ///
-    /// # Errors
-    /// If the system call fails.
     pub fn wait(&mut self, ended: &mut Vec<Completion>) -> io::Result<()> {
         for _ in 0..REFUSALS_MAX {
             self.send(ended);

@@ -42,7 +42,6 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Loads the files of an index.
     pub(super) fn load(
         disk: &dyn Disk,
         files: &IndexFiles,
@@ -181,7 +180,6 @@ fn scan_keys(tree: &Tree, visit: &mut dyn FnMut(&[u8], Row)) {
     });
 }
 
-/// The page file that has this root.
 pub(super) fn page_file(
     disk: &dyn Disk,
     files: &[(FileName, u64)],

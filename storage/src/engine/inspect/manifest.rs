@@ -22,7 +22,6 @@ use crate::values::sealed::Sealed;
 /// of 1 in 2^32.
 const ATTEMPTS_MAX: u32 = 50_000;
 
-/// The files of one kind.
 pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<Item = DataFile> {
     let is_wanted = move |name: &FileName| Kind::parse(name.name()).is_some_and(|of| of.0 == kind);
     let wanted = files.iter().filter(move |(name, _)| is_wanted(name));

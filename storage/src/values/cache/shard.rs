@@ -94,7 +94,6 @@ struct Slot {
     is_spare: bool,
 }
 
-/// A shard.
 #[derive(Default)]
 pub(super) struct Shard {
     places: HashMap<Key, u32, BuildHasherDefault<Unchanged>>,
@@ -132,7 +131,6 @@ impl Shard {
         &slot.item
     }
 
-    /// The item in a slot.
     pub(super) fn item(&self, place: u32) -> &Item {
         &self.slots[place as usize].as_ref().expect("law 1").item
     }

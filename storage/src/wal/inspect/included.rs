@@ -53,7 +53,6 @@ impl LogInspection {
     }
 }
 
-/// Whether a batch has this entry.
 fn has(batch: &Found, at: Position) -> bool {
     let run = batch.runs.iter().rfind(|run| run.index <= at.index);
     at.index <= batch.header.last().index && run.is_some_and(|run| run.term == at.term)

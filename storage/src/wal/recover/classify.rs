@@ -62,10 +62,8 @@ pub struct Seen {
     pub later: bool,
 }
 
-/// The decision about a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Keep it.
     Good,
     /// Keep it, and write its descriptor again.
     KeepAndDescribe,

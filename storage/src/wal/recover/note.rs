@@ -18,7 +18,6 @@ pub enum RecoveryNote {
     Cut {
         /// The first batch that is gone.
         number: u64,
-        /// Its place.
         place: String,
         /// The first and the last index of the lost entries, if they are known.
         entries: Option<(Index, Index)>,
@@ -27,20 +26,14 @@ pub enum RecoveryNote {
         rebooted: bool,
     },
     /// Missing descriptors of complete batches were written again.
-    Redescribed {
-        /// The number of these batches.
-        batches: u64,
-    },
+    Redescribed { batches: u64 },
     /// The installation of a snapshot was not completed. The log is as it was before.
     RestartVoid {
         /// The position behind which the log would have continued.
         at: Position,
     },
     /// A file was still being made when the last run ended. It was removed.
-    Unfinished {
-        /// The file.
-        file: FileName,
-    },
+    Unfinished { file: FileName },
     /// The folder has no batch, because the first start was not completed. This start begins with
     /// an empty log.
     Empty,
@@ -50,7 +43,6 @@ pub enum RecoveryNote {
     Damaged {
         /// The first damaged place.
         place: String,
-        /// What was wrong there.
         cause: String,
         /// Whether entries are missing that the member may have acknowledged.
         has_lost: bool,

@@ -23,10 +23,8 @@ use crate::wal::span_of;
 use crate::wal::spans::Spans;
 use crate::wal::terms::Terms;
 
-/// A log while it is being replayed.
 #[derive(Debug)]
 pub struct Replay {
-    /// The term of each index.
     pub terms: Terms,
     /// The places of the entries on the disk.
     pub spans: Spans,

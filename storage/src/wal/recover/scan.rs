@@ -32,7 +32,6 @@ use crate::wal::{WalIdentity, batch};
 
 const BLOCK_BYTES: u64 = BLOCK as u64;
 
-/// The blocks of the shortest segment.
 const SHORTEST_BLOCKS: u64 = 7;
 
 /// A batch that a header or a descriptor in the file describes.
@@ -70,13 +69,11 @@ impl Found {
 /// The content of a file.
 #[derive(Debug)]
 pub struct Scan {
-    /// The file.
     pub file: FileName,
     /// The number in its name.
     pub sequence: u64,
     /// The actual size of the file, in bytes.
     pub len: u64,
-    /// The layout of the file.
     pub geometry: Geometry,
     /// Its header, if one of the two copies is whole.
     pub head: Option<SegmentHeader>,
@@ -86,7 +83,6 @@ pub struct Scan {
     pub headers: Vec<Header>,
     /// The offsets where a batch of the current life begins whose header is damaged.
     pub begun: Vec<u64>,
-    /// The bytes of the directory.
     pub directory: Vec<u8>,
 }
 
@@ -353,6 +349,5 @@ impl Scan {
 pub struct Slot {
     /// Its offset in the directory.
     pub at: usize,
-    /// Its content.
     pub header: Header,
 }

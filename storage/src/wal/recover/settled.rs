@@ -41,7 +41,7 @@ pub fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
     settled
 }
 
-/// Whether law 1 holds.
+/// Whether an unbroken chain of checksums leads from this file's header to the next one's (law 1).
 fn is_linked(scan: &Scan, next: &Scan) -> bool {
     let (Some(head), Some(next)) = (&scan.head, &next.head) else { return false };
     let mut chain = head.chain;
@@ -57,7 +57,7 @@ fn is_linked(scan: &Scan, next: &Scan) -> bool {
         && chain == next.chain
 }
 
-/// Whether the laws 2 and 3 hold.
+/// Whether a batch is proven durable, and recovery needs only its header (laws 2 and 3).
 fn is_past(found: &Found, proven: u64, after: Index) -> bool {
     let Header { number, flags, count, prev_term, last_term, .. } = found.header;
     found.descriptor == Descriptor::Same

@@ -24,7 +24,6 @@ use crate::wal::segment::FOLDER;
 /// The size of each part of the write that fills the file, in bytes.
 const PIECE_BYTES: u64 = 256 << 10;
 
-/// The reserve of one log.
 #[derive(Debug)]
 pub struct Reserve {
     /// The size of the file, in bytes; 0 if there is to be none.
@@ -61,7 +60,6 @@ impl Reserve {
         found
     }
 
-    /// The file.
     pub fn file() -> FileName {
         FileName::new(FOLDER, "reserve")
     }

@@ -160,7 +160,6 @@ impl World {
         disk.image()
     }
 
-    /// Restarts the log from an image of the disk.
     pub fn restart(&mut self, image: Image) -> RecoveredLog {
         self.try_restart(image).unwrap_or_else(|fault| panic!("{fault}"))
     }

@@ -27,12 +27,10 @@ pub fn shells() -> PossibleValuesParser {
     choice(&SHELLS.map(|(name, _)| name))
 }
 
-/// The script of a shell, if there is one.
 pub fn script(shell: &str) -> Option<Vec<u8>> {
     write(shell, described(&ROOT))
 }
 
-/// The script with which a shell completes a program.
 pub fn write(shell: &str, mut program: clap::Command) -> Option<Vec<u8>> {
     let (_, shell) = SHELLS.into_iter().find(|(name, _)| *name == shell)?;
     let (name, mut out) = (program.get_name().to_owned(), Vec::new());

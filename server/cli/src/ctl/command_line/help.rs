@@ -10,7 +10,6 @@ use super::table::{GLOBAL, SECTIONS};
 use super::{Command, NAME};
 use crate::ctl::flags::{Flag, Kind};
 
-/// The page of the last command of a path.
 pub fn page(path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let details = match command.details {
@@ -26,7 +25,6 @@ pub fn page(path: &[&'static Command]) -> String {
     format!("{}\n{details}\n{}{more}{hint}", command.help, usage(path))
 }
 
-/// The usage and the flags of a command.
 pub fn usage(path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let words = words(path);

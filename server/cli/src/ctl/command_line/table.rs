@@ -42,7 +42,6 @@ pub const SECTIONS: [(&str, &[&str]); 5] = [
 
 const NONE: &[Flag] = &[];
 
-/// The root of all commands.
 pub const ROOT: Command = Command {
     name: NAME,
     usage: "",

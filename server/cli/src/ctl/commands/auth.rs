@@ -18,44 +18,26 @@ use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::{Session, complain};
 
-/// One of the commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// auth enable
     Enable,
-    /// auth disable
     Disable,
-    /// auth status
     Status,
-    /// user add
     UserAdd,
-    /// user delete
     UserDelete,
-    /// user get
     UserGet,
-    /// user list
     UserList,
-    /// user passwd
     UserPasswd,
-    /// user grant-role
     UserGrantRole,
-    /// user revoke-role
     UserRevokeRole,
-    /// role add
     RoleAdd,
-    /// role delete
     RoleDelete,
-    /// role get
     RoleGet,
-    /// role list
     RoleList,
-    /// role grant-permission
     RoleGrantPermission,
-    /// role revoke-permission
     RoleRevokePermission,
 }
 
-/// Runs one of the commands.
 pub async fn run(session: Session, verb: Verb) -> Result<(), Exit> {
     check(verb, session.operands().len())?;
     match verb {

@@ -37,7 +37,6 @@ pub struct Rate {
     pub limit: u32,
     /// Connections.
     pub clients: usize,
-    /// The duration.
     pub time: Duration,
 }
 
@@ -90,7 +89,6 @@ fn of_size<T: Copy>(name: &str, sizes: [T; 4]) -> Result<T, Exit> {
     }
 }
 
-/// Runs `check perf`.
 pub async fn perf(mut session: Session) -> Result<(), Exit> {
     let rate = rate(session.invocation.flags.text("load"))?;
     let settings = Settings::of(&mut session).await?;
@@ -112,7 +110,6 @@ pub async fn perf(mut session: Session) -> Result<(), Exit> {
     if passed { Ok(()) } else { Err(Exit::silent(Exit::ERROR)) }
 }
 
-/// Runs `check datascale`.
 pub async fn datascale(mut session: Session) -> Result<(), Exit> {
     let Scale { limit, clients } = scale(session.invocation.flags.text("load"))?;
     let settings = Settings::of(&mut session).await?;

@@ -23,10 +23,8 @@ use crate::ctl::print::{Answer, Format, simple};
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
 
-/// The health of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// The endpoint.
     pub endpoint: String,
     /// Whether it can commit, and there is no alarm.
     pub healthy: bool,
@@ -36,16 +34,12 @@ pub struct Health {
     pub error: String,
 }
 
-/// The status of an endpoint.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The endpoint.
     pub endpoint: String,
-    /// Its answer.
     pub answer: pb::StatusResponse,
 }
 
-/// Runs `endpoint health`.
 pub async fn health(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     settings.printer.text(&Answer::Health(Vec::new()))?;
@@ -97,7 +91,6 @@ pub fn alarm_text(alarms: &[pb::AlarmMember]) -> String {
     if names.is_empty() { names } else { format!("Active Alarm(s): {names}") }
 }
 
-/// Runs `endpoint status`.
 pub async fn status(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     settings.printer.text(&Answer::Status(Vec::new()))?;
@@ -146,7 +139,6 @@ pub async fn endpoints(session: &Session, settings: &Settings) -> Result<Vec<Str
     Ok(answer.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// Runs `member list`.
 pub async fn members(mut session: Session) -> Result<(), Exit> {
     let serializable = kv::is_serializable(session.invocation.flags.text("consistency"))?;
     let request = pb::MemberListRequest { linearizable: !serializable };

@@ -12,7 +12,6 @@ use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_settings::go_notation;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 
-/// Parses a line.
 pub fn parse(line: &[u8]) -> Result<pb::Compare, Exit> {
     let shown = String::from_utf8_lossy(line).into_owned();
     let wrong =

@@ -26,7 +26,6 @@ use crate::ctl::print::{Answer, Format};
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
 
-/// Runs `get`.
 pub async fn get(mut session: Session) -> Result<(), Exit> {
     let request = range_request(&session.invocation.flags, session.operands())?;
     let mut settings = Settings::of(&mut session).await?;
@@ -83,7 +82,6 @@ pub fn merge(whole: &mut pb::RangeResponse, piece: pb::RangeResponse) {
     }
 }
 
-/// Runs `put`.
 pub async fn put(mut session: Session) -> Result<(), Exit> {
     let request = put_request(&session.invocation.flags, session.operands(), std::io::stdin())?;
     Client::of(&mut session).await?.perform(&method::PUT, &request, Answer::Put).await
@@ -103,7 +101,6 @@ pub async fn compaction(mut session: Session) -> Result<(), Exit> {
     crate::ctl::say(format!("compacted revision {}\n", request.revision).as_bytes())
 }
 
-/// The request of a `get`.
 pub fn range_request(flags: &Flags, operands: &[Vec<u8>]) -> Result<pb::RangeRequest, Exit> {
     let Some(key) = operands.first() else {
         let text = "get command needs one argument as key and an optional argument as range_end";
@@ -221,7 +218,6 @@ fn read_value(mut input: impl Read) -> Option<Vec<u8>> {
     (!value.is_empty()).then_some(value)
 }
 
-/// The request of a `del`.
 pub fn delete_request(flags: &Flags, operands: &[Vec<u8>]) -> Result<pb::DeleteRangeRequest, Exit> {
     let [key, ends @ ..] = operands else { return Err(del_operands()) };
     if ends.len() > 1 {
@@ -255,7 +251,6 @@ pub fn warn_of_range(flags: &Flags, operands: &[Vec<u8>]) {
 
 const RANGE_DELAY: Duration = Duration::from_secs(2);
 
-/// The request of a `compaction`.
 pub fn compaction_request(
     flags: &Flags,
     operands: &[Vec<u8>],

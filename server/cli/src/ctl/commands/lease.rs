@@ -15,7 +15,6 @@ use crate::ctl::Session;
 use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Format, simple};
 
-/// Runs `lease grant`.
 pub async fn grant(mut session: Session) -> Result<(), Exit> {
     let ttl = grant_ttl(session.operands())?;
     let client = Client::of(&mut session).await?;
@@ -28,7 +27,6 @@ pub async fn grant(mut session: Session) -> Result<(), Exit> {
     client.settings.printer.show(&Answer::Grant(answer))
 }
 
-/// The TTL among the operands of a grant.
 pub fn grant_ttl(operands: &[Vec<u8>]) -> Result<i64, Exit> {
     let [ttl] = operands else {
         return Err(Exit::new(Exit::BAD_ARGS, "lease grant command needs TTL argument"));
@@ -37,7 +35,6 @@ pub fn grant_ttl(operands: &[Vec<u8>]) -> Result<i64, Exit> {
         .map_err(|reason| Exit::new(Exit::BAD_ARGS, format!("bad TTL ({reason})")))
 }
 
-/// Runs `lease revoke`.
 pub async fn revoke(mut session: Session) -> Result<(), Exit> {
     let id = lease_id(session.operands(), "lease revoke command needs 1 argument")?;
     let client = Client::of(&mut session).await?;
@@ -50,7 +47,6 @@ pub async fn revoke(mut session: Session) -> Result<(), Exit> {
     client.settings.printer.show(&Answer::Revoke(id, answer))
 }
 
-/// Runs `lease timetolive`.
 pub async fn time_to_live(mut session: Session) -> Result<(), Exit> {
     let needs = "lease timetolive command needs lease ID as argument";
     let id = lease_id(session.operands(), needs)?;
@@ -61,7 +57,6 @@ pub async fn time_to_live(mut session: Session) -> Result<(), Exit> {
     client.perform(&method::LEASE_TIME_TO_LIVE, &request, shown).await.map_err(disconnected)
 }
 
-/// Runs `lease list`.
 pub async fn list(mut session: Session) -> Result<(), Exit> {
     let client = Client::of(&mut session).await?;
     let request = pb::LeaseLeasesRequest {};
@@ -84,7 +79,6 @@ pub fn lease_id(operands: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
     })
 }
 
-/// Runs `lease keep-alive`.
 pub async fn keep_alive(mut session: Session) -> Result<(), Exit> {
     let needs = "lease keep-alive command needs lease ID as argument";
     let id = lease_id(session.operands(), needs)?;

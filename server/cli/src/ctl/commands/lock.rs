@@ -45,7 +45,6 @@ const SESSION_TTL: i64 = 60;
 /// leader.
 const REVOKE_MAX: Duration = Duration::from_secs(15);
 
-/// Runs `lock`.
 pub async fn lock(mut session: Session) -> Result<(), Exit> {
     let (name, command) = match session.operands() {
         [name, command @ ..] => (name.clone(), command.to_vec()),
@@ -75,7 +74,6 @@ pub async fn lock(mut session: Session) -> Result<(), Exit> {
     result.and(lease.revoke().await)
 }
 
-/// Runs `elect`.
 pub async fn elect(mut session: Session) -> Result<(), Exit> {
     let listen = session.invocation.flags.switch("listen");
     let (name, proposal) = election(session.operands(), listen)?;

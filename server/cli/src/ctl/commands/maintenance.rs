@@ -41,14 +41,12 @@ use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
 use progress::Progress;
 
-/// Runs `alarm list`.
 pub async fn alarm_list(mut session: Session) -> Result<(), Exit> {
     nothing(&session, "alarm list command accepts no arguments")?;
     let request = pb::AlarmRequest::default();
     Client::of(&mut session).await?.perform(&method::ALARM, &request, Answer::Alarms).await
 }
 
-/// Runs `alarm disarm`.
 pub async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
     nothing(&session, "alarm disarm command accepts no arguments")?;
     let client = Client::of(&mut session).await?;
@@ -63,7 +61,6 @@ pub async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
     client.settings.printer.show(&Answer::Alarms(all))
 }
 
-/// Runs `defrag`.
 pub async fn defrag(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     let mut failures = 0;
@@ -90,7 +87,6 @@ pub async fn defrag(mut session: Session) -> Result<(), Exit> {
     if failures == 0 { Ok(()) } else { Err(Exit::silent(Exit::ERROR)) }
 }
 
-/// Runs `move-leader`.
 pub async fn move_leader(mut session: Session) -> Result<(), Exit> {
     let target = MemberOperand::of(session.operands(), transferee)?;
     let settings = Settings::of(&mut session).await?;
@@ -138,7 +134,6 @@ pub fn transferee(operands: &[Vec<u8>]) -> Result<u64, Exit> {
         .map_err(|why| Exit::new(Exit::BAD_ARGS, why))
 }
 
-/// Runs `downgrade validate`, `enable` and `cancel`.
 pub async fn downgrade(mut session: Session, action: DowngradeAction) -> Result<(), Exit> {
     let version = match action {
         DowngradeAction::Cancel => String::new(),
@@ -299,13 +294,10 @@ fn io(what: &str, path: &Path, cause: &std::io::Error) -> Exit {
 /// The hash of an endpoint's keys.
 #[derive(Clone, Debug)]
 pub struct Hash {
-    /// The endpoint.
     pub endpoint: String,
-    /// Its answer.
     pub answer: pb::HashKvResponse,
 }
 
-/// Runs `endpoint hashkv`.
 pub async fn hash_kv(mut session: Session) -> Result<(), Exit> {
     let revision = session.invocation.flags.number("rev");
     let settings = Settings::of(&mut session).await?;

@@ -21,7 +21,6 @@ use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Change, NewMember};
 use operand::MemberOperand;
 
-/// Runs `member add`.
 pub async fn add(mut session: Session) -> Result<(), Exit> {
     let name = name_of(session.operands())?;
     let urls = urls_of(&session)?;
@@ -34,7 +33,6 @@ pub async fn add(mut session: Session) -> Result<(), Exit> {
     Client::of(&mut session).await?.perform(&method::MEMBER_ADD, &request, shown).await
 }
 
-/// Runs `member remove`.
 pub async fn remove(mut session: Session) -> Result<(), Exit> {
     let member = MemberOperand::of(session.operands(), id_of)?;
     let (client, id) = prepare(&mut session, member).await?;
@@ -45,7 +43,6 @@ pub async fn remove(mut session: Session) -> Result<(), Exit> {
     client.perform(&method::MEMBER_REMOVE, &request, shown).await
 }
 
-/// Runs `member update`.
 pub async fn update(mut session: Session) -> Result<(), Exit> {
     let member = MemberOperand::of(session.operands(), id_of)?;
     let peer_ur_ls = urls_of(&session)?.split(',').map(str::to_owned).collect();
@@ -56,7 +53,6 @@ pub async fn update(mut session: Session) -> Result<(), Exit> {
     client.perform(&method::MEMBER_UPDATE, &request, shown).await
 }
 
-/// Runs `member promote`.
 pub async fn promote(mut session: Session) -> Result<(), Exit> {
     let member = MemberOperand::of(session.operands(), id_of)?;
     let (client, id) = prepare(&mut session, member).await?;

@@ -143,7 +143,6 @@ async fn count(written: Arc<AtomicU64>) {
 pub struct Names {
     /// The prefix of the keys that are copied.
     prefix: Vec<u8>,
-    /// The prefix that replaces it.
     replacement: Vec<u8>,
 }
 
@@ -190,7 +189,6 @@ impl Names {
     }
 }
 
-/// A running mirror.
 struct Mirror {
     source: Client,
     names: Names,
@@ -362,7 +360,6 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the collected operations.
     async fn flush(&mut self) -> Result<(), Exit> {
         if self.ops.is_empty() {
             return Ok(());

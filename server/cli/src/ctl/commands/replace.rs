@@ -49,7 +49,6 @@ struct Replacement {
     name: String,
 }
 
-/// Runs `member replace`.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     let name = text(&name_of(session.operands())?)?;
     if name.is_empty() {

@@ -87,7 +87,6 @@ const SECTIONS: [Section; 6] = [
     },
 ];
 
-/// Runs `top`.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     let rows = usize::try_from(session.invocation.flags.number("limit"));
     let (Ok(rows), []) = (rows, session.operands()) else {

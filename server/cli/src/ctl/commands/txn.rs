@@ -26,7 +26,6 @@ use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, command_line};
 
-/// Runs `txn`.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     if !session.operands().is_empty() {
         return Err(Exit::new(Exit::BAD_ARGS, "txn command does not accept argument"));

@@ -26,7 +26,6 @@ use crate::ctl::flags::{FlagError, Flags, Operands};
 use crate::ctl::print::{Answer, Printer, simple};
 use crate::ctl::{Session, Variable, command_line, complain, env, exec};
 
-/// Runs `watch`.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     let preset = Preset::of(&session.env)?;
     let flags = &session.invocation.flags;
@@ -71,7 +70,6 @@ impl Preset {
 /// A watch, and the program to run for each change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// The request.
     pub create: pb::WatchCreateRequest,
     /// A program and its arguments.
     pub exec: Vec<Vec<u8>>,
@@ -201,7 +199,6 @@ async fn execute(words: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), 
     Err(Exit::silent(Exit::ERROR))
 }
 
-/// A parsed line of the standard input.
 enum Line {
     Watch(Box<Plan>),
     Progress,

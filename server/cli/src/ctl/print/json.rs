@@ -15,7 +15,6 @@ use crate::ctl::commands::cluster::{Health, Status};
 use crate::ctl::commands::maintenance::Hash;
 use crate::ctl::json::{Json, Object};
 
-/// An answer as JSON.
 pub fn value(answer: &Answer, hex: bool) -> Json {
     let headed = |header: &Option<pb::ResponseHeader>| headed(header.as_ref());
     match answer {
@@ -91,7 +90,6 @@ fn kvs(kvs: &[KeyValue]) -> Json {
     Json::array(kvs, |pair| kv(pair).into())
 }
 
-/// The answer of a get.
 fn get(answer: &pb::RangeResponse) -> Object {
     headed(answer.header.as_ref())
         .opt("kvs", kvs(&answer.kvs))
@@ -99,19 +97,16 @@ fn get(answer: &pb::RangeResponse) -> Object {
         .opt("count", answer.count)
 }
 
-/// The answer of a put.
 fn put(answer: &pb::PutResponse) -> Object {
     headed(answer.header.as_ref()).maybe("prev_kv", answer.prev_kv.as_ref().map(kv))
 }
 
-/// The answer of a delete.
 fn del(answer: &pb::DeleteRangeResponse) -> Object {
     headed(answer.header.as_ref())
         .opt("deleted", answer.deleted)
         .opt("prev_kvs", kvs(&answer.prev_kvs))
 }
 
-/// The answer of a transaction.
 fn txn(answer: &pb::TxnResponse) -> Object {
     headed(answer.header.as_ref())
         .opt("succeeded", answer.succeeded)
@@ -156,7 +151,6 @@ fn event(event: &Event) -> Json {
         .into()
 }
 
-/// A lease that was granted.
 fn grant(answer: &pb::LeaseGrantResponse) -> Object {
     flat(answer.header.as_ref())
         .add("ID", answer.id)
@@ -164,12 +158,10 @@ fn grant(answer: &pb::LeaseGrantResponse) -> Object {
         .add("Error", answer.error.as_str())
 }
 
-/// A lease that was renewed.
 fn keep_alive(answer: &pb::LeaseKeepAliveResponse) -> Object {
     flat(answer.header.as_ref()).add("ID", answer.id).add("TTL", answer.ttl)
 }
 
-/// A lease's time.
 fn time_to_live(answer: &pb::LeaseTimeToLiveResponse) -> Object {
     let keys = match answer.keys.as_slice() {
         [] => Json::Null,
@@ -182,7 +174,6 @@ fn time_to_live(answer: &pb::LeaseTimeToLiveResponse) -> Object {
         .add("keys", keys)
 }
 
-/// All leases.
 fn leases(answer: &pb::LeaseLeasesResponse) -> Object {
     let leases = Json::array(&answer.leases, |lease| Object::default().add("id", lease.id).into());
     flat(answer.header.as_ref()).add("leases", leases)
@@ -231,7 +222,6 @@ fn member(member: &pb::Member, id: Json) -> Object {
         .opt("isLearner", member.is_learner)
 }
 
-/// The health of the endpoints.
 fn health(endpoints: &[Health]) -> Json {
     Json::array(endpoints, |of| {
         Object::default()
@@ -256,7 +246,6 @@ fn status(endpoints: &[Status]) -> Json {
     })
 }
 
-/// The answer of a call about alarms.
 fn alarms(answer: &pb::AlarmResponse) -> Object {
     let alarm = |alarm: &pb::AlarmMember| {
         Json::from(
@@ -266,7 +255,6 @@ fn alarms(answer: &pb::AlarmResponse) -> Object {
     headed(answer.header.as_ref()).opt("alarms", Json::array(&answer.alarms, alarm))
 }
 
-/// The hashes of all endpoints.
 fn hashes(endpoints: &[Hash]) -> Json {
     Json::array(endpoints, |of| {
         let hash = headed(of.answer.header.as_ref())

@@ -15,7 +15,6 @@ use pb::response_op::Response;
 use super::{Answer, Change, NewMember, Printer};
 use crate::ctl::commands::cluster::Health;
 
-/// An answer's lines.
 pub fn text(answer: &Answer, printer: Printer) -> Vec<u8> {
     let mut lines = Lines { printer, out: Vec::new() };
     match answer {
@@ -92,7 +91,6 @@ pub fn ill(health: &Health) -> String {
     format!("{endpoint} is unhealthy: failed to commit proposal: {error}\n")
 }
 
-/// The name of an event's type.
 pub fn event_type(event: &Event) -> String {
     use holdfast_net::proto::mvccpb::event::EventType;
     let kind = EventType::try_from(event.r#type);

@@ -23,7 +23,6 @@ use crate::ctl::commands::maintenance::Hash;
 /// The titles, and the cells of each row.
 pub type Cells = (&'static [&'static str], Vec<Vec<String>>);
 
-/// An answer's table, if it has one.
 pub fn text(answer: &Answer) -> Option<String> {
     let (titles, rows) = match answer {
         Answer::Members(answer) => members(answer),
@@ -58,7 +57,6 @@ fn health(endpoints: &[Health]) -> Cells {
     (&["ENDPOINT", "HEALTH", "TOOK", "ERROR"], endpoints.iter().map(row).collect())
 }
 
-/// The hashes of the endpoints' keys.
 pub fn hashes(endpoints: &[Hash]) -> Cells {
     let row = |of: &Hash| {
         vec![of.endpoint.clone(), of.answer.hash.to_string(), of.answer.hash_revision.to_string()]
@@ -66,7 +64,6 @@ pub fn hashes(endpoints: &[Hash]) -> Cells {
     (&["ENDPOINT", "HASH", "HASH REVISION"], endpoints.iter().map(row).collect())
 }
 
-/// The status of the endpoints.
 pub fn status(endpoints: &[Status]) -> Cells {
     let titles = &[
         "ENDPOINT",

@@ -38,7 +38,6 @@ pub struct Goal {
     pub before_restart: bool,
 }
 
-/// What to do next.
 #[derive(Debug)]
 pub enum Step<'a> {
     Add(&'a str),

@@ -14,7 +14,6 @@ use holdfast_net::proto::etcdserverpb as pb;
 use crate::ctl::client::Client;
 use crate::ctl::complain;
 
-/// The password with which the client logs in as root.
 pub fn password(client: &Client) -> Result<String, &'static str> {
     match &client.settings.caller {
         Caller::User(name, password) if name == b"root" => {

@@ -46,7 +46,6 @@ pub struct Flags {
     give_up_after: Duration,
 }
 
-/// One run of the command.
 struct Run<'a> {
     goal: &'a Goal,
     client: Client,
@@ -58,7 +57,6 @@ struct Run<'a> {
     state: String,
 }
 
-/// The result of a step.
 enum Progress {
     /// More steps follow. The text is for the user.
     Continues(String),

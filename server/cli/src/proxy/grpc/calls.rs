@@ -50,9 +50,7 @@ const RENEWALS_MAX: usize = 1024;
 pub struct Proxy {
     /// Sends answers to the clients.
     pub streams: Rc<Streams>,
-    /// Makes calls to the members.
     pub upstream: Rc<Upstream>,
-    /// `--namespace`
     pub space: Space,
     /// Answers to serializable reads, which can be reused.
     pub reads: RefCell<Reads>,
@@ -111,7 +109,6 @@ impl Services for ProxyServices {
 type Ended = Result<Option<Bytes>, Status>;
 
 impl Proxy {
-    /// A proxy without calls.
     pub fn new(streams: Rc<Streams>, upstream: Rc<Upstream>, space: Space) -> Proxy {
         Proxy {
             streams,

@@ -69,7 +69,6 @@ impl Members {
         Members { address: address.to_owned(), host, known: RefCell::default() }
     }
 
-    /// The answer to MemberList.
     pub fn list(&self, header: pb::ResponseHeader) -> pb::MemberListResponse {
         let known = self.known.borrow();
         let member = |name: &str, address: &str| pb::Member {

@@ -117,7 +117,6 @@ pub struct Options {
     pub advertised: String,
     /// `--resolver-prefix` and `--resolver-ttl`
     pub resolver: Option<(String, i64)>,
-    /// `--namespace`
     pub namespace: Vec<u8>,
     /// `--endpoints-auto-sync-interval`
     pub sync_interval: Option<Duration>,
@@ -127,7 +126,6 @@ pub struct Options {
     pub connections: Http2Options,
     /// `--enable-pprof`
     pub profiles: bool,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// The TLS options for connections with clients; `None` without TLS.
     tls: Option<TlsOptions>,

@@ -57,11 +57,8 @@ const FETCH: Duration = Duration::from_secs(10);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The pages of a proxy.
 pub struct Pages {
-    /// The proxy that the pages describe.
     pub proxy: Rc<Proxy>,
-    /// Whether there are profiles.
     pub profiles: bool,
     /// Whether each connection with TLS has a client certificate.
     pub demands_certificate: bool,

@@ -71,14 +71,11 @@ pub struct Reads {
     bytes: usize,
     /// The newest revision that was written through this proxy.
     written: i64,
-    /// The number of reads that the cache has answered.
     pub hits: u64,
-    /// The number of reads that members had to answer.
     pub misses: u64,
 }
 
 impl Reads {
-    /// The number of cached answers.
     pub fn count(&self) -> usize {
         self.kept.len()
     }

@@ -35,7 +35,6 @@ struct Renewal {
     answer: watch::Receiver<Option<Answer>>,
 }
 
-/// The recent renewals.
 #[derive(Default)]
 pub struct Renewals {
     known: RefCell<HashMap<Lease, Renewal>>,

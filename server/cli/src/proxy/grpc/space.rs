@@ -134,7 +134,6 @@ impl Space {
         }
     }
 
-    /// The key with the prefix.
     pub fn key(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }

@@ -52,7 +52,6 @@ const WINDOW: u32 = i32::MAX as u32;
 const ATTEMPTS_MAX: u32 = 10;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 
-/// The options of the connections.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The TLS settings.
@@ -187,9 +186,6 @@ impl Upstream {
     }
 
     /// Makes a call with one request and one answer.
-    ///
-    /// # Errors
-    /// The status of the failed call.
     pub async fn ask(
         &self,
         method: Method,

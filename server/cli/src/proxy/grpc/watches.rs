@@ -52,20 +52,16 @@ pub struct Kind {
 /// A watch of a client: its call, and its id within the call.
 pub type WatchId = (StreamId, i64);
 
-/// The number of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceId(pub u64);
 
-/// An action for the caller.
 #[derive(Debug)]
 pub enum Step {
     /// Send a message to a client.
     Tell(StreamId, Payload),
     /// Open a source at a member. [`Watches::request`] returns its request.
     Open(SourceId),
-    /// Close a source.
     Close(SourceId),
-    /// Ask the member for the progress of a source.
     AskProgress(SourceId),
     /// End a client's call, so that the client logs in again (law 6).
     LogOut(StreamId),
@@ -139,7 +135,6 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// The next action for the caller.
     pub fn step(&mut self) -> Option<Step> {
         self.steps.pop_front()
     }
@@ -210,7 +205,6 @@ impl Watches {
         self.join((stream, id));
     }
 
-    /// Ends a watch at its client's request.
     pub fn cancel(&mut self, stream: StreamId, id: i64) {
         if self.watches.contains_key(&(stream, id)) {
             // Clients expect the message that a watch exists before the one that it has ended.
@@ -222,7 +216,6 @@ impl Watches {
         }
     }
 
-    /// Handles a client's question for the progress of its watches.
     pub fn ask_progress(&mut self, stream: StreamId) {
         let seen = self.seen;
         self.clients.entry(stream).or_default().asked = Some(seen);

@@ -72,7 +72,6 @@ impl Watching {
         self.watches.borrow().header()
     }
 
-    /// Records the header of an answer.
     pub fn note(&self, header: &pb::ResponseHeader) {
         self.watches.borrow_mut().note(header);
     }

@@ -32,7 +32,6 @@ pub(super) const VOTE_IS_LOST: &str = "No file shows the member's last term and 
 /// The start of a member that has data.
 pub(super) struct Opening<'a> {
     pub disk: &'a Arc<dyn Disk>,
-    /// The files in `data`.
     pub files: Vec<(FileName, u64)>,
     pub log: (WalIdentity, WalOptions),
     pub is_forced: bool,

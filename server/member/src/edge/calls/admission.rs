@@ -85,7 +85,6 @@ impl Write {
     }
 }
 
-/// The decision about a new write.
 #[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
 pub(super) enum Decision {
     /// The caller passes it to the driver now, and reports that with [`Admission::sent`].
@@ -280,7 +279,6 @@ impl Admission {
         self.delays.with_flows(flows)
     }
 
-    /// A write has left the queue.
     fn left(&mut self, Waiting { flow, write, .. }: Waiting) -> Write {
         self.tickets.remove(&write.call);
         self.memory.give_back(write.connection, &flow, write.bytes());

@@ -72,7 +72,6 @@ impl<'a> Continuation<'a> {
         intake.calls.requests.send_gathered(inbox);
     }
 
-    /// Takes the driver's reply to a request.
     pub fn replied(&mut self, id: RequestId, result: Result<Response, Rejection>) {
         let request = self.intake.calls.requests.take(id.sequence);
         let Some(OpenRequest { deadline, purpose }) = request else { return };

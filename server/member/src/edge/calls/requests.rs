@@ -29,7 +29,6 @@ use crate::edge::login::Checked;
 use crate::edge::reads::PendingRead;
 use crate::telemetry::load::ConsensusTimes;
 
-/// The purpose of a request to the driver.
 #[derive(Clone, Debug)]
 pub(in crate::edge) enum RequestPurpose {
     /// Answers the call with the body of the driver's answer.
@@ -48,7 +47,6 @@ pub(in crate::edge) enum RequestPurpose {
     Login(Box<Checked>),
     /// A compaction to this revision that is answered once this member has carried it out.
     Physical(StreamId, Revision),
-    /// An automatic compaction.
     Compaction,
     /// A read index for the inspector.
     Inspection,

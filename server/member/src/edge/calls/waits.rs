@@ -32,11 +32,22 @@ pub(super) enum Until {
     /// This member has applied the log entry that assigns the caller's token.
     TokenAssigned(Index, Unidentified),
     /// This member has applied as much as the leader had when it answered about the lease.
-    LeaseApplied { applied: Index, call: StreamId, by: Credential, lease: Lease },
+    LeaseApplied {
+        applied: Index,
+        call: StreamId,
+        by: Credential,
+        lease: Lease,
+    },
     /// This member has carried out the compaction to this revision. Then the call gets `result`.
-    Compacted { revision: Revision, call: StreamId, result: Result<Header, Rejection> },
-    /// The member `to` is the leader.
-    Leads { to: MemberId, call: StreamId },
+    Compacted {
+        revision: Revision,
+        call: StreamId,
+        result: Result<Header, Rejection>,
+    },
+    Leads {
+        to: MemberId,
+        call: StreamId,
+    },
     /// This member has applied this entry. The call that waited for it was cancelled, and only its
     /// place is left.
     Cancelled(Index),

@@ -36,7 +36,6 @@ use tracing::warn;
 #[derive(Debug)]
 pub(in crate::edge) struct CompactionHasher {
     shared: CompactionHashes,
-    /// Whether the members compare the hashes.
     are_compared: bool,
     /// Oldest first.
     jobs: VecDeque<Job>,
@@ -79,7 +78,6 @@ impl CompactionHasher {
         self.jobs.push_back(Job { revision, hash, give_up_at: Instant::NEVER });
     }
 
-    /// When the next slice is due.
     pub fn deadline(&self) -> Instant {
         match self.jobs.is_empty() || self.submitted.is_some() {
             true => Instant::NEVER,

@@ -18,7 +18,6 @@ use super::{
     under,
 };
 
-/// A Campaign call under way.
 #[derive(Debug)]
 pub(super) struct Campaign {
     name: Bytes,

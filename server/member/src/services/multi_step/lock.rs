@@ -22,7 +22,6 @@ use super::{
     read, under,
 };
 
-/// A Lock call under way.
 #[derive(Debug)]
 pub(super) struct Lock {
     wait: QueueWait,

@@ -17,7 +17,6 @@ use holdfast_net::wire::Origin;
 
 use super::{Step, encoded, oldest, over, pair, prefixed, ranged, read, under};
 
-/// An Observe call under way.
 #[derive(Debug)]
 pub(super) struct Observe {
     prefix: Bytes,

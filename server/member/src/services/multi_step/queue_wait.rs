@@ -47,7 +47,6 @@ impl QueueWait {
         Some(Step::Watch(key, answer.header.revision.0))
     }
 
-    /// Reads a response of that watch.
     pub(super) fn seen(response: &WatchResponse) -> Seen {
         if response.events.iter().any(|event| event.delete) {
             return Seen::Deleted;

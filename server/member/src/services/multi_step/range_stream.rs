@@ -27,7 +27,6 @@ use holdfast_net::wire::{self, Origin, WireLimits};
 
 use super::Step;
 
-/// A RangeStream call under way.
 #[derive(Debug)]
 pub(super) struct RangeStream {
     /// The request for the next piece.

@@ -15,7 +15,6 @@ use tokio::sync::watch::Sender;
 const PATIENCE: Duration = Duration::from_millis(250);
 const AGE_MAX: Duration = Duration::from_secs(600);
 
-/// See the module.
 pub(super) struct Background {
     /// The last value, and when to fetch the next. The time is `None` while a thread fetches.
     state: Sender<(Value, Option<Instant>)>,

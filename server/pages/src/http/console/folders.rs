@@ -75,7 +75,6 @@ pub(super) struct Readable<V> {
     pub spans: Vec<Span>,
 }
 
-/// A folder or a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Entry {
     name: Vec<u8>,

@@ -27,7 +27,6 @@ use tonic::{Code, Status};
 use super::folders::{Readable, Span};
 use crate::http::Visitor;
 
-/// See the module.
 pub(super) struct Viewer {
     pub by: Credential,
     pub visitor: Visitor,

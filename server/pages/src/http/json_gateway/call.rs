@@ -34,16 +34,13 @@ const PREFIX_BYTES: usize = 5;
 /// Access to a member's own services.
 #[derive(Clone)]
 pub struct MemberServices {
-    /// The services.
     pub services: Rc<RefCell<dyn Services>>,
-    /// The open calls of the services.
     pub streams: Rc<Streams>,
     /// The options, which are the same as for other connections.
     pub options: GrpcOptions,
 }
 
 impl MemberServices {
-    /// Prepares a call.
     pub fn call(&self, route: &Route, metadata: HeaderMap) -> Call {
         Call { inside: self.clone(), path: route.method.path(), metadata }
     }
@@ -56,19 +53,15 @@ pub struct Call {
     metadata: HeaderMap,
 }
 
-/// A call that has begun.
 pub struct Open {
     /// Both ends of the connection. They make progress only while this is polled.
     pub transport: Pin<Box<dyn Future<Output = Infallible>>>,
-    /// Sends requests.
     pub requests: Requests,
-    /// Receives answers.
     pub answers: Answers,
 }
 
 /// A message that was received, and its memory in the gateway's budget.
 pub struct Answer {
-    /// The bytes of the message.
     pub message: Bytes,
     /// The memory for the message and its JSON; `None` if the message is small.
     pub room: Option<OwnedSemaphorePermit>,
@@ -86,9 +79,6 @@ impl Call {
     }
 
     /// Makes a call with one request and one answer.
-    ///
-    /// # Errors
-    /// The status of the failed call.
     pub async fn ask(self, message: Bytes, room: &MemoryBudget) -> Result<Answer, Status> {
         let Open { transport, mut requests, mut answers } = self.open().await?;
         let send = async {
@@ -142,7 +132,6 @@ impl Call {
     }
 }
 
-/// Sends the requests of a call.
 pub struct Requests(SendStream<Bytes>);
 
 impl Requests {
@@ -178,7 +167,6 @@ impl Requests {
     }
 }
 
-/// Receives the answers of a call.
 pub struct Answers {
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
@@ -187,9 +175,6 @@ pub struct Answers {
 
 impl Answers {
     /// The next answer; `None` if the call has ended successfully.
-    ///
-    /// # Errors
-    /// The status of the failed call.
     pub async fn next(&mut self, room: &MemoryBudget) -> Result<Option<Answer>, Status> {
         if let Some(response) = self.response.take() {
             let response = response.await.map_err(|error| broken(&error))?;

@@ -10,9 +10,6 @@ use super::call::Answer;
 use super::memory_budget::SMALL_BYTES;
 
 /// Converts the JSON of a request to a message.
-///
-/// # Errors
-/// What is wrong with the JSON.
 pub async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
     let size = json.len();
     let message = aside(size, move || to_message(&route.request, &json)).await;

@@ -14,7 +14,6 @@ use tonic::Status;
 /// Messages up to this size take no memory from the budget.
 pub const SMALL_BYTES: usize = 64 << 10;
 
-/// The unit of the budget.
 const UNIT_BYTES: usize = 1 << 10;
 
 /// How long a message waits for memory.
@@ -29,7 +28,6 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of this many bytes.
     pub fn new(bytes: usize, sleep: fn(Duration) -> Sleep) -> MemoryBudget {
         let all = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
         MemoryBudget { units: Arc::new(Semaphore::new(all as usize)), all, sleep }

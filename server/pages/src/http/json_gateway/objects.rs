@@ -28,22 +28,18 @@ const DISCARDED_BYTES_MAX: usize = 64 << 20;
 /// The time limit for an object.
 #[derive(Clone, Copy)]
 pub struct Patience {
-    /// Makes a pause of this length.
     pub sleep: fn(Duration) -> Sleep,
     /// The time that an object may take to arrive.
     pub duration: Duration,
 }
 
-/// The source of the bytes.
 pub enum Source {
-    /// A request's body.
     Body(RequestBody),
     /// Messages of a WebSocket.
     Messages(Receiver<Bytes>),
 }
 
 impl Source {
-    /// The next bytes; `None` at the end.
     async fn next(&mut self) -> Option<std::io::Result<Bytes>> {
         match self {
             Source::Body(body) => {
@@ -55,9 +51,7 @@ impl Source {
     }
 }
 
-/// A JSON object.
 pub struct Object {
-    /// Its text.
     pub json: Bytes,
     /// Its memory in the gateway's budget, to be held as long as the text is needed; `None` if it
     /// is small.

@@ -52,9 +52,6 @@ fn has_word(fields: &HeaderMap, name: &HeaderName, word: &str) -> bool {
 
 impl Socket {
     /// The response that turns the connection into a WebSocket, and the call for it.
-    ///
-    /// # Errors
-    /// What is wrong with the request.
     pub fn accept<B>(
         gateway: Rc<Gateway>,
         request: Request<B>,

@@ -68,7 +68,6 @@ impl Uploads {
     }
 }
 
-/// An upload in parts.
 #[derive(Debug)]
 struct Upload {
     parts: Box<dyn MultipartUpload>,

@@ -15,14 +15,12 @@ use holdfast_client::http_proxy::{in_network, ip, is_loopback};
 use http::Uri;
 use url::Url;
 
-/// The content of the variables.
 pub struct Proxies {
     secure: Option<Named>,
     plain: Option<Named>,
     exceptions: String,
 }
 
-/// What one variable names.
 struct Named {
     proxy: Result<Proxy, String>,
     is_on_loopback: bool,

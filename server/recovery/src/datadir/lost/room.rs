@@ -14,7 +14,7 @@ use holdfast_storage::disk::{Disk, DiskOp};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
 use holdfast_storage::wal::LogInspection;
 
-/// The values are read once and in order.
+/// A small cache is enough, because the values are read once and in order.
 const CACHE_BYTES: usize = 8 << 20;
 
 /// Removes files from a disk that is given up. Returns their bytes.

@@ -164,7 +164,7 @@ impl Replay<'_> {
         who.user.is_empty() || self.state.has_tables && is_current
     }
 
-    /// Law 2.
+    /// Marks each key that the entry may have changed as doubtful (law 2).
     fn doubt(&mut self, entry: Index, access: &Access) {
         self.ended.extend(access.ended.map(|lease| (lease, entry)));
         let doubts = &mut self.out.doubts;
@@ -218,7 +218,6 @@ impl Replay<'_> {
 struct Access {
     written: Vec<KeyRange>,
     compared: Vec<KeyRange>,
-    /// The lease that it ends.
     ended: Option<LeaseId>,
     /// Whether the state decides what it writes.
     is_conditional: bool,

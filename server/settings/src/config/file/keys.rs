@@ -9,10 +9,8 @@
 use crate::config::flags;
 use crate::config::flags::{FLAGS, Flag, Support, removed};
 
-/// The meaning of a key.
 #[derive(Clone, Copy, Debug)]
 pub enum Key {
-    /// It sets this flag.
     Flag(&'static Flag),
     /// It sets this flag, which had this name in etcd 3.6.
     Renamed(&'static Flag),
@@ -68,7 +66,6 @@ pub fn of(flag: &Flag) -> Option<&'static str> {
     nested.or(own.map(|flag| flag.name))
 }
 
-/// Whether there are keys below this one.
 pub fn has_keys_below(key: &str) -> bool {
     let key = format!("{}.", key.to_ascii_lowercase());
     NESTED.iter().any(|(nested, _)| nested.starts_with(&key))

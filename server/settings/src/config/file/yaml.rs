@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-/// The content of a text.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Document {
     /// Its values, in their order.
@@ -35,11 +34,9 @@ pub struct Setting {
     pub key: String,
     /// The line of its key, from 1.
     pub line: usize,
-    /// The value.
     pub value: Value,
 }
 
-/// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// `key:`, `key: ~` or `key: null`.
@@ -53,7 +50,6 @@ pub enum Value {
 /// A key that occurs more than once.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Repeated {
-    /// The whole key.
     pub key: String,
     /// The line whose value does not count.
     pub first: usize,
@@ -61,7 +57,6 @@ pub struct Repeated {
     pub last: usize,
 }
 
-/// Why a text cannot be read.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// The line, from 1.
@@ -239,7 +234,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the rest of a list.
     fn list(&mut self, key: &str) -> Result<Vec<String>, Flaw> {
         let mut items = Vec::new();
         loop {

@@ -9,7 +9,6 @@ use std::path::Path;
 use super::{FLAGS, Flag, Support};
 use crate::config::file::keys;
 
-/// The row of a flag.
 fn row(flag: &Flag) -> String {
     let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
     let meaning = match flag.standing {

@@ -12,7 +12,6 @@ use crate::archive_url;
 use crate::config::ConfigError;
 use crate::config::scan::Values;
 
-/// The flags of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveFlags {
     /// `--experimental-archive-url`

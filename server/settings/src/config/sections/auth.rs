@@ -25,12 +25,9 @@ pub struct AuthFlags {
     pub bcrypt_cost: u32,
 }
 
-/// The kinds of `--auth-token`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenFlag {
-    /// `simple`
     Simple,
-    /// `jwt,…`
     Jwt(JwtOptions),
     /// The empty text: no tokens.
     Nothing,

@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::url::{MemberUrl, are_same_places};
 use crate::config::value;
 
-/// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its human name.
     pub name: String,
     /// The URLs at which other members reach it, sorted; at least one.
     pub peer_urls: Vec<MemberUrl>,
@@ -31,7 +29,6 @@ pub fn state(text: &str) -> ClusterState {
     if text == "existing" { ClusterState::Existing } else { ClusterState::New }
 }
 
-/// Whether a text is a cluster state.
 pub fn is_state(text: &str) -> bool {
     matches!(text, "new" | "existing")
 }

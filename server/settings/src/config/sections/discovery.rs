@@ -35,15 +35,10 @@ pub struct DiscoveryService {
     pub endpoints: Vec<String>,
     /// `--discovery-token`: identifies the new cluster.
     pub token: String,
-    /// `--discovery-dial-timeout`
     pub dial_timeout: Duration,
-    /// `--discovery-request-timeout`
     pub request_timeout: Duration,
-    /// `--discovery-keepalive-time`
     pub keepalive_time: Duration,
-    /// `--discovery-keepalive-timeout`
     pub keepalive_timeout: Duration,
-    /// `--discovery-insecure-transport`
     pub insecure_transport: bool,
     /// `--discovery-insecure-skip-tls-verify`
     pub skip_verify: bool,

@@ -10,7 +10,6 @@ use super::places::bindable;
 use crate::config::scan::Values;
 use crate::config::{ConfigError, MemberUrl};
 
-/// The flags of HTTP for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpFlags {
     /// `--listen-client-http-urls`; may be empty.

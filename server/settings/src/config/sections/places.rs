@@ -50,7 +50,7 @@ pub(in crate::config) fn read(
 }
 
 impl Places {
-    /// Applies law 2.
+    /// Advertises this machine's address by default if the member listens on 0.0.0.0 (law 2).
     fn find_host(&mut self, values: &Values, machine: &Machine<'_>) {
         for (flag, listen, advertise) in [
             ("initial-advertise-peer-urls", &self.listen_peer, &mut self.initial_advertise_peer),
@@ -111,7 +111,7 @@ impl Config {
     }
 }
 
-/// Checks law 1.
+/// Refuses URLs at which a member cannot listen (law 1).
 pub(in crate::config) fn bindable(urls: Vec<MemberUrl>) -> Result<Vec<MemberUrl>, ConfigError> {
     match urls.iter().find(|url| !url.is_bindable()) {
         None => Ok(urls),

@@ -18,12 +18,9 @@ use holdfast_tls::{KeyFiles, Side, TlsOptions, TlsSettings};
 use crate::config::scan::Values;
 use crate::config::{Config, ConfigError, MemberUrl};
 
-/// The TLS flags of both kinds of connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFlags {
-    /// Connections with clients.
     pub clients: TlsOptions,
-    /// Connections with other members.
     pub peers: TlsOptions,
 }
 

@@ -9,12 +9,10 @@ use holdfast_member::telemetry::spans::RATE_MAX;
 use crate::config::scan::Values;
 use crate::config::{ConfigError, MemberUrl};
 
-/// The flags of distributed tracing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingFlags {
     /// `--distributed-tracing-address`, as `host:port`.
     pub address: String,
-    /// `--distributed-tracing-service-name`
     pub service_name: String,
     /// `--distributed-tracing-instance-id`; may be empty.
     pub instance_id: String,

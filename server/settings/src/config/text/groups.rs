@@ -29,7 +29,6 @@ pub const GROUPS: &[(&str, &str)] = &[
 
 const OTHER: &str = "Other";
 
-/// The title of a flag's group.
 pub fn title_of(flag: &str) -> &'static str {
     let name = flag.trim_start_matches("experimental-");
     let matches = GROUPS.iter().flat_map(|(title, prefixes)| {

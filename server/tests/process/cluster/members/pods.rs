@@ -11,7 +11,6 @@ use crate::rig::{Cluster, binary, has_all, run};
 const AUTO: &str = "--experimental-auto-replace";
 
 impl Cluster {
-    /// The command that scales the cluster to these members.
     fn scale(&self, wanted: &[usize], more: &[&str]) -> Command {
         let urls: Vec<String> = wanted.iter().map(|at| self.peer_url(*at)).collect();
         let mut command = Command::new(binary());

@@ -59,7 +59,6 @@ struct Status {
     needs_root: bool,
 }
 
-/// A cluster at one moment.
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub members: Vec<pb::Member>,
@@ -158,13 +157,11 @@ impl Cluster {
         })
     }
 
-    /// The member with this name or id.
     pub fn find(&self, word: &str) -> Result<MemberId, String> {
         let found = operand::find(&self.members, word)?;
         found.map(|member| MemberId(member.id)).ok_or_else(|| operand::unknown(&self.members, word))
     }
 
-    /// The learner with one of these peer URLs.
     pub fn learner_at(&self, urls: &[String]) -> Option<MemberId> {
         let found = self
             .members

@@ -49,7 +49,6 @@ fn planned(cluster: &Cluster, goal: Program) -> String {
         .map_or_else(|why| format!("none now, because {why}"), |next| step(cluster, goal, next))
 }
 
-/// What follows a step that is done.
 pub(super) fn outlook(cluster: &Cluster, goal: Program, done: Step) -> String {
     match done {
         Step::Add => "Go on when `takeover status` shows the new member's program.\n".into(),

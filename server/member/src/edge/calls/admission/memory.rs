@@ -44,7 +44,6 @@ struct Pool {
 }
 
 impl WriteMemory {
-    /// Memory with these bytes for small writes, and for large ones.
     pub fn new(small_bytes: u64, large_bytes: u64) -> WriteMemory {
         let pool = |bytes_max| Pool { bytes_max, ..Pool::default() };
         WriteMemory(Arc::new([small_bytes, large_bytes].map(pool)))
