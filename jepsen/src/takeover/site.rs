@@ -163,7 +163,7 @@ impl Site {
         Ok(format!(
             "snapshots: {} from etcd to Holdfast, {} from Holdfast to etcd; corruption checks by etcd: {}",
             count('h', &["imported and installed database snapshot"]),
-            count('h', &["sent database snapshot", "border/"]),
+            count('h', &["sent database snapshot", "takeover/"]),
             count('e', &["finished peer corruption check"])
         ))
     }
