@@ -136,7 +136,7 @@ fn mutate(name: &str, mutations: usize) {
     for input in inputs {
         let bytes = fs::read(&input).expect("a readable input");
         target(&bytes);
-        for _ in 0..mutations {
+        for _ in 0..holdfast_storage::disk::repetitions(mutations / 10, mutations) {
             target(&mutated(&bytes, &mut rng));
         }
     }

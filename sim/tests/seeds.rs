@@ -1,6 +1,7 @@
-//! Runs 20 seeds of the simulator with all checkers.
+//! Runs 20 seeds of the simulator with all checkers. `.ci/run` runs 200, which must also have tested
+//! enough.
 //!
-//! `SIM_SEEDS=A..B` runs other seeds. `.ci/run` takes 200, which must also have tested enough.
+//! `SIM_SEEDS=A..B` runs other seeds.
 
 use std::io::Write;
 use std::sync::Mutex;
@@ -10,15 +11,15 @@ use holdfast_sim::config::SeedConfig;
 use holdfast_sim::world::report::{Race, Report, Totals};
 use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
-
-/// The number of seeds without `SIM_SEEDS`.
-const SEEDS: u64 = 20;
+use holdfast_storage::disk::repetitions;
 
 /// So many seeds must have met each kind of fault.
 const SEEDS_FOR_COVERAGE: u64 = 200;
 
 fn range() -> (u64, u64) {
-    let Ok(text) = std::env::var("SIM_SEEDS") else { return (0, SEEDS) };
+    let Ok(text) = std::env::var("SIM_SEEDS") else {
+        return (0, repetitions(20, SEEDS_FOR_COVERAGE));
+    };
     let (from, to) = text.split_once("..").expect("SIM_SEEDS is A..B");
     let number = |text: &str| text.parse().expect("SIM_SEEDS is A..B, two numbers");
     (number(from), number(to))
@@ -168,7 +169,7 @@ fn the_same_seed_leaves_the_same_trace() {
     let direct = (0..).find(|seed| !http2(seed)).expect("most seeds are");
     let served: Vec<u64> = (0..).filter(http2).take(2).collect();
     let secure = (0..).find(uses_tls).expect("some seeds do");
-    for seed in [direct, served[0], served[1], secure] {
+    for seed in repetitions(vec![secure], vec![direct, served[0], served[1], secure]) {
         let first = trace(seed);
         assert_eq!(first, trace(seed), "seed {seed}, one after the other");
         let twice = std::thread::scope(|scope| {
@@ -177,7 +178,7 @@ fn the_same_seed_leaves_the_same_trace() {
             [own, other.join().expect("no run panics")]
         });
         assert_eq!(twice, [first, first], "seed {seed}, side by side");
-        for _ in 0..2 {
+        for _ in 0..repetitions(1, 2) {
             let program = std::env::var("CARGO_BIN_EXE_holdfast-sim").expect("cargo sets it");
             let mut replay = std::process::Command::new(program);
             let output = replay.args(["replay", &seed.to_string()]).output();

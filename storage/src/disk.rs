@@ -55,7 +55,7 @@ pub(crate) use no_room::is_full;
 pub use open_folder::OpenFolder;
 pub use pool::Pool;
 #[cfg(feature = "test-aids")]
-pub use skipped::skipped;
+pub use skipped::{repetitions, skipped};
 #[cfg(target_os = "linux")]
 pub use uring::Uring;
 

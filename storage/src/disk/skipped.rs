@@ -1,6 +1,6 @@
-//! Reports tests that this machine cannot run.
+//! What a run of the tests leaves out: long repetitions, and tests that this machine cannot run.
 //!
-//! Without a report they would look like tests that have passed. Tests of other crates use it too.
+//! Without a report these would look like tests that have passed. Tests of other crates use it too.
 //! `.ci/run` names a file in the variable `HOLDFAST_SKIPPED`, and prints the file after all tests.
 //!
 //! Worked example:
@@ -11,6 +11,11 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
+
+/// `few` in a plain `cargo test`. `all` with the variable `HOLDFAST_LONG_TESTS`, which `.ci/run` sets.
+pub fn repetitions<T>(few: T, all: T) -> T {
+    if std::env::var_os("HOLDFAST_LONG_TESTS").is_some() { all } else { few }
+}
 
 /// Reports that the current test has checked nothing, or not everything, and why.
 ///

@@ -337,7 +337,7 @@ mod tests {
 
     use bytes::Bytes;
     use proptest::collection::vec;
-    use proptest::prelude::{prop_assert_eq, proptest};
+    use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
     use super::*;
 
@@ -410,6 +410,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(crate::disk::repetitions(32, 256)))]
         /// Revisions with several records, gaps between revisions, and trims at any place.
         #[test]
         fn every_look_finds_what_a_list_has(

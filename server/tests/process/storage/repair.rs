@@ -217,7 +217,7 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         (".seg", Damage::Deleted, true, true),
         ("superblock", Damage::Deleted, false, true),
     ];
-    for case in sample {
+    for case in sample.into_iter().take(holdfast_storage::disk::repetitions(2, sample.len())) {
         assert_eq!(damaged.survives(case).await, Some(true), "{case:?} is not noticed");
     }
     if std::env::var_os("DAMAGE_MATRIX").is_none() {

@@ -11,7 +11,6 @@ use super::world::{State, World, entry, hard_state, snapshot};
 use crate::disk::{BLOCK, Disk, DiskSpace, MemoryDisk};
 use crate::wal::Wal;
 
-const SEEDS: u64 = 120;
 const STEPS: u64 = 400;
 
 struct Life {
@@ -194,7 +193,8 @@ impl Life {
 #[test]
 fn what_was_synced_survives_every_crash() {
     let (mut crashes, mut cuts, mut restarts, mut refusals) = (0, 0, 0, 0);
-    for seed in 0..SEEDS {
+    let seeds = crate::disk::repetitions(30, 120);
+    for seed in 0..seeds {
         let mut life = Life::new(seed);
         for _ in 0..STEPS {
             life.step();
@@ -205,8 +205,8 @@ fn what_was_synced_survives_every_crash() {
         restarts += life.restarts;
         refusals += life.refusals;
     }
-    assert!(crashes > SEEDS * 5, "{crashes} crashes");
-    assert!(cuts > SEEDS, "{cuts} cuts");
-    assert!(restarts > SEEDS, "{restarts} restarts");
-    assert!(refusals > SEEDS / 4, "{refusals} full disks");
+    assert!(crashes > seeds * 5, "{crashes} crashes");
+    assert!(cuts > seeds, "{cuts} cuts");
+    assert!(restarts > seeds, "{restarts} restarts");
+    assert!(refusals > seeds / 4, "{refusals} full disks");
 }
