@@ -336,6 +336,7 @@ impl Packing {
 }
 
 /// Compresses a whole message at once, for tests with short messages.
+#[cfg(any(test, feature = "test-aids"))]
 pub(super) fn compressed(message: &[u8]) -> Vec<u8> {
     let mut packing = Packing::default();
     packing.add(message);
