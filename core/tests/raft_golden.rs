@@ -42,6 +42,7 @@
 //! release n1 sync|ship|install   .. until this command
 //! fail n1 ship               ends the held transfers without success
 //! hold|fail|release n1 checkpoint   the checkpoints of n1 do not end, fail, or succeed again
+//! hold|release n1 log        an etcd needs all entries of n1, or none any more
 //! fail n1 once               the held checkpoint fails, and the later ones succeed
 //! fail n1 slowly             the held checkpoint fails, and the later ones are held
 //! flush n1                   flushes the written batches; later ones are held back again

@@ -192,6 +192,7 @@ impl Checkpoints {
             reclaim,
             recent: std::mem::take(&mut self.recent),
             has_transfer_failed: self.has_transfer_failed,
+            kept_after: self.kept_after,
             ..Checkpoints::new(meta.clone())
         };
         out.effects.push(Effect::Checkpoint { meta, reclaim });

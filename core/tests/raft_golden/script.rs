@@ -9,7 +9,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::{Ask, DeleteRange, KeyRange, Op, Put, RangeEnd};
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::api::status::Role;
-use holdfast_core::id::{LeaseId, MemberId, RequestId, Revision};
+use holdfast_core::id::{Index, LeaseId, MemberId, RequestId, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::node::input::Input;
@@ -275,6 +275,9 @@ impl Script {
                 disk.held_checkpoint.take().ok_or("no checkpoint is held")?;
                 disk.hold_checkpoint = how == "slowly";
                 world.give(id, Input::CheckpointFailed);
+            }
+            ("hold" | "release", Some("log")) => {
+                world.give(id, Input::EntriesNeeded { after: hold.then_some(Index(0)) });
             }
             ("hold" | "release", Some("wake")) => {
                 world.slots.get_mut(&id).ok_or("no such member")?.hold_wake = hold;
