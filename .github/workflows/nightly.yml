@@ -65,6 +65,13 @@ jobs:
             target/fuzz/failures
             target/fuzz/logs
 
+  outside:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: server/tests/outside/check
+
   chart:
     strategy:
       fail-fast: false
