@@ -65,6 +65,14 @@ jobs:
             target/fuzz/failures
             target/fuzz/logs
 
+  # The gate runs only the long form of the tests.
+  short-tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo test
+
   outside:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -214,8 +214,7 @@ fn range_from(variable: &str) -> Option<std::ops::Range<u64>> {
 #[test]
 fn a_cluster_heals_each_damaged_file() {
     let mut tally = Tally::new();
-    let seeds =
-        range_from("DAMAGE_SEEDS").unwrap_or(0..holdfast_storage::disk::repetitions(15, 60));
+    let seeds = range_from("DAMAGE_SEEDS").unwrap_or(0..60);
     let failures: Vec<_> = seeds
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)))
         .collect();
