@@ -152,7 +152,10 @@ async fn load(
     count: usize,
     put: impl Fn(usize) -> pb::PutRequest,
 ) {
-    let (kv, mut sent) = (server.kv().await, JoinSet::new());
+    // The usual client gives up after 6 s. Here the member's own timeout is the limit.
+    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
+    let kv = pb::KvClient::new(endpoint.connect().await.expect("it listens"));
+    let mut sent = JoinSet::new();
     for number in 0..count {
         let (mut kv, request) = (kv.clone(), put(number));
         sent.spawn(async move { kv.put(request).await.map(drop) });
