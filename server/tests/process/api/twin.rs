@@ -21,13 +21,27 @@ fn scripts() -> Vec<PathBuf> {
     recorded::files().expect("there are scripts")
 }
 
+/// A new member's id follows from its URLs and the second. The recorded etcd has refused to add a member
+/// again within the second of its first addition. A replay agrees only if it stays within one second, too.
+fn is_of_next_second(difference: &str) -> bool {
+    difference.contains("> Cluster.MemberAdd ")
+        && difference.contains(r#"NotFound "etcdserver: member not found" | ok"#)
+}
+
 #[tokio::test]
 async fn what_etcd_answered_is_what_holdfast_answers() {
     let parent = scratch("twin");
     let mut found = Vec::new();
     for path in scripts() {
-        let differences = recorded::differences(&path, parent.path(), start).await;
-        found.extend(differences.unwrap_or_else(|what| panic!("{}: {what}", path.display())));
+        for plays_left in (0..5).rev() {
+            let differences = recorded::differences(&path, parent.path(), start).await;
+            let differences =
+                differences.unwrap_or_else(|what| panic!("{}: {what}", path.display()));
+            if plays_left == 0 || !differences.first().is_some_and(|it| is_of_next_second(it)) {
+                found.extend(differences);
+                break;
+            }
+        }
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
