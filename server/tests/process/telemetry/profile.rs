@@ -3,6 +3,8 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::proto::etcdserverpb as pb;
+use crate::proto::etcdserverpb::request_op::Request;
 use crate::rig::{Server, http_get, put};
 
 /// The whole response. Its body need not be text.
@@ -24,9 +26,18 @@ async fn a_profile_names_what_a_member_is_busy_with() {
     let server = Server::start("profile", &["--enable-pprof"]).await;
     let port = server.layout.ports[0].0;
     let kv = server.kv().await;
+    // The kernel samples at its ticks. On a busy machine, short turns may all end between two ticks.
+    let op =
+        |key: u32| pb::RequestOp { request: Some(Request::RequestPut(put(&key.to_string(), "1"))) };
+    let txn = pb::TxnRequest { success: (0..128).map(op).collect(), ..Default::default() };
     let writers = (0..16).map(|_| {
-        let mut kv = kv.clone();
-        tokio::spawn(async move { while kv.put(put("a", "1")).await.is_ok() {} })
+        let (mut kv, txn) = (kv.clone(), txn.clone());
+        tokio::spawn(async move {
+            loop {
+                // A call that times out must not end the load.
+                let _ = kv.txn(txn.clone()).await;
+            }
+        })
     });
     let writers: Vec<_> = writers.collect();
     let path = "/debug/pprof/profile?seconds=1";
