@@ -153,7 +153,17 @@ async fn profile(duration: Duration, line: HangUp, sleep: &dyn Fn(Duration) -> S
 }
 
 fn begin() -> Result<ProfilerGuard<'static>, pprof::Error> {
+    drop(sample_this_thread()?);
     ProfilerGuardBuilder::default().frequency(HERTZ).build()
+}
+
+/// The crate `pprof` allocates the tables of its unwinder in its signal handler, at the first sample. That
+/// corrupts the heap if the signal has interrupted the allocator. So the first sample interrupts this function.
+fn sample_this_thread() -> Result<ProfilerGuard<'static>, pprof::Error> {
+    // The period of this frequency is rounded to zero, which starts no timer.
+    let guard = ProfilerGuardBuilder::default().frequency(i32::MAX).build()?;
+    signal_hook::low_level::raise(signal_hook::consts::SIGPROF)?;
+    Ok(guard)
 }
 
 fn file(bytes: Vec<u8>) -> Reply {
@@ -205,6 +215,17 @@ fn named(query: &str, body: &Bytes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_sample_interrupts_no_other_code() {
+        let guard = sample_this_thread().expect("no other test makes a profile");
+        // A timer would take samples during the first report, which reads the program's symbols.
+        for _ in 0..2 {
+            let samples = guard.report().build().expect("it has a sample").data;
+            assert_eq!(samples.values().sum::<isize>(), 1, "{samples:?}");
+            assert!(format!("{samples:?}").contains("sample_this_thread"), "{samples:?}");
+        }
+    }
 
     #[test]
     fn a_profile_has_a_length() {
