@@ -51,7 +51,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
         for part in ["HTTP/1.1 200", "application/octet-stream", "nanoseconds"] {
             assert!(has(&profile, part), "{part}: {}", String::from_utf8_lossy(&profile));
         }
-        if has(&profile, "holdfast_host::start::supervisor::run") {
+        if has(&profile, "holdfast_member::driver") {
             break;
         }
         assert!(left > 0, "{}", String::from_utf8_lossy(&profile));
