@@ -157,10 +157,11 @@ fn begin() -> Result<ProfilerGuard<'static>, pprof::Error> {
     ProfilerGuardBuilder::default().frequency(HERTZ).build()
 }
 
-/// The crate `pprof` allocates the tables of its unwinder in its signal handler, at the first sample. That
-/// corrupts the heap if the signal has interrupted the allocator. So the first sample interrupts this function.
+/// The crate `pprof` allocates the tables of its unwinder in its signal handler, at the first sample.
+/// This can corrupt the heap if the signal has interrupted the allocator. So this function raises the first
+/// signal itself, at a moment when allocating is safe.
 fn sample_this_thread() -> Result<ProfilerGuard<'static>, pprof::Error> {
-    // The period of this frequency is rounded to zero, which starts no timer.
+    // `pprof` rounds the interval between samples down to 0 µs, which disables its timer.
     let guard = ProfilerGuardBuilder::default().frequency(i32::MAX).build()?;
     signal_hook::low_level::raise(signal_hook::consts::SIGPROF)?;
     Ok(guard)
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn the_first_sample_interrupts_no_other_code() {
         let guard = sample_this_thread().expect("no other test makes a profile");
-        // A timer would take samples during the first report, which reads the program's symbols.
+        // The first report uses much CPU time. If a timer ran, the second report would have more samples.
         for _ in 0..2 {
             let samples = guard.report().build().expect("it has a sample").data;
             assert_eq!(samples.values().sum::<isize>(), 1, "{samples:?}");

@@ -21,8 +21,9 @@ fn scripts() -> Vec<PathBuf> {
     recorded::files().expect("there are scripts")
 }
 
-/// A new member's id follows from its URLs and the second. The recorded etcd has refused to add a member
-/// again within the second of its first addition. A replay agrees only if it stays within one second, too.
+/// A new member's id is a hash of its URLs and of the time in whole seconds. One recording adds a member,
+/// removes it, and adds it again within one second. etcd refuses that last call, because the id was removed.
+/// If the clock reaches the next second during a replay, the id is new and the call succeeds.
 fn is_of_next_second(difference: &str) -> bool {
     difference.contains("> Cluster.MemberAdd ")
         && difference.contains(r#"NotFound "etcdserver: member not found" | ok"#)

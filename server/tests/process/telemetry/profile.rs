@@ -26,7 +26,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
     let server = Server::start("profile", &["--enable-pprof"]).await;
     let port = server.layout.ports[0].0;
     let kv = server.kv().await;
-    // The kernel samples at its ticks. On a busy machine, short turns may all end between two ticks.
+    // A profile samples CPU time, so large transactions keep the driver busy.
     let op =
         |key: u32| pb::RequestOp { request: Some(Request::RequestPut(put(&key.to_string(), "1"))) };
     let txn = pb::TxnRequest { success: (0..128).map(op).collect(), ..Default::default() };
