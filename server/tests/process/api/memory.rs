@@ -152,8 +152,9 @@ async fn load(
     count: usize,
     put: impl Fn(usize) -> pb::PutRequest,
 ) {
-    // The usual client gives up after 6 s. Here the member's own timeout is the limit.
+    // The member may hold a put for 45 s, and the usual client gives up after 6 s.
     let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
+    let endpoint = endpoint.timeout(Duration::from_secs(60));
     let kv = pb::KvClient::new(endpoint.connect().await.expect("it listens"));
     let mut sent = JoinSet::new();
     for number in 0..count {
