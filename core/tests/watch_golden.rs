@@ -7,6 +7,7 @@
 //! ```text
 //! > put a=1 b=2            one revision, published at once (unless held)
 //! > delete a..c            a key or a range
+//! > txn a=1 a              puts and deletions in one revision
 //! > hold, > publish        collects revisions, then publishes them together
 //! > lose                   drops the held events without publishing them: a gap
 //! > announce               finds watchers for a part of the changes published without events
@@ -76,6 +77,7 @@ impl Runner {
         match name {
             "put" => self.write(words.iter().map(|word| put(word)).collect()),
             "delete" => self.write(words.iter().map(|word| Write::Delete(range(word))).collect()),
+            "txn" => self.write(words.iter().map(|word| change(word)).collect()),
             "hold" => {
                 self.held.get_or_insert_default();
                 String::new()
@@ -239,6 +241,10 @@ fn show(kv: &Bytes) -> String {
 }
 
 /// `a=1`, or `a=*1000` for a value of so many bytes.
+fn change(word: &str) -> Write {
+    if word.contains('=') { put(word) } else { Write::Delete(range(word)) }
+}
+
 fn put(word: &str) -> Write {
     let (key, value) = word.split_once('=').expect("key=value");
     let value = match value.strip_prefix('*') {

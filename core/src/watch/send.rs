@@ -5,6 +5,8 @@
 //!     event's revision, the pair is left out without notice.
 //!  2. A response is split only if it has at least two events, and if the watcher allows it. Each
 //!     piece but the last says that more follows.
+//!  3. The previous pair is the one from before the event's revision, as in etcd. A transaction of etcd
+//!     can put a key and then delete it.
 //!
 //! Worked example: with a limit of 2 MiB three events of 900 KiB are sent as two pieces: two events
 //! with `fragment`, then one without.
@@ -17,8 +19,8 @@ use super::log::EventLog;
 use super::watcher::Watcher;
 use super::{WatchEvent, WatchResponse};
 use crate::api::response::Event;
-use crate::id::Revision;
-use crate::mvcc::Budget;
+use crate::id::{RevSub, Revision};
+use crate::mvcc::{Budget, decode};
 use crate::store::{Fault, View};
 use crate::support::varint::varint_len;
 
@@ -53,7 +55,8 @@ pub(super) fn event(
     budget: &mut Budget,
 ) -> Result<WatchEvent, Fault> {
     let readable = watcher.prev_kv && event.at.main > view.mark().compacted;
-    let prev_kv = match event.prev.filter(|_| readable) {
+    let prev = if readable { before_revision(event, view)? } else { None };
+    let prev_kv = match prev {
         Some(prev) => {
             let read = || view.record(prev).map(|record| record.kv);
             let kv = match logged {
@@ -66,6 +69,16 @@ pub(super) fn event(
         None => None,
     };
     Ok(WatchEvent { delete: event.delete, kv: event.kv.clone(), prev_kv })
+}
+
+/// The version of an event's key that lived before the event's revision (law 3).
+fn before_revision(event: &Event, view: &dyn View) -> Result<Option<RevSub>, Fault> {
+    let (mut prev, mut has_lived) = (event.prev, true);
+    while let Some(at) = prev.filter(|at| at.main == event.at.main) {
+        let record = view.record(at)?;
+        (prev, has_lived) = (record.prev, record.tombstone || decode(&record)?.version > 1);
+    }
+    Ok(prev.filter(|_| has_lived))
 }
 
 /// Takes the next events of a response, and returns them with their size. Without a limit these are

@@ -148,7 +148,10 @@ fn changes(member: &Member, applied: &Applied) -> Vec<Change> {
     let changes = applied.events.iter().map(|event| {
         assert_eq!(event.at.main, applied.revision, "events belong to the new revision");
         let (key, kv) = (event.key.clone(), event.kv.clone());
-        Change { at: event.at, key, delete: event.delete, kv, prev: event.prev.map(pair) }
+        // The model has the pair from before the revision, as watchers get it.
+        let first = applied.events.iter().find(|other| other.key == key).unwrap_or(event);
+        let prev = if event.delete { first.prev } else { event.prev };
+        Change { at: event.at, key, delete: event.delete, kv, prev: prev.map(pair) }
     });
     changes.collect()
 }

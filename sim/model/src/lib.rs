@@ -468,7 +468,7 @@ impl Model {
     }
 
     fn bury(&mut self, key: &Bytes, at: RevSub) {
-        let prev = self.current(key, at).map(|old| encode(key, old));
+        let prev = self.current(key, RevSub { sub: 0, ..at }).map(|old| encode(key, old));
         let tombstone = Version { at, created: 0, version: 0, lease: 0, value: None };
         self.changes.push(Change {
             at,
