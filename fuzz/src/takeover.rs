@@ -126,7 +126,7 @@ fn database() -> Vec<u8> {
         consistent_index: 9,
         cluster_version: Some("3.7.0".into()),
         members: vec![Member { id: 1, ..Member::default() }],
-        leases: vec![Lease { id: 5, ttl: 60, remaining_ttl: 0 }],
+        leases: vec![Lease { id: 5, ttl: 60, ..Default::default() }],
         ..State::default()
     };
     let key = RecordKey { main: 2, sub: 0, deleted: false };

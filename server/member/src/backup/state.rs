@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::machine;
 use holdfast_core::store::{Table, View};
+use holdfast_core::takeover::Rules;
 use holdfast_etcdfile::{
     Alarm, ConfState, Lease, Member, Permission, Role, State, User, UserOptions,
 };
@@ -21,10 +22,16 @@ pub fn of(view: &dyn View) -> State {
     };
     let compacted = Some(mark.compacted.0).filter(|revision| *revision >= 0);
     let auth = machine::auth_state(view);
-    let mut leases = Vec::new();
+    let (mut leases, rules) = (Vec::new(), Rules::of(view));
     machine::lease_rows(view, &mut |row| {
-        let remaining_ttl = row.left.unwrap_or(0);
-        leases.push(Lease { id: row.id.0, ttl: row.ttl, remaining_ttl });
+        let (mut lease, left) =
+            (Lease { id: row.id.0, ttl: row.ttl, ..Lease::default() }, row.left);
+        match rules {
+            // Only an etcd with the gate LeaseCheckpoint notes times in a mixed cluster.
+            Rules::Etcd(_) => lease.remaining_ttl = left.unwrap_or(0),
+            Rules::Holdfast => lease.noted_ttl = left.unwrap_or(0),
+        }
+        leases.push(lease);
     });
     State {
         consistent_index: mark.applied.index.0,

@@ -64,7 +64,7 @@ const RECORD_BYTES: usize = 33;
 /// Imports leases, users and roles.
 fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Result<(), String> {
     for lease in &state.leases {
-        let left = Some(lease.remaining_ttl).filter(|left| *left > 0);
+        let left = [lease.noted_ttl, lease.remaining_ttl].into_iter().find(|left| *left > 0);
         import.lease(store, LeaseId(lease.id), lease.ttl, left);
     }
     for user in &state.users {
@@ -93,4 +93,29 @@ pub fn permissions_of(role: &holdfast_etcdfile::Role) -> Vec<Permission> {
 fn name(bytes: &[u8]) -> Result<&str, String> {
     str::from_utf8(bytes)
         .map_err(|_| format!("the name {} of a user or role is no text", bytes.escape_ascii()))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::id::Position;
+    use holdfast_core::mvcc::memory_store::MemoryStore;
+    use holdfast_etcdfile::Lease;
+    use prost::Message;
+
+    use super::*;
+    use crate::backup::state;
+
+    /// Lease 7 has 9 of its 60 seconds left.
+    #[test]
+    fn both_formats_of_a_lease_are_read_and_etcd_gets_no_remaining_time() {
+        let formats: [&[u8]; 2] = [b"\x08\x07\x10\x3c\x18\x09", b"\x08\x07\x10\x3c\x80\x7d\x09"];
+        for row in formats {
+            let mut store = MemoryStore::default();
+            let mut import = Import::new(&mut store, Position::new(1, 1), &[], Revision(-1));
+            let leases = vec![Lease::decode(row).expect("it is a lease")];
+            take_state(&mut import, &mut store, &State { leases, ..State::default() })
+                .expect("no disk");
+            assert_eq!(state::of(&store).leases[0].encode_to_vec(), formats[1]);
+        }
+    }
 }

@@ -153,7 +153,7 @@ impl Salvaged {
             false => leases.extend(Some(row.lease.0).filter(|_| row.lease != LeaseId::NONE)),
         });
         tables.leases.iter().for_each(|lease| _ = leases.remove(&lease.id));
-        let invent = |id: &i64| Lease { id: *id, ttl: UNKNOWN_TTL_SECONDS, remaining_ttl: 0 };
+        let invent = |id: &i64| Lease { id: *id, ttl: UNKNOWN_TTL_SECONDS, ..Default::default() };
         tables.leases.extend(leases.iter().map(invent));
         // Nobody could manage a cluster that has authentication without its root user.
         tables.auth_enabled &= tables.users.iter().any(|user| user.name == ROOT.as_bytes());

@@ -196,7 +196,7 @@ impl Replay {
             file::Role { name: name.clone().into(), permissions: permissions.collect() }
         });
         let leases =
-            model.leases().iter().map(|(&id, &ttl)| file::Lease { id, ttl, remaining_ttl: 0 });
+            model.leases().iter().map(|(&id, &ttl)| file::Lease { id, ttl, ..Default::default() });
         let alarms = model
             .alarms()
             .iter()

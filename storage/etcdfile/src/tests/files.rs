@@ -68,7 +68,7 @@ fn expected(version: &str, found: &State) -> State {
             is_learner: false,
         }],
         members_removed: found.members_removed.clone(),
-        leases: vec![Lease { id: 7, ttl: 1_000_000, remaining_ttl: 0 }],
+        leases: vec![Lease { id: 7, ttl: 1_000_000, ..Default::default() }],
         alarms: vec![Alarm { member: 5, kind: AlarmKind::NoSpace.into() }],
         auth_enabled: true,
         auth_revision: 9,
