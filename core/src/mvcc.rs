@@ -16,6 +16,7 @@
 //! read finds no "a".
 
 mod budget;
+pub(crate) mod bump;
 pub(crate) mod compaction_cursor;
 pub mod compactor;
 pub(crate) mod comparison;

@@ -406,11 +406,13 @@ impl Node {
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
             fence: self.fence(),
+            is_beside_etcd: self.is_beside_etcd(),
         }
     }
 
     /// The replicated table of members has changed, by the entry at `at` or by a snapshot.
     fn members_changed(&mut self, now: Instant, at: Position, store: &impl Store) {
+        self.look_for_etcds();
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
         self.disputes.set_membership(machine::membership(store));
@@ -527,6 +529,7 @@ impl Node {
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
         }
+        self.look_for_etcds();
         self.begin_comparison(now, (peer, hello.incarnation), out);
         // A member of etcd does not tell the end of its log.
         if !self.is_etcd(peer) && self.raft.connected(peer, hello) {

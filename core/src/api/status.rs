@@ -35,6 +35,9 @@ pub struct Status {
     /// The reason for which the member is fenced, if it is.
     #[doc(hidden)]
     pub fence: Option<Finding>,
+    /// Whether a member of the cluster may be an etcd.
+    #[doc(hidden)]
+    pub is_beside_etcd: bool,
 }
 
 /// A member that stops first saves its state, unless less log than this follows the last

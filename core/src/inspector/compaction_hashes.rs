@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::id::Revision;
-use crate::mvcc::hash::{HashKv, KvHash};
+use crate::mvcc::hash::{Audience, HashKv, KvHash};
 use crate::mvcc::{Budget, ReadError};
 use crate::store::View;
 
@@ -23,7 +23,8 @@ pub struct CompactionHashes(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 struct Lists {
-    finished: VecDeque<KvHash>,
+    /// Each hash for [`Audience::Holdfast`], and for [`Audience::Etcd`].
+    finished: VecDeque<[KvHash; 2]>,
     unfinished: Vec<Weak<Compaction>>,
 }
 
@@ -46,8 +47,17 @@ impl CompactionHashes {
     pub const MAX: usize = 10;
 
     pub fn remember(&self, hash: KvHash) {
+        self.insert([hash; 2]);
+    }
+
+    /// Remembers a complete hash for both audiences.
+    pub fn remember_both(&self, hash: &UnfinishedHash) {
+        self.insert([Audience::Holdfast, Audience::Etcd].map(|audience| hash.finish_for(audience)));
+    }
+
+    fn insert(&self, hash: [KvHash; 2]) {
         let hashes = &mut self.lock().finished;
-        let place = hashes.partition_point(|known| known.revision < hash.revision);
+        let place = hashes.partition_point(|known| known[0].revision < hash[0].revision);
         hashes.insert(place, hash);
         if hashes.len() > CompactionHashes::MAX {
             hashes.pop_front();
@@ -60,12 +70,17 @@ impl CompactionHashes {
         let fits = |hash: &&KvHash| {
             hash.revision == revision && compacted.is_none_or(|before| before == hash.compacted)
         };
-        self.lock().finished.iter().find(fits).copied()
+        self.all().iter().find(fits).copied()
+    }
+
+    pub fn find_for(&self, revision: Revision, audience: Audience) -> Option<KvHash> {
+        let lists = self.lock();
+        lists.finished.iter().map(|both| both[audience as usize]).find(|it| it.revision == revision)
     }
 
     /// All hashes, ascending.
     pub fn all(&self) -> Vec<KvHash> {
-        self.lock().finished.iter().copied().collect()
+        self.lock().finished.iter().map(|both| both[Audience::Holdfast as usize]).collect()
     }
 
     /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. Remember
@@ -110,8 +125,8 @@ impl UnfinishedHash {
     }
 
     /// The hash, after a step has returned true.
-    pub fn finish(&self) -> KvHash {
-        self.hash.finish()
+    pub fn finish_for(&self, audience: Audience) -> KvHash {
+        self.hash.finish_for(audience)
     }
 }
 

@@ -26,6 +26,7 @@ use crate::api::auth::{AuthState, Role, User};
 use crate::api::kv::{KeyValue, key_slice};
 use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
+use crate::mvcc::bump;
 use crate::mvcc::compaction_cursor::{PROGRESS_KEY, cursor_row};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
 use crate::takeover::merged;
@@ -77,10 +78,9 @@ impl Import {
             return Err(format!("its revision is not above the one before it, {}", self.last));
         }
         if kv.is_empty() && !tombstone {
-            // `etcdutl snapshot restore --bump-revision` raises the newest revision with such a
-            // record.
             self.last = at;
             self.move_to(store, at.main);
+            self.set(store, Table::Meta, Bytes::from_static(bump::KEY), bump::row(at));
             return Ok(());
         }
         let pair = KeyValue::decode(kv).ok_or("it is not an encoded key-value pair")?;
@@ -243,6 +243,8 @@ fn row_of_pair(at: RevSub, pair: &KeyValue<'_>) -> Result<Row, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mvcc::Budget;
+    use crate::mvcc::hash::{Audience, HashKv};
     use crate::mvcc::memory_store::MemoryStore;
     use crate::store::View;
 
@@ -273,6 +275,27 @@ mod tests {
             assert_eq!(import.record(&mut store, at, false, &kv), Err(wanted.to_owned()));
         }
         import.record(&mut store, at(6, 0), false, &pair(6, 5, 2)).expect("it is sound");
+    }
+
+    #[test]
+    fn only_the_hash_for_etcd_has_the_last_bump_record() {
+        let mut store = MemoryStore::default();
+        let mut import = Import::new(&mut store, Position::new(1, 1), &[], Revision(9));
+        let records = [(5, Bytes::new()), (9, Bytes::new()), (10, pair(10, 10, 1))];
+        for (main, kv) in &records {
+            import.record(&mut store, at(*main, 0), false, kv).expect("it is sound");
+        }
+        let crc = |records: &[(i64, Bytes)]| {
+            let row =
+                |(main, kv): &(i64, Bytes)| [&main.to_be_bytes()[..], b"_", &[0; 8], kv].concat();
+            records
+                .iter()
+                .fold(crc32c::crc32c(b"key"), |crc, it| crc32c::crc32c_append(crc, &row(it)))
+        };
+        let mut hash = HashKv::new(&store, 0).expect("the revision exists");
+        while !hash.step(&store, &mut Budget::new(1, 1)).expect("no disk") {}
+        assert_eq!(hash.finish().hash, crc(&records[2..]));
+        assert_eq!(hash.finish_for(Audience::Etcd).hash, crc(&records[1..]));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //!     compacted revision. A tombstone at the compacted revision itself never counts.
 //!  2. So members with the same log have the same hash, regardless of their physical compaction.
 //!  3. A hash is computed from one view. The caller keeps that view, and passes it to each step.
+//!  4. The bump record counts only for [`Audience::Etcd`], and then as a key that lives (`mvcc/bump.rs`).
 //!
 //! Hash is Holdfast's own, since etcd's depends on the layout of its file. It is a CRC-32C over the
 //! HashKV of the newest revision, the leases with their granted TTLs and their keys, and the tables
@@ -36,7 +37,7 @@ use crate::api::rejection::Rejection;
 use crate::id::Revision;
 use crate::mvcc::kept::Kept;
 use crate::mvcc::range::after;
-use crate::mvcc::{Budget, ReadError, VersionSearch};
+use crate::mvcc::{Budget, ReadError, VersionSearch, bump};
 use crate::store::{Fault, Record, Row, Table, View};
 
 #[derive(Clone, Debug)]
@@ -45,6 +46,15 @@ pub struct HashKv {
     compacted: Revision,
     stage: Stage,
     crc: u32,
+    /// etcd's checksum, if the state has a bump record.
+    crc_with_bump: Option<u32>,
+}
+
+/// The program whose hashes a hash is compared with (law 4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Holdfast,
+    Etcd,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +62,10 @@ enum Stage {
     /// Looking for a key that lives at the revision. The range has the keys that were not examined,
     /// and the search has the progress with the first of them.
     Probing(KeyRange, VersionSearch),
-    Reading(Kept),
+    Reading {
+        kept: Kept,
+        has_living_key: bool,
+    },
 }
 
 impl HashKv {
@@ -71,7 +84,7 @@ impl HashKv {
         let revision = if revision == 0 { mark.revision } else { Revision(revision) };
         let mut hash = HashKv::of_compaction(revision, mark.compacted);
         if revision == mark.revision {
-            hash.read(view.count(&everything()) > 0);
+            hash.read(view, view.count(&everything()) > 0);
         }
         Ok(hash)
     }
@@ -82,17 +95,22 @@ impl HashKv {
     pub fn of_compaction(revision: Revision, before: Revision) -> HashKv {
         let (stage, crc) =
             (Stage::Probing(everything(), VersionSearch::default()), crc32c::crc32c(b"key"));
-        HashKv { revision, compacted: before, stage, crc }
+        HashKv { revision, compacted: before, stage, crc, crc_with_bump: None }
     }
 
     /// Continues until the budget is spent. Returns true when the hash is complete. `view` must be
     /// the same in each call.
     pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> Result<bool, ReadError> {
         loop {
-            if let Stage::Reading(kept) = &mut self.stage {
-                let crc = &mut self.crc;
+            if let Stage::Reading { kept, has_living_key } = &mut self.stage {
                 return Ok(kept.each(view, budget, &mut |record| {
-                    *crc = added(*crc, record);
+                    let is_bump = record.kv.is_empty();
+                    if !is_bump {
+                        self.crc = added(self.crc, record);
+                    }
+                    if is_bump || *has_living_key || record.at.main > self.compacted {
+                        self.crc_with_bump = self.crc_with_bump.map(|crc| added(crc, record));
+                    }
                     ControlFlow::Continue(())
                 })?);
             }
@@ -106,6 +124,11 @@ impl HashKv {
     /// The hash, after a step has returned true.
     pub fn finish(&self) -> KvHash {
         KvHash { hash: self.crc, compacted: self.compacted, revision: self.revision }
+    }
+
+    pub fn finish_for(&self, audience: Audience) -> KvHash {
+        let hash = self.crc_with_bump.filter(|_| audience == Audience::Etcd).unwrap_or(self.crc);
+        KvHash { hash, ..self.finish() }
     }
 
     /// Examines some more keys, until it finds a living one.
@@ -125,21 +148,23 @@ impl HashKv {
             };
             *look = VersionSearch::default();
             if alive.is_some() {
-                self.read(true);
+                self.read(view, true);
                 return Ok(());
             }
         }
         match rows.last() {
             Some((last, _)) if rows.len() == most => rest.start = after(last),
-            _ => self.read(false),
+            _ => self.read(view, false),
         }
         Ok(())
     }
 
     /// Begins to read, now that it is known whether a key `lives` at the revision (law 1).
-    fn read(&mut self, lives: bool) {
+    fn read(&mut self, view: &dyn View, lives: bool) {
         let alive_at = if lives { self.revision } else { self.compacted };
-        self.stage = Stage::Reading(Kept::new(self.compacted, alive_at, self.revision));
+        let kept = Kept::new(self.compacted, alive_at, self.revision).with_bump(view);
+        self.crc_with_bump = bump::record(view).map(|_| self.crc);
+        self.stage = Stage::Reading { kept, has_living_key: lives };
     }
 }
 

@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::id::{RevSub, Revision};
-use crate::mvcc::{Budget, VersionSearch, decode};
+use crate::mvcc::{Budget, VersionSearch, bump, decode};
 use crate::store::{Fault, Record, View};
 
 /// Records that are read before the first of them is examined.
@@ -36,6 +36,8 @@ pub struct Kept {
     last: Revision,
     /// Whether deletions at the compacted revision count.
     has_deletions: bool,
+    /// The bump record, until it is in the batch.
+    bump: Option<Record>,
     next: RevSub,
     read_all: bool,
     batch: VecDeque<Record>,
@@ -53,6 +55,7 @@ impl Kept {
             alive_at,
             last,
             has_deletions: false,
+            bump: None,
             next: RevSub::default(),
             read_all: false,
             batch: VecDeque::new(),
@@ -67,6 +70,12 @@ impl Kept {
     #[must_use]
     pub fn with_deletions(self) -> Kept {
         Kept { has_deletions: true, ..self }
+    }
+
+    /// Includes the bump record of this view (`mvcc/bump.rs`). Its pair is empty.
+    #[must_use]
+    pub fn with_bump(self, view: &dyn View) -> Kept {
+        Kept { bump: bump::record(view).filter(|record| record.at.main <= self.last), ..self }
     }
 
     /// Continues until the budget is spent or `visit` breaks. Returns true when every record was
@@ -104,15 +113,18 @@ impl Kept {
             if record.at >= self.last.after() {
                 return ControlFlow::Break(());
             }
-            if budget.is_spent() || self.batch.len() == BATCH {
+            if budget.is_spent() || self.batch.len() >= BATCH {
                 self.read_all = false;
                 return ControlFlow::Break(());
             }
             budget.spend(1, record.kv.len());
             self.next = RevSub { sub: record.at.sub + 1, ..record.at };
+            self.batch.extend(self.bump.take_if(|bump| bump.at < record.at));
             self.batch.push_back(record.clone());
             ControlFlow::Continue(())
-        })
+        })?;
+        self.batch.extend(self.bump.take_if(|_| self.read_all));
+        Ok(())
     }
 
     /// Whether a record counts; `None` when the budget is spent before that is known.
@@ -122,7 +134,7 @@ impl Kept {
         record: &Record,
         budget: &mut Budget,
     ) -> Result<Option<bool>, Fault> {
-        if record.at.main > self.compacted {
+        if record.at.main > self.compacted || record.kv.is_empty() {
             return Ok(Some(true));
         }
         if record.tombstone {

@@ -33,16 +33,17 @@ pub(super) enum Mode {
     /// The node has narrower limits, and gets the configured ones back at the switch.
     Mixed {
         configured: Box<Limits>,
+        has_etcd: bool,
     },
 }
 
 impl Mode {
     fn follow(&mut self, rules: Rules, limits: &mut Limits) {
-        if let Mode::Mixed { configured } = std::mem::replace(self, Mode::Plain) {
+        if let Mode::Mixed { configured, .. } = std::mem::replace(self, Mode::Plain) {
             *limits = *configured;
         }
         if let Rules::Etcd(_) = rules {
-            *self = Mode::Mixed { configured: Box::new(limits.clone()) };
+            *self = Mode::Mixed { configured: Box::new(limits.clone()), has_etcd: true };
             limits.entry_commands_max = 1;
             limits.sticky_no_space = true;
             limits.auto_replace = false;
@@ -63,6 +64,20 @@ impl Node {
         self.is_mixed() && !self.members.is_of_holdfast(peer)
     }
 
+    pub(super) fn is_beside_etcd(&self) -> bool {
+        matches!(self.mode, Mode::Mixed { has_etcd: true, .. })
+    }
+
+    /// Follows a change of the rules, of the members, or of their greetings.
+    pub(super) fn look_for_etcds(&mut self) {
+        if let Mode::Mixed { has_etcd, .. } = &mut self.mode {
+            let mut all = self.raft.voters().into_iter().chain(self.raft.learners());
+            // A member that joins knows no members yet.
+            *has_etcd = !self.raft.is_member()
+                || all.any(|id| id != self.config.member && !self.members.is_of_holdfast(id));
+        }
+    }
+
     /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
     pub(super) fn follow_rules(&mut self, view: &dyn View) {
         self.raft.log_mut().switched = takeover::switched_at(view).unwrap_or_default();
@@ -74,6 +89,7 @@ impl Node {
         if self.is_mixed() {
             self.proposer.dater = Default::default();
         }
+        self.look_for_etcds();
     }
 
     /// Leaves the mixed mode, if the applied entry at `at` was the switch.

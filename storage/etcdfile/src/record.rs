@@ -5,7 +5,8 @@
 //! value  a KeyValue
 //! ```
 //!
-//! A restore with `--bump-revision` adds a record without a value. It only raises the revision.
+//! A restore with `--bump-revision` adds a record without a value. It raises the revision, and etcd
+//! hashes it.
 
 use std::fmt;
 

@@ -223,7 +223,7 @@ impl Making {
 /// Every record that can still be read or watched.
 fn all(snapshot: &Snapshot) -> Kept {
     let mark = snapshot.mark();
-    Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions()
+    Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions().with_bump(snapshot)
 }
 
 fn key_of(record: &Record) -> RecordKey {

@@ -44,7 +44,7 @@ use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, KeyReader};
-use holdfast_core::mvcc::hash::{HashAll, HashKv};
+use holdfast_core::mvcc::hash::{Audience, HashAll, HashKv};
 use holdfast_core::mvcc::list_cache::ListCache;
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::RangeScan;
@@ -86,7 +86,7 @@ pub(super) enum Read {
     /// All leases, in the order of their remaining time if the leader has given it.
     Leases(Option<Arc<[LeaseId]>>),
     LeaseKeys(Lease),
-    HashKv(i64),
+    HashKv(i64, Audience),
     Hash,
 }
 
@@ -429,7 +429,9 @@ impl Reads {
             }
             Read::Range(range) => return self.scan((call, &range), false, source, answers),
             Read::Piece(range) => return self.scan((call, &range), true, source, answers),
-            Read::HashKv(revision) => return self.hash_kv(call, revision, source, answers),
+            Read::HashKv(at, audience) => {
+                return self.hash_kv(call, (at, audience), source, answers);
+            }
             Read::Hash => match HashAll::new(&source.snapshot) {
                 Ok(hash) => ReadWork::Hash(hash),
                 Err(rejection) => return self.refuse(call, rejection, answers),
@@ -515,17 +517,26 @@ impl Reads {
     }
 
     /// Begins a HashKV. At the revision of a compaction, the answer is the hash from before it.
-    fn hash_kv(&mut self, call: StreamId, revision: i64, source: &Source, answers: &mut Answers) {
+    fn hash_kv(
+        &mut self,
+        call: StreamId,
+        (revision, audience): (i64, Audience),
+        source: &Source,
+        answers: &mut Answers,
+    ) {
         // The revision 0 stands for the newest, also after a compaction to 0.
         let compaction = Some(Revision(revision)).filter(|_| revision != 0);
         let unfinished = compaction.and_then(|at| self.compaction_hashes.begin_again(at));
-        if let Some(hash) = compaction.and_then(|at| self.compaction_hashes.find(at, None)) {
+        if let Some(hash) = compaction.and_then(|at| self.compaction_hashes.find_for(at, audience))
+        {
             self.slice.reads().spend(1, 0);
             return answers.answer(call, source.header, AnswerBody::HashKv(hash));
         }
         let work = match unfinished {
-            Some(hash) => Ok(ReadWork::CompactionHash(hash)),
-            None => HashKv::new(&source.snapshot, revision).map(ReadWork::HashKv),
+            Some(hash) => Ok(ReadWork::CompactionHash(hash, audience)),
+            None => {
+                HashKv::new(&source.snapshot, revision).map(|it| ReadWork::HashKv(it, audience))
+            }
         };
         match work {
             Ok(work) => self.start(call, work, source, answers),
@@ -535,7 +546,7 @@ impl Reads {
 
     fn start(&mut self, call: StreamId, work: ReadWork, source: &Source, answers: &mut Answers) {
         let is_hash =
-            matches!(work, ReadWork::Hash(_) | ReadWork::HashKv(_) | ReadWork::CompactionHash(_));
+            matches!(work, ReadWork::Hash(_) | ReadWork::HashKv(..) | ReadWork::CompactionHash(..));
         let reading = Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory);
         if is_hash {
             self.slice.reads().spend(1, 0);
@@ -617,7 +628,7 @@ fn permitted(
         Read::Range(range) | Read::Piece(range) => Act::Range(&range.keys),
         Read::Txn(txn) => Act::Txn(txn),
         Read::Members | Read::Login(_) => Act::Identified,
-        Read::Downgrade(_) | Read::HashKv(_) | Read::Hash => Act::Admin,
+        Read::Downgrade(_) | Read::HashKv(..) | Read::Hash => Act::Admin,
         Read::Leases(_) | Read::LeaseKeys(_) => return access.reader(&source.snapshot, by),
     };
     access.permit(&source.snapshot, by, act).map(|()| None)

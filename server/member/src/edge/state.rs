@@ -6,6 +6,7 @@ use holdfast_core::api::query::Header;
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{Index, Revision};
 use holdfast_core::machine;
+use holdfast_core::mvcc::hash::Audience;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
@@ -22,6 +23,11 @@ pub(super) struct MemberState {
 }
 
 impl MemberState {
+    /// Clients compare this member's hashes with those of the other members.
+    pub fn audience(&self) -> Audience {
+        if self.status().is_beside_etcd { Audience::Etcd } else { Audience::Holdfast }
+    }
+
     pub fn new(snapshot: Snapshot) -> MemberState {
         let header = Header { revision: snapshot.mark().revision, ..Header::default() };
         MemberState {

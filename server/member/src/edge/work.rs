@@ -18,7 +18,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::inspector::UnfinishedHash;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::KeyReader;
-use holdfast_core::mvcc::hash::{HashAll, HashKv};
+use holdfast_core::mvcc::hash::{Audience, HashAll, HashKv};
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::{RangeScan, after};
 use holdfast_core::mvcc::resolve::Resolution;
@@ -40,10 +40,10 @@ pub(super) enum ReadWork {
     Preload(Preload),
     /// History for watchers. No call waits for it.
     History(HistoryLoad),
-    HashKv(HashKv),
+    HashKv(HashKv, Audience),
     Hash(HashAll),
     /// The hash of a compaction, for a call. It is read from a snapshot of its own.
-    CompactionHash(UnfinishedHash),
+    CompactionHash(UnfinishedHash, Audience),
     /// A part of such a hash in the background. No call waits for it.
     HashSlice(Box<HashSlice>),
     /// The leases. Before they are listed, `attached` checks that the caller may read all keys that
@@ -141,9 +141,9 @@ impl ReadWork {
             ReadWork::LeaseKeys { hold, .. } | ReadWork::Leases { hold, .. } => hold.starved(),
             ReadWork::Preload(_)
             | ReadWork::History(_)
-            | ReadWork::HashKv(_)
+            | ReadWork::HashKv(..)
             | ReadWork::Hash(_) => None,
-            ReadWork::CompactionHash(_) | ReadWork::HashSlice(_) => None,
+            ReadWork::CompactionHash(..) | ReadWork::HashSlice(_) => None,
         }
     }
 
@@ -154,9 +154,9 @@ impl ReadWork {
             ReadWork::Resolution(resolution) => resolution.step(snapshot, budget),
             ReadWork::Preload(preload) => Ok(preload.step(snapshot, budget)),
             ReadWork::History(load) => Ok(load.step(snapshot, budget)),
-            ReadWork::HashKv(hash) => hash.step(snapshot, budget),
+            ReadWork::HashKv(hash, _) => hash.step(snapshot, budget),
             ReadWork::Hash(hash) => hash.step(snapshot, budget),
-            ReadWork::CompactionHash(hash) => hash.step(budget),
+            ReadWork::CompactionHash(hash, _) => hash.step(budget),
             ReadWork::HashSlice(slice) => Ok(slice.step(budget)),
             ReadWork::Leases { attached: Some(at), .. } => {
                 if check_attached(snapshot, at, budget)?
@@ -206,9 +206,11 @@ impl ReadWork {
             ReadWork::Range(scan) => AnswerBody::Range(scan.into_answer()),
             ReadWork::Resolution(resolution) => resolution.into_answer(),
             ReadWork::Preload(_) | ReadWork::History(_) => unreachable!("no call waits for it"),
-            ReadWork::HashKv(hash) => AnswerBody::HashKv(hash.finish()),
+            ReadWork::HashKv(hash, audience) => AnswerBody::HashKv(hash.finish_for(audience)),
             ReadWork::Hash(hash) => AnswerBody::Hash(hash.finish()),
-            ReadWork::CompactionHash(hash) => AnswerBody::HashKv(hash.finish()),
+            ReadWork::CompactionHash(hash, audience) => {
+                AnswerBody::HashKv(hash.finish_for(audience))
+            }
             ReadWork::HashSlice(_) => unreachable!("no call waits for it"),
             ReadWork::Leases { mut found, hold, .. } => {
                 found.finish();

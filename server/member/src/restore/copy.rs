@@ -27,7 +27,8 @@ pub fn import(
     let mark = from.mark();
     let (newest, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;
     let mut import = Import::new(store, new_state.at, new_state.members, compacted);
-    let mut kept = Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions();
+    let mut kept =
+        Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions().with_bump(from);
     let (mut count, mut failed) = (0, None);
     let done = kept.each(from, &mut Budget::unbounded(), &mut |record| {
         let taken = import.record(store, record.at, record.tombstone, &record.kv);

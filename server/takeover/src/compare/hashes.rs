@@ -14,7 +14,7 @@ use holdfast_core::api::query::{AnswerBody, Query};
 use holdfast_core::id::Revision;
 use holdfast_core::message::HashOutcome;
 use holdfast_core::mvcc::Budget;
-use holdfast_core::mvcc::hash::{HashKv, KvHash};
+use holdfast_core::mvcc::hash::{Audience, HashKv, KvHash};
 use holdfast_core::store::View;
 use holdfast_member::auth::Credential;
 use holdfast_storage::snapshot::Snapshot;
@@ -112,7 +112,7 @@ impl Pair<'_> {
                 && !hash.step(&state, &mut Budget::new(4096, 4 << 20)).map_err(unreadable)?
             {
             }
-            Ok::<_, String>(hash.finish())
+            Ok::<_, String>(hash.finish_for(Audience::Etcd))
         });
         Ok((own.await? == theirs).then_some(theirs))
     }

@@ -110,7 +110,8 @@ impl Intake<'_> {
             Query::LeaseLeases => return self.take_read(reading(Read::Leases(None)), true),
             Query::Status => return self.answer_status(call, &by),
             Query::HashKv { revision } => {
-                return self.take_read(reading(Read::HashKv(revision)), true);
+                return self
+                    .take_read(reading(Read::HashKv(revision, self.state.audience())), true);
             }
             Query::Hash => return self.take_read(reading(Read::Hash), true),
             Query::Defragment => return self.answer_defragment(call, &by),

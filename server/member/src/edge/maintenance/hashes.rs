@@ -107,7 +107,7 @@ impl CompactionHasher {
         let Some(job) = self.jobs.front_mut().filter(|job| job.hash.is_none()) else { return };
         match slice.outcome {
             Ok(false) => return job.hash = Some(slice.hash),
-            Ok(true) => self.shared.remember(slice.hash.finish()),
+            Ok(true) => self.shared.remember_both(&slice.hash),
             Err(_) => warn!(revision = job.revision.0, "a compaction's hash cannot be made"),
         }
         self.jobs.pop_front();
