@@ -1,4 +1,4 @@
-//! Sends the core's messages to an etcd. Questions about leases and hashes become HTTP requests.
+//! Sends the core's messages to an etcd. Questions about leases become HTTP requests.
 //!
 //! Laws:
 //!  1. A question that the core repeats is not sent while its first request is under way.
@@ -10,28 +10,22 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::rc::Rc;
-use std::time::Duration;
 
 use holdfast_border::message::to_etcd;
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{KeyRange, Op, RangeEnd};
+use holdfast_core::api::request::Op;
 use holdfast_core::entry::{EntryKind, codec};
-use holdfast_core::id::{Index, MemberId, RequestId, Revision};
+use holdfast_core::id::{Index, MemberId, RequestId};
 use holdfast_core::message::{
-    ChangeRefused, HashAnswer, HashOutcome, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind,
-    RaftMessage,
+    ChangeRefused, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind, RaftMessage,
 };
-use holdfast_core::mvcc::hash::KvHash;
-use holdfast_core::store::View;
 use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;
 use http::{Method, StatusCode};
 use prost::Message as _;
-use serde_json::{Value, json};
 use tokio::task::spawn_local;
 
 use super::Takeover;
@@ -42,9 +36,6 @@ use super::link::Link;
 pub(super) type OpenCalls = RefCell<BTreeSet<u64>>;
 
 const OPEN_CALLS_MAX: usize = 16_384;
-
-/// The longest wait for a hash. etcd reads its whole database for one.
-const HASH_PATIENCE: Duration = Duration::from_secs(600);
 
 /// The page that a member answers after a linearizable read.
 pub(super) const LINEARIZABLE: &str = "/downgrade/enabled";
@@ -90,17 +81,11 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
                 Some(Message::LeaseAnswer(LeaseAnswer { number: question.number, outcome }))
             })
         }
-        Message::HashAsk(question) if !has_key_since(&takeover.state(), question.revision) => {}
-        Message::HashAsk(question) => {
-            ask(takeover, link, question.number, async move |takeover, link| {
-                let (outcome, revision) = hash(takeover, link, question.revision).await.ok()?;
-                Some(Message::HashAnswer(HashAnswer { number: question.number, revision, outcome }))
-            })
-        }
         Message::Transfer(answer) => {
             drop(takeover.receiving.borrow().as_ref().map(|answers| answers.try_send(answer)))
         }
         Message::LeaseAnswer(_)
+        | Message::HashAsk(_)
         | Message::HashAnswer(_)
         | Message::ChangeRefused(_)
         | Message::Space(_)
@@ -183,50 +168,4 @@ async fn lease(
     // The lease's keys are read here, and etcd does not tell its applied index.
     takeover.current_state().await?;
     Ok(LeaseOutcome::Alive { ttl: time.ttl, granted: time.granted_ttl, applied: Index(0) })
-}
-
-/// An etcd's hash at a revision, or at its newest one for 0. Also returns the revision that was hashed.
-pub(super) async fn hash(
-    takeover: &Takeover,
-    link: &Link,
-    revision: Revision,
-) -> Result<(HashOutcome, Revision), String> {
-    let body = whole(json!({ "revision": revision.0 }).to_string());
-    let answer =
-        within(HASH_PATIENCE, link.client.call(takeover, Method::GET, "/members/hashkv", body))
-            .await?;
-    let page: Value = match success(answer) {
-        Ok(body) => serde_json::from_slice(&body[..body.len().min(4096)])
-            .map_err(|error| error.to_string())?,
-        Err(why) if why.contains("future revision") => {
-            return Ok((HashOutcome::Future, Revision(0)));
-        }
-        Err(why) if why.contains("has been compacted") => {
-            return Ok((HashOutcome::Compacted, Revision(0)));
-        }
-        Err(why) => return Err(why),
-    };
-    // etcd leaves out a number that is zero.
-    let number = |name| page[name].as_i64().unwrap_or(0);
-    let (compacted, revision) =
-        (Revision(number("compact_revision")), Revision(number("hash_revision")));
-    Ok((HashOutcome::Hash(KvHash { hash: number("hash") as u32, compacted, revision }), revision))
-}
-
-/// Whether a key is known to live since a revision. Only then are all hashes of etcd at that revision
-/// comparable with Holdfast's. etcd's hash takes a key for dead at a revision that has deleted it and
-/// then put it. The search gives up after 10,000 keys.
-pub(super) fn has_key_since(state: &dyn View, revision: Revision) -> bool {
-    let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
-    let (mut is_found, mut rows) = (false, 0..10_000);
-    state.scan(&all, &mut |_, row| {
-        let is_first_change = row.modified.main == revision && row.modified.sub == 0;
-        is_found = !row.is_tombstone() && (row.created < revision || is_first_change);
-        if is_found || rows.next().is_none() {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    });
-    is_found || rows.is_empty() && revision >= state.mark().revision && state.count(&all) > 0
 }

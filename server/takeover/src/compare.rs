@@ -5,13 +5,15 @@
 //!  2. An etcd applies nothing while it computes a hash. So only a small store is compared by a fresh hash
 //!     (`compare/hashes.rs`). A large one is read in ranges (`compare/ranges.rs`).
 //!  3. The leader is spared while another etcd votes.
-//!  4. After the first complete comparison, each pause is [`REST`] times the work before it.
+//!  4. After the first complete comparison, each pause is [`REST`] times the work before it. Hashes
+//!     keep such a pause from the start (`compare/hash_calls.rs`).
 //!  5. The first difference ends the comparisons, and is saved in the file [`DIFFERENCE`]. A snapshot
 //!     after a restart would hide it.
 //!  6. Earlier comparisons stop counting after [`FAILURES_MAX`] incomplete rounds in a row.
 //!
 //! Worked example: a round with e2 takes 100 ms. Five seconds later the next round compares with e3.
 
+mod hash_calls;
 mod hashes;
 mod ranges;
 mod source;
@@ -71,6 +73,8 @@ pub(super) async fn run(takeover: Rc<Takeover>) {
         error!(difference, file = %file.display(), "{DIFFERS}");
         takeover.report(|report| report.difference = difference);
     }
+    let stored_bytes = machine::stored_bytes(&takeover.state());
+    sleep(hash_calls::first_rest(stored_bytes)).await;
     while takeover.is_mixed.get() && !takeover.differs() {
         progress.round += 1;
         let (began, is_first) =
@@ -138,7 +142,9 @@ struct Pair<'a> {
 impl Pair<'_> {
     async fn compare(&self, progress: &mut Progress) -> Result<(), String> {
         let is_small = machine::stored_bytes(&self.takeover.current_state().await?) <= SMALL_BYTES;
-        let of_hashes = if is_small {
+        let of_hashes = if !self.rest_left().is_zero() {
+            self.skip_hash()
+        } else if is_small {
             self.compare_hashes().await
         } else {
             progress.compactions.compare(self).await
@@ -151,6 +157,15 @@ impl Pair<'_> {
         let of_ranges = if is_small { Ok(()) } else { progress.pass.go_on(self, &source).await };
         progress.sources.keep(self, source);
         of_hashes.and(of_ranges)
+    }
+
+    /// A rest is an obstacle only until the first equal hash.
+    fn skip_hash(&self) -> Result<(), String> {
+        let (name, seconds) = (&self.etcd.name, self.rest_left().as_secs() + 1);
+        match self.takeover.report(|report| report.equal_hashes) {
+            0 => Err(format!("the next hash of {name:?} is due in {seconds} s: wait for it")),
+            _ => Ok(()),
+        }
     }
 
     /// This member's state, once the etcd has applied at least as much.

@@ -30,7 +30,7 @@ use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Takeover;
 use super::calls::OpenCalls;
@@ -43,7 +43,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// The period in which a peer is asked for its program and release, as in etcd.
 const PROBE_PAUSE: Duration = Duration::from_secs(4);
 
-/// The most connections for questions about leases and hashes.
+/// The most connections for questions about leases.
 const CALL_CONNECTIONS_MAX: usize = 32;
 
 pub(super) struct Link {
@@ -54,6 +54,8 @@ pub(super) struct Link {
     pub is_connected: Cell<bool>,
     pub calls: OpenCalls,
     pub call_connections: Semaphore,
+    /// The earliest time for the next hash (`compare/hash_calls.rs`).
+    pub next_hash: Cell<Instant>,
     /// Held while a snapshot is sent.
     pub shipping: Mutex<()>,
     /// The streams that the etcd has opened, by their [`Kind`].
@@ -71,6 +73,7 @@ impl Link {
             is_connected: Cell::default(),
             calls: OpenCalls::default(),
             call_connections: Semaphore::new(CALL_CONNECTIONS_MAX),
+            next_hash: Instant::now().into(),
             shipping: Mutex::default(),
             streams: Default::default(),
             posts: Outbox::default(),

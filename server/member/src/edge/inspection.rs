@@ -9,6 +9,8 @@
 //!     warnings for the operator are bounded, too.
 //!  3. If a peer repeats its question while the hash is being computed, the hash is not begun
 //!     again.
+//!  4. A member of a mixed cluster asks no peer, and accuses nobody. A hash stops an etcd, and a
+//!     difference may be this member's fault. `server/takeover/src/compare.rs` compares the data then.
 //!
 //! The inspector decides when to compare and which member is wrong ([`holdfast_core::inspector`]).
 //! Only the member's first edge does this work, because it gets the node's facts. The hashes of
@@ -35,6 +37,7 @@ use holdfast_core::mvcc::ReadError;
 use holdfast_core::mvcc::hash::{HashKv, KvHash};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
+use holdfast_core::takeover::Rules;
 use holdfast_core::time::Instant;
 use holdfast_storage::snapshot::Snapshot;
 use tracing::info;
@@ -165,9 +168,10 @@ impl Inspection {
             inspector.begin_initial();
         }
         if now >= inspector.deadline() {
-            let members = machine::members(state.snapshot());
+            let is_plain = Rules::of(state.snapshot()) == Rules::Holdfast;
+            let members = if is_plain { machine::members(state.snapshot()) } else { Vec::new() };
             let situation = Situation {
-                leads: state.is_leader(),
+                leads: state.is_leader() && is_plain,
                 members: members.iter().map(|member| member.id).collect(),
                 compactions: self.remembered.all(),
             };

@@ -10,7 +10,10 @@
 //! Worked example: the hashes were equal at revision 900, and differ at 1,000. The member reports that
 //! at once. Seven more hashes then show that revision 941 is the first that differs.
 
+use std::ops::ControlFlow;
+
 use holdfast_core::api::query::{AnswerBody, Query};
+use holdfast_core::api::request::{KeyRange, RangeEnd};
 use holdfast_core::id::Revision;
 use holdfast_core::message::HashOutcome;
 use holdfast_core::mvcc::Budget;
@@ -20,7 +23,6 @@ use holdfast_member::auth::Credential;
 use holdfast_storage::snapshot::Snapshot;
 
 use super::Pair;
-use crate::calls::{self, has_key_since};
 
 /// The equal hashes that are kept for etcd's own checks.
 const VERIFIED_MAX: usize = 16;
@@ -39,10 +41,7 @@ impl Compactions {
         }
         let own =
             pair.takeover.query(Credential::System, Query::HashKv { revision: earlier.0 }).await;
-        match (
-            own.map(|answer| answer.body),
-            calls::hash(pair.takeover, pair.link, earlier).await?.0,
-        ) {
+        match (own.map(|answer| answer.body), pair.etcd_hash(earlier).await?) {
             (Ok(AnswerBody::HashKv(own)), HashOutcome::Hash(theirs)) if own == theirs => {
                 pair.keys_are_equal(earlier)
             }
@@ -63,7 +62,7 @@ impl Pair<'_> {
         let (revision, compacted) = (state.mark().revision, state.mark().compacted);
         // At the revision of a compaction, etcd answers a hash of the data from before that compaction.
         let asked = if revision == compacted { Revision(0) } else { revision };
-        let (theirs, _) = calls::hash(self.takeover, self.link, asked).await?;
+        let theirs = self.etcd_hash(asked).await?;
         match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
             (None, false) if compacted.0 > 0 => Err(
                 "etcd's hash is not reliable for a store without older keys: write a key, or wait"
@@ -123,7 +122,7 @@ impl Pair<'_> {
         equal = equal.max(self.takeover.report(|report| report.equal_revision));
         while equal + 1 < different {
             let middle = Revision(equal.midpoint(different));
-            let (theirs, _) = calls::hash(self.takeover, self.link, middle).await?;
+            let theirs = self.etcd_hash(middle).await?;
             match self.confirmed(state, middle, theirs).await? {
                 Some(_) => equal = middle.0,
                 None => different = middle.0,
@@ -132,4 +131,22 @@ impl Pair<'_> {
         self.differs(Revision(different), "the hashes of the keys differ from here on");
         Ok(())
     }
+}
+
+/// Whether a key is known to live since a revision. Only then are all hashes of etcd at that revision
+/// comparable with Holdfast's. etcd's hash takes a key for dead at a revision that has deleted it and
+/// then put it. The search gives up after 10,000 keys.
+fn has_key_since(state: &dyn View, revision: Revision) -> bool {
+    let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
+    let (mut is_found, mut rows) = (false, 0..10_000);
+    state.scan(&all, &mut |_, row| {
+        let is_first_change = row.modified.main == revision && row.modified.sub == 0;
+        is_found = !row.is_tombstone() && (row.created < revision || is_first_change);
+        if is_found || rows.next().is_none() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    });
+    is_found || rows.is_empty() && revision >= state.mark().revision && state.count(&all) > 0
 }
