@@ -310,6 +310,7 @@ impl Node {
             Input::CheckpointPostponed => self.checkpoints.postponed(),
             Input::CheckpointUnusable | Input::CheckpointWanted => self.checkpoints.want(),
             Input::EntriesNeeded { after } => self.checkpoints.kept_after = after,
+            Input::EtcdsCaughtUp => self.leases.pace.open_window(now),
             Input::DiskFailed(fault) => self.disk_failed(fault, out),
             Input::Damage { is_unrepaired } => self.damage_changed(now, is_unrepaired),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),

@@ -11,8 +11,11 @@
 //! ```text
 //! cluster N [checkpoint=N] [catchup=N] [cache=BYTES] [timeout=MS] [strict=0] [tell=1]
 //!         [quota=BYTES] [sticky=1] [slice=KEYS] [note=SECONDS] [spacing=MS] [large=COMMANDS]
-//!         [unsaved=BYTES]
+//!         [unsaved=BYTES] [etcds=N]
 //!                            a new cluster; the first command of a script
+//!                            with `etcds` it is mixed, and its last N members greet as etcds
+//! caught-up n1               n1 hears that the etcds have applied its revocations
+//! leases n1 COUNT TTL        grants so many leases, and prints nothing
 //! elect n1                   time passes on n1 alone until it leads
 //! run 500ms [n1]             time passes on all members, or on n1 alone
 //! put n1 a=1 b*100 ..        one request for each pair, all in one turn of n1; b gets 100 bytes
@@ -72,7 +75,7 @@ use raft_golden::script::Script;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["raft", "snapshot", "membership", "space"], 89, || {
+    runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 89, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)
     });

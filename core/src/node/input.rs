@@ -75,6 +75,9 @@ pub enum Input {
     EntriesNeeded {
         after: Option<Index>,
     },
+    /// The etcds have applied what was committed when [`Node::awaits_etcds`](super::Node::awaits_etcds)
+    /// became true.
+    EtcdsCaughtUp,
     /// The member must stop. A leader begins to hand over if another voter can take over, and the
     /// driver stops it later. Otherwise `Effect::Halt` follows at once.
     DiskFailed(Fault),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::applier::EntryResults;
 use super::proposer::Proposer;
 use super::requests::Requests;
+use super::takeover::pace::Pace;
 use super::{IndexWaiter, NodeConfig, NodeContext};
 use crate::api::request::{LeaseNote, Op};
 use crate::api::response::Body;
@@ -101,6 +102,7 @@ pub(super) struct Leases {
     listed: Option<Arc<[LeaseId]>>,
     /// More leases have expired than may be revoked at a time.
     pub is_overdue: bool,
+    pub pace: Pace,
 }
 
 impl Leases {
@@ -118,6 +120,7 @@ impl Leases {
             replies: Vec::new(),
             listed: None,
             is_overdue: false,
+            pace: Pace::default(),
         }
     }
 
@@ -132,8 +135,9 @@ impl Leases {
     ) {
         let NodeContext { now, limits, .. } = *node;
         if self.may_expire(limits, has_corrupt_alarm) {
-            let most = limits.lease_revoke_batch - self.lessor.reported();
+            let most = self.pace.room().min(limits.lease_revoke_batch - self.lessor.reported());
             for ExpiredLease { id, granted } in self.lessor.expired(now, most) {
+                self.pace.count_one();
                 out.facts.push(Fact::LeaseExpired { id });
                 proposer.push(Op::LeaseExpire { id, granted });
             }
@@ -144,7 +148,9 @@ impl Leases {
     /// Whether revocations may be proposed for more expired leases. While the CORRUPT alarm is
     /// raised, all of them would be refused.
     pub fn may_expire(&self, limits: &Limits, has_corrupt_alarm: bool) -> bool {
-        self.lessor.reported() <= limits.lease_revoke_batch / 2 && !has_corrupt_alarm
+        self.lessor.reported() <= limits.lease_revoke_batch / 2
+            && self.pace.room() > 0
+            && !has_corrupt_alarm
     }
 
     /// Once per heartbeat: proposes to note the remaining time of some leases, if that is due.

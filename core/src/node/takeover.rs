@@ -11,6 +11,8 @@
 //! Worked example: 40 puts arrive in one turn, and become 40 entries in one log batch. After the switch
 //! they would be one entry.
 
+pub(super) mod pace;
+
 use super::{IndexWaiter, Node};
 use crate::api::rejection::Rejection;
 use crate::api::request::{Ask, Op, Request, TakeoverOp};
@@ -76,6 +78,12 @@ impl Node {
             *has_etcd = !self.raft.is_member()
                 || all.any(|id| id != self.config.member && !self.members.is_of_holdfast(id));
         }
+        self.leases.pace.is_on = self.is_beside_etcd();
+    }
+
+    /// Whether further revocations wait until the etcds have applied the committed ones.
+    pub fn awaits_etcds(&self) -> bool {
+        self.leases.pace.room() == 0 && self.leases.lessor.reported() == 0
     }
 
     /// Takes the rules of the state: at a start, after a snapshot, and after the switch.

@@ -231,6 +231,7 @@ impl Node {
         self.tick_full_disks(now, out);
         self.expire_requests(now, out);
         self.revisit_renewals();
+        self.leases.pace.tick(now, self.config.limits.election_timeout);
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
         self.auditor.clear_alarm(&node, self.machine.alarms(), store, &mut self.proposer);

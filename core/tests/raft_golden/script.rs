@@ -40,6 +40,7 @@ impl Script {
                 self.request(name, rest)?;
             }
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
+            "caught-up" | "leases" => self.takeover(name, rest)?,
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
@@ -75,6 +76,21 @@ impl Script {
             _ => return Err("no such command".to_owned()),
         }
         Ok(self.told())
+    }
+
+    fn takeover(&mut self, name: &str, rest: &[&str]) -> Result<(), String> {
+        let (id, world) = (member_of(rest)?, self.world()?);
+        match name {
+            "caught-up" => world.give(id, Input::EtcdsCaughtUp),
+            _ => {
+                let (count, ttl) = (number(rest.get(1))? as i64, number(rest.get(2))? as i64);
+                let grant = |id| Ask::Propose(Op::LeaseGrant { id: LeaseId(id), ttl });
+                world.ask(id, (1..=count).map(grant).collect());
+                world.answers.clear();
+            }
+        }
+        world.settle();
+        Ok(())
     }
 
     fn world(&mut self) -> Result<&mut World, String> {
@@ -328,7 +344,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
     let spacing = Duration::ZERO;
     let mut limits =
         Limits { batches_in_flight_max: 2, batch_spacing: spacing, ..Limits::default() };
-    let mut tells = false;
+    let (mut tells, mut etcds) = (false, 0);
     for option in options {
         let (name, value) = option.split_once('=').ok_or("an option is name=value")?;
         let value = number(Some(&value))?;
@@ -337,6 +353,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             "catchup" => limits.catchup_entries = value,
             "strict" => limits.strict_reconfig_check = value == 1,
             "tell" => tells = value == 1,
+            "etcds" => etcds = value,
             "cache" => limits.log_cache_bytes = value as usize,
             "quota" => limits.quota_bytes = Some(value),
             "unsaved" => limits.unsaved_bytes_max = value,
@@ -351,7 +368,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             _ => return Err(format!("option `{name}`")),
         }
     }
-    Ok(World::new(number(Some(members))?, limits, tells))
+    Ok(World::with_etcds(number(Some(members))?, etcds, limits, tells))
 }
 
 fn member_of(words: &[&str]) -> Result<MemberId, String> {

@@ -13,6 +13,7 @@ use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
+use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::state_hash::state_hash;
@@ -22,6 +23,7 @@ use holdfast_core::node::repair::Losses;
 use holdfast_core::node::{Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
+use holdfast_core::takeover::{Mixed, Release};
 use holdfast_core::time::Instant;
 
 use super::disk::{Disk, Saved, Ship};
@@ -73,10 +75,16 @@ pub struct World {
     pub old: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
+    /// The members that greet as etcds do. They run the same core as the others.
+    etcds: Vec<MemberId>,
 }
 
 impl World {
     pub fn new(members: u64, limits: Limits, tells: bool) -> World {
+        World::with_etcds(members, 0, limits, tells)
+    }
+
+    pub fn with_etcds(members: u64, etcds: u64, limits: Limits, tells: bool) -> World {
         let ids: Vec<MemberId> = (1..=members).map(MemberId).collect();
         let genesis: Vec<Member> = ids
             .iter()
@@ -84,6 +92,10 @@ impl World {
             .collect();
         let mut store = MemoryStore::default();
         store.absorb(&mut machine::genesis(&genesis));
+        if etcds > 0 {
+            let mixed = Mixed { release: Release::OLDEST, downgrade: None };
+            MixedParts { mixed, version: None, alarms: vec![], roles: vec![] }.add_to(&mut store);
+        }
         let meta = SnapshotMeta { voters: ids.clone(), ..SnapshotMeta::default() };
         let genesis = Saved { meta, store };
         let slots = ids.iter().map(|id| (*id, Slot::fresh(&genesis, Instant(0), id.0)));
@@ -102,6 +114,7 @@ impl World {
             stateless: None,
             old: None,
             is_parted: false,
+            etcds: ids[(members - etcds) as usize..].to_vec(),
         };
         for id in ids {
             world.start(id);
@@ -294,7 +307,7 @@ impl World {
     fn greet(&mut self, from: MemberId, to: MemberId) {
         let slot = &self.slots[&from];
         if let (Some(node), true) = (&slot.node, from != to && !self.is_cut(from, to)) {
-            let incarnation = Incarnation(slot.run);
+            let incarnation = Incarnation(if self.etcds.contains(&from) { 0 } else { slot.run });
             let (last, birth) = (node.durable_last(), slot.birth);
             let hello =
                 PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };

@@ -21,6 +21,7 @@ mod client;
 mod compare;
 mod link;
 mod outbox;
+mod pace;
 mod snapshots;
 mod visit;
 
@@ -62,7 +63,7 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::TlsFlags;
 use holdfast_storage::disk::OpenFolder;
 use holdfast_storage::snapshot::Snapshot;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -90,6 +91,9 @@ pub struct Takeover {
     runtime: TokioRuntime,
     peers: Weak<Peers>,
     services: Rc<RefCell<EdgeServices>>,
+    /// Starts a turn of the driver.
+    wake: Arc<Notify>,
+    pace: Cell<pace::Round>,
     is_mixed: Cell<bool>,
     known: RefCell<Membership>,
     links: RefCell<BTreeMap<MemberId, Rc<Link>>>,
@@ -121,6 +125,8 @@ impl Takeover {
             runtime: member.runtime,
             peers: Rc::downgrade(&member.peers),
             services: member.sessions.clone(),
+            wake: member.wake.clone(),
+            pace: Cell::default(),
             is_mixed: Cell::new(false),
             known: RefCell::default(),
             links: RefCell::default(),
@@ -350,6 +356,7 @@ impl EtcdLinks for Attached {
     fn after_turn(&self, driver: &mut Driver) {
         let takeover = &self.0;
         takeover.set_mixed(driver.node().is_mixed());
+        pace::after_turn(takeover, driver);
         for (to, is_complete) in takeover.shipped.take() {
             driver.shipped_to_etcd(takeover.runtime.now(), to, is_complete);
         }

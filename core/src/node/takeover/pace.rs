@@ -1,0 +1,46 @@
+//! Lets a leader revoke expired leases no faster than its etcds apply the revocations.
+//!
+//! An etcd flushes its database for each revocation, and its clients wait behind all committed entries.
+//! Its acknowledgements do not show what it has applied. So the host asks the etcds, and reports their
+//! answers as `Input::EtcdsCaughtUp`.
+//!
+//! Law: at most [`WINDOW`] revocations follow each report. Each election timeout without a report counts
+//! as one, so that leases also end beside an etcd that hangs.
+//!
+//! Worked example: 40 leases end together. The leader proposes 16, 16 and 8 revocations, and waits for a
+//! report in between.
+
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// A leader of etcd has as many revocations under way.
+const WINDOW: usize = 16;
+
+#[derive(Debug, Default)]
+pub(in crate::node) struct Pace {
+    pub is_on: bool,
+    used: usize,
+    opened_at: Instant,
+}
+
+impl Pace {
+    /// The revocations that may be proposed now.
+    pub fn room(&self) -> usize {
+        if self.is_on { WINDOW - self.used } else { usize::MAX }
+    }
+
+    pub fn count_one(&mut self) {
+        self.used += usize::from(self.is_on);
+    }
+
+    pub fn open_window(&mut self, now: Instant) {
+        (self.used, self.opened_at) = (0, now);
+    }
+
+    pub fn tick(&mut self, now: Instant, election_timeout: Duration) {
+        if self.used == 0 || now >= self.opened_at + election_timeout {
+            self.open_window(now);
+        }
+    }
+}
