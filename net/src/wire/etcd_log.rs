@@ -16,6 +16,8 @@
 //!
 //! Worked example: `22 06 0a 01 62 12 01 32` is a put of "b" to "2".
 
+mod known_fields;
+
 use base64::Engine as _;
 use bytes::{Buf, Bytes};
 use holdfast_core::api::alarm::AlarmOp;
@@ -46,7 +48,15 @@ pub fn decode_logged(
     let (request, header) = split(data.clone())?;
     let Some((kind, message)) = request else { return Err("it has no request".into()) };
     let header = Header::decode(header).map_err(|cause| cause.to_string())?;
-    let who = Identity { user: header.username.into(), auth_revision: header.auth_revision };
+    let who = Identity { user: header.username, auth_revision: header.auth_revision };
+    // Changes of keys are frequent, and their decoder skips nearly all that etcd skips.
+    if let PUT | DELETE_RANGE | TXN = kind
+        && let Ok(op) = change(kind, &message)
+    {
+        return Ok(Some((who, op)));
+    }
+    let message =
+        name_of(kind).and_then(|name| known_fields::of(name, &message)).unwrap_or(message);
     let refused = |status: GrpcStatus| status.message;
     Ok(match kind {
         OLD_API => old_request(data, message)?.map(of_cluster),
@@ -84,10 +94,35 @@ const ALARM: u32 = 10;
 const LEASE_CHECKPOINT: u32 = 11;
 const MEMBER_ATTRIBUTES: u32 = 1301;
 
+/// The name of a request that has an effect, and whose bytes come from a client.
+fn name_of(kind: u32) -> Option<&'static str> {
+    Some(match kind {
+        PUT => "Put",
+        DELETE_RANGE => "DeleteRange",
+        TXN => "Txn",
+        COMPACTION => "Compaction",
+        LEASE_GRANT => "LeaseGrant",
+        LEASE_REVOKE => "LeaseRevoke",
+        ALARM => "Alarm",
+        1000 => "AuthEnable",
+        1011 => "AuthDisable",
+        1100 => "AuthUserAdd",
+        1101 => "AuthUserDelete",
+        1103 => "AuthUserChangePassword",
+        1104 => "AuthUserGrantRole",
+        1105 => "AuthUserRevokeRole",
+        1200 => "AuthRoleAdd",
+        1201 => "AuthRoleDelete",
+        1203 => "AuthRoleGrantPermission",
+        1204 => "AuthRoleRevokePermission",
+        _ => return None,
+    })
+}
+
 #[derive(Clone, PartialEq, Message)]
 struct Header {
-    #[prost(string, tag = "2")]
-    username: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    username: Bytes,
     #[prost(uint64, tag = "3")]
     auth_revision: u64,
 }
@@ -347,6 +382,27 @@ mod tests {
         let message = pb::LeaseRevokeRequest { id: 7 };
         let found = decoded(&request(9, &message, b"")).expect("is sound").expect("is one");
         assert_eq!(found, (nobody(), Op::LeaseRevoke { id: LeaseId(7) }));
+    }
+
+    #[test]
+    fn fields_that_etcd_has_skipped_change_nothing() {
+        let deep_groups = [[0x7b; 500], [0x7c; 500]].concat();
+        let odd: [&[u8]; 3] = [b"\x11\x07\0\0\0\0\0\0\0", b"\x0b\x08\x09\x0c", &deep_groups];
+        let plain: [(u32, &[u8]); 4] = [
+            (PUT, b"\x0a\x01a"),
+            (LEASE_GRANT, b"\x08\x3c"),
+            (ALARM, b"\x08\x01\x18\x01"),
+            (1200, b"\x0a\x01a"),
+        ];
+        for (kind, message) in plain {
+            let with = |more: &[u8]| {
+                let mut entry = Vec::new();
+                prost::encoding::bytes::encode(kind, &[message, more].concat(), &mut entry);
+                decoded(&entry).expect("etcd applies it").expect("it has an effect")
+            };
+            odd.iter().for_each(|more| assert_eq!(with(more), with(b"")));
+        }
+        assert!((0..2000).filter_map(name_of).all(|name| known_fields::of(name, b"").is_some()));
     }
 
     #[test]
