@@ -215,6 +215,10 @@ impl Machine {
         let Rules::Etcd(mixed) = self.rules() else {
             return self.advance_as_given((at, command), store, out, budget);
         };
+        if self.cannot_apply(store, command) {
+            let cause = "Holdfast cannot read this request of etcd: use the data of an etcd";
+            return Err(Fault::new("applying a log entry", at.to_string(), cause));
+        }
         let substitute = match self.task {
             Some(_) => self.substitute.take(),
             None => self.begin_mixed(mixed, command, store),

@@ -30,6 +30,7 @@
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared, and what a full disk stops |
 //! | [`repair`] | what a member with a damaged disk asks of its peers |
+//! | [`Yielding`], [`Stall`] | what a member in trouble still does beside etcds |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
 //!
@@ -109,6 +110,8 @@ use repair::{Losses, Repairs};
 use requests::Requests;
 use space::Space;
 use takeover::Mode;
+use takeover::stall::{Stall, check_forced_start};
+use takeover::yielding::Yielding;
 use turn::{LastTurn, NextPublication};
 
 #[derive(Clone, Debug)]
@@ -206,6 +209,8 @@ pub struct Node {
     last_turn: LastTurn,
     publication: NextPublication,
     mode: Mode,
+    yielding: Yielding,
+    stall: Option<Stall>,
 }
 
 impl Node {
@@ -220,6 +225,7 @@ impl Node {
         now: Instant,
     ) -> Result<Node, Fault> {
         let Recovered { boot, losses, log_began_late, lost_membership } = recovered;
+        check_forced_start(&boot)?;
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
         let checkpoints = Checkpoints::new(boot.checkpoint.clone());
@@ -258,6 +264,8 @@ impl Node {
             last_turn: LastTurn::default(),
             publication: NextPublication::default(),
             mode: Mode::Plain,
+            yielding: Yielding::default(),
+            stall: None,
             raft,
             config,
         };
@@ -277,7 +285,7 @@ impl Node {
         match input {
             Input::Wake => {}
             Input::WallClock { unix_ms } => self.take_wall_clock(unix_ms),
-            Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse_fenced(&request),
+            Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse(&request),
             Input::Request(request) => self.take_request(now, request, store),
             Input::Message { from, message } => self.receive(now, from, message, out),
             Input::Claimed(claim) => {
@@ -311,6 +319,7 @@ impl Node {
             Input::CheckpointUnusable | Input::CheckpointWanted => self.checkpoints.want(),
             Input::EntriesNeeded { after } => self.checkpoints.kept_after = after,
             Input::EtcdsCaughtUp => self.leases.pace.open_window(now),
+            Input::DiffersFromEtcd => self.note_difference(),
             Input::DiskFailed(fault) => self.disk_failed(fault, out),
             Input::Damage { is_unrepaired } => self.damage_changed(now, is_unrepaired),
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
@@ -407,6 +416,8 @@ impl Node {
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
             fence: self.fence(),
+            withdrawal: self.withdrawal(),
+            may_accuse: !self.is_beside_etcd() && !self.differs_from_etcd(),
             is_beside_etcd: self.is_beside_etcd(),
         }
     }
@@ -476,12 +487,13 @@ impl Node {
     fn state_replaced(&mut self, at: Position, mark: Mark) {
         #[rustfmt::skip]
         let Node {
-            applier, leases, checkpoints, unsaved, space, members, proposer, publication,
+            applier, leases, checkpoints, unsaved, space, members, proposer, publication, stall,
             // `installed` updates these in a fixed order, because they depend on each other.
             raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, disputes: _,
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
+            yielding: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -491,6 +503,7 @@ impl Node {
         members.state_replaced();
         proposer.state_replaced();
         publication.is_due = true;
+        *stall = None;
     }
 
     fn checkpointed(&mut self, now: Instant, at: Position, store: &impl Store, out: &mut Output) {
@@ -512,6 +525,7 @@ impl Node {
 
     fn set_full(&mut self, is_full: bool) {
         self.space.has_no_room = is_full;
+        self.findings.is_due |= self.is_beside_etcd();
         // A checkpoint frees log entries that are kept for slow followers, and records that nobody can read.
         if is_full {
             self.checkpoints.want();
@@ -637,8 +651,10 @@ impl Node {
         let send =
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
         // A leader that is being fenced still hands over.
-        let may_leave =
-            |it: &RaftMessage| self.fence().is_none() || it.kind == RaftKind::TimeoutNow;
+        let may_leave = |it: &RaftMessage| {
+            (self.fence().is_none() || it.kind == RaftKind::TimeoutNow)
+                && !self.invites_entries_in_vain(it)
+        };
         out.effects.extend(messages.into_iter().filter(may_leave).map(send));
     }
 

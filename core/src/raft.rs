@@ -457,7 +457,11 @@ impl Raft {
 
     /// Begins or ends a condition that does not follow from the log.
     pub(crate) fn set(&mut self, condition: Condition, holds: bool) {
+        let is_new = self.conditions.has(condition) != holds;
         self.conditions = self.conditions.with(condition, holds);
+        if is_new && condition == Condition::Yields {
+            self.draw_timeout();
+        }
     }
 
     /// Whether a snapshot install is pending, from the moment raft has accepted the snapshot.
@@ -524,6 +528,7 @@ impl Raft {
         let (own, leader) = (self.raw.id(), self.leader());
         let follows = self.role() == Role::Follower && leader.is_some();
         let timeout = match follows {
+            true if self.conditions.has(Condition::Yields) => 2 * low - 1,
             // One tick more than the time for which the others refuse their votes, because the
             // ticks of two members do not come at the same moment. Two ticks for each election.
             true => {

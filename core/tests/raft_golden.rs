@@ -15,6 +15,8 @@
 //!                            a new cluster; the first command of a script
 //!                            with `etcds` it is mixed, and its last N members greet as etcds
 //! caught-up n1               n1 hears that the etcds have applied its revocations
+//! differs n1                 n1 hears that its data differ from an etcd's
+//! unreadable n1 n2           n2 forwards an entry to n1 that only the etcds can apply
 //! leases n1 COUNT TTL        grants so many leases, and prints nothing
 //! elect n1                   time passes on n1 alone until it leads
 //! run 500ms [n1]             time passes on all members, or on n1 alone

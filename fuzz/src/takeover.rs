@@ -90,6 +90,9 @@ fn translate(message: &Message, release: Release) {
     store.absorb(&mut takeover::genesis());
     let mut machine = Machine::load(&limits, &store);
     for (entry, index) in ours.entries.iter().zip(1..) {
+        if codec::translated_command(&entry.data).is_some_and(|it| it.op.is_unreadable()) {
+            return;
+        }
         let commands = match entry.kind {
             EntryKind::Normal => codec::decode_entry(&entry.data),
             _ => codec::decode_change(&entry.data).map(|command| vec![command]),

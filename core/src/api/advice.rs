@@ -26,6 +26,9 @@ pub enum Finding {
     FoundedTwice,
     OldCopy,
     Removed,
+    Stalled,
+    FullBesideEtcd,
+    LostDataInTakeover,
 }
 
 /// What a finding does to the member.
@@ -36,6 +39,8 @@ pub enum Consequence {
     /// The member stays up, and does none of its duties while the finding lasts.
     Fenced,
     Exits,
+    /// The member goes on voting, and sends its clients to other members.
+    Withdraws,
 }
 
 /// The situation in which a remedy helps.
@@ -52,6 +57,8 @@ pub enum Case {
     MembersAreDown,
     IsLastCopy,
     Otherwise,
+    TakeoverGoesOn,
+    TakeoverEnds,
 }
 
 /// One action of an operator.
@@ -72,6 +79,9 @@ pub enum Step {
     Force,
     CorrectUrls,
     RejoinOthers,
+    FreeSpace,
+    JoinAsShadow,
+    GoBack,
 }
 
 /// Steps that end a finding.
@@ -95,11 +105,12 @@ const REPLACE: Remedy = (Case::OthersServe, &[Step::Stop, Step::MoveAside, Step:
 const PUT_BACK: Remedy = (Case::DataAreElsewhere, &[Step::Stop, Step::PutDataBack, Step::Start]);
 const START_OTHERS: Remedy = (Case::MembersAreDown, &[Step::StartOthers]);
 const BEGIN_ANEW: Remedy = (Case::NewOnPurpose, &[Step::StopPeers, Step::Stop, Step::Start]);
+const GO_BACK: Remedy = (Case::TakeoverEnds, &[Step::GoBack]);
 const REBUILD: Remedy =
     (Case::Otherwise, &[Step::StopAll, Step::Force, Step::CorrectUrls, Step::RejoinOthers]);
 
 impl Finding {
-    pub const ALL: [Finding; 13] = {
+    pub const ALL: [Finding; 16] = {
         use Finding::*;
         [
             Contradicted,
@@ -115,6 +126,9 @@ impl Finding {
             FoundedTwice,
             OldCopy,
             Removed,
+            Stalled,
+            FullBesideEtcd,
+            LostDataInTakeover,
         ]
     };
 
@@ -144,6 +158,9 @@ impl Finding {
                 "this member's data directory is an old copy: its cluster has gone on"
             }
             Finding::Removed => "the member has been permanently removed from the cluster",
+            Finding::Stalled => "this member cannot apply an entry of etcd",
+            Finding::FullBesideEtcd => "this member's disk is full during a take-over",
+            Finding::LostDataInTakeover => "this member has lost its data during a take-over",
         }
     }
 
@@ -171,7 +188,11 @@ impl Finding {
             Finding::OtherHistory => {
                 "Only some members were restored, or from different snapshots."
             }
-            Finding::LostData => "The member has started with an empty directory.",
+            Finding::Stalled => "A request is beyond the limits of a mixed cluster.",
+            Finding::FullBesideEtcd => "The volume is too small, or has other files.",
+            Finding::LostData | Finding::LostDataInTakeover => {
+                "The member has started with an empty directory."
+            }
             Finding::FoundedTwice => {
                 "It has founded its cluster again with an empty directory, and has taken writes."
             }
@@ -187,7 +208,10 @@ impl Finding {
         match self {
             Contradicted | Empty | Elsewhere | Misplaced => Consequence::Fenced,
             PeerContradicts | PeersAreEmpty | AwaitsData | NoLeader => Consequence::GoesOn,
-            OtherHistory | LostData | FoundedTwice | OldCopy | Removed => Consequence::Exits,
+            OtherHistory | LostData | FoundedTwice | OldCopy | Removed | LostDataInTakeover => {
+                Consequence::Exits
+            }
+            Stalled | FullBesideEtcd => Consequence::Withdraws,
         }
     }
 
@@ -222,6 +246,9 @@ impl Finding {
             Finding::OtherHistory => {
                 &[(Case::OthersWereRestored, &[MoveAside, RestoreSame, Start]), REPLACE, REBUILD]
             }
+            Finding::Stalled => &[GO_BACK],
+            Finding::FullBesideEtcd => &[(Case::TakeoverGoesOn, &[FreeSpace]), GO_BACK],
+            Finding::LostDataInTakeover => &[PUT_BACK, (Case::TakeoverGoesOn, &[JoinAsShadow])],
             Finding::LostData | Finding::OldCopy => &[PUT_BACK, REPLACE, REBUILD],
         }
     }
@@ -256,6 +283,8 @@ impl Case {
             Case::NewFolderIsWanted => "If the folder that now has the path is the right one",
             Case::MembersAreDown => "If members are down or cut off",
             Case::IsLastCopy => "If this directory has the last copy of the data",
+            Case::TakeoverGoesOn => "To go on with the take-over",
+            Case::TakeoverEnds => "To go back to etcd, if the etcds still serve",
             Case::Otherwise => {
                 "Otherwise go on from one member, and give up the writes that it lacks"
             }
@@ -281,6 +310,11 @@ impl Step {
             Step::UpdateUrls => {
                 format!("run `holdfast ctl member update {id} --peer-urls {peer_urls}` against them")
             }
+            Step::FreeSpace => format!("free space on the volume of {data_dir}, or enlarge it"),
+            Step::JoinAsShadow => format!(
+                "run `holdfast ctl member remove {name}`, and add a new learner with `holdfast ctl takeover next`"
+            ),
+            Step::GoBack => "leave this member running, and repeat `holdfast ctl takeover back`".into(),
             Step::StopPeers => "stop the members of the other cluster".into(),
             Step::ReplacePeers => "stop each peer that the message names, move its folder `member` \
                                    aside, and replace it with `holdfast ctl member replace`"

@@ -62,9 +62,15 @@ pub enum Condition {
     Mixed,
     /// An assumption is broken (`node/members/findings.rs`).
     Fenced,
+    /// It leaves the leadership to others if it can (`node/takeover/yielding.rs`).
+    Yields,
+    /// It cannot keep up with its etcds, and sends its clients to them.
+    Withdrawn,
+    /// It has not applied a committed change of the voters (`node/takeover/stall.rs`).
+    MissesChange,
 }
 
-const FORBIDDEN: [(Condition, &[Duty]); 11] = {
+const FORBIDDEN: [(Condition, &[Duty]); 13] = {
     use Duty::*;
     [
         // An empty store must not reach the archive. It does not show whether the cluster is mixed.
@@ -78,6 +84,8 @@ const FORBIDDEN: [(Condition, &[Duty]); 11] = {
         (Condition::Leaves, &[NameRole]),
         // Its clients must move to another member.
         (Condition::OnlyVotes, &[NameLeader]),
+        (Condition::Withdrawn, &[Serve]),
+        (Condition::MissesChange, &[Lead]),
         (Condition::Forces, &[Apply]),
         // A restore applies the entries of an archive by Holdfast's rules. A learner must not stop the
         // writes of etcds.

@@ -257,6 +257,10 @@ pub enum TakeoverOp {
     Downgrade { target: Option<Version> },
     /// Ends the mixed state for good, if it has exactly these members. Their ids ascend.
     Switch { members: Vec<MemberId> },
+    /// Stands for a request of etcd that Holdfast cannot translate.
+    Unreadable,
+    /// Adds a user or a role whose name is not UTF-8, as etcd 3.6 does for root. Holdfast cannot.
+    UnreadableName,
 }
 
 /// A note of how long a lease has left.
@@ -270,6 +274,11 @@ pub struct LeaseNote {
 }
 
 impl Op {
+    /// Whether this stands for a request of etcd that Holdfast cannot carry out.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Op::Takeover(TakeoverOp::Unreadable | TakeoverOp::UnreadableName))
+    }
+
     /// Whether the request adds data, so that a full disk or quota refuses it. Deletes, compactions
     /// and revocations free space and always pass.
     pub fn needs_space(&self) -> bool {

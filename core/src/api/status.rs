@@ -1,6 +1,7 @@
 //! A node's public state after a turn, for Maintenance.Status, health checks and metrics.
 
 use crate::api::advice::Finding;
+use crate::api::rejection::Rejection;
 use crate::id::{Index, MemberId, Position, Term};
 
 /// Raft role (thesis 3.3, 9.6, 4.2.1).
@@ -35,9 +36,15 @@ pub struct Status {
     /// The reason for which the member is fenced, if it is.
     #[doc(hidden)]
     pub fence: Option<Finding>,
+    /// The reason for which the member sends its clients to other members, if it does.
+    #[doc(hidden)]
+    pub withdrawal: Option<Finding>,
     /// Whether a member of the cluster may be an etcd.
     #[doc(hidden)]
     pub is_beside_etcd: bool,
+    /// Whether no member is an etcd, and this one has not differed from an etcd.
+    #[doc(hidden)]
+    pub may_accuse: bool,
 }
 
 /// A member that stops first saves its state, unless less log than this follows the last
@@ -45,6 +52,12 @@ pub struct Status {
 pub(crate) const REPLAYED_BYTES: u64 = 1 << 20;
 
 impl Status {
+    /// The answer to clients, if the member serves none.
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Option<Rejection> {
+        self.fence.map(|_| Rejection::Fenced).or(self.withdrawal.map(|_| Rejection::Stopped))
+    }
+
     /// Whether a start from this state would have little to replay.
     pub fn is_saved(&self) -> bool {
         !self.saving && self.unsaved_bytes < REPLAYED_BYTES

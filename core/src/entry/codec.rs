@@ -5,6 +5,7 @@
 //! ```text
 //! entry    := version:01 count:varint command * count
 //!           | version:02 original:bytes command              (from etcd, with the bytes of its entry)
+//!           | version:03 original:bytes command              (the same, if it cannot be translated)
 //! command  := member:u64le incarnation:u64le sequence:varint auth_revision:varint user:bytes op
 //! op       := 01 put | 02 delete | 03 txn | 04 revision:int          (put, delete, txn, compact)
 //!           | 05 lease:i64le ttl:int | 06 lease:i64le                (lease grant, lease revoke)
@@ -77,7 +78,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::api::request::{Op, Txn, TxnOp};
+use crate::api::request::{Op, TakeoverOp, Txn, TxnOp};
 use crate::entry::command::Command;
 pub(crate) use date::{ROOM_BYTES, finish_in_room};
 pub use date::{time_of, with_time};
@@ -94,7 +95,10 @@ const VERSION: u8 = 1;
 /// The version of entries that keep the bytes from which they were translated.
 const WITH_ORIGINAL: u8 = 2;
 
-/// Deepest nesting of transactions in such an entry. etcd allows 129 levels by default.
+/// The same for [`TakeoverOp::Unreadable`]. An earlier release would skip that command, and must halt.
+const UNREADABLE: u8 = 3;
+
+/// Deepest nesting of transactions in a translated entry. etcd allows 129 levels by default.
 const ORIGINAL_DEPTH_MAX: usize = 160;
 
 /// Most bytes of an entry's head: its version and the count of commands.
@@ -175,7 +179,7 @@ fn decode_any(data: &Bytes) -> Result<Vec<Command>, CodecError> {
     }
     let mut reader = decode::Reader::new(data);
     let version = reader.byte()?;
-    if version == WITH_ORIGINAL {
+    if matches!(version, WITH_ORIGINAL | UNREADABLE) {
         reader.bytes()?;
         reader.depth_left = ORIGINAL_DEPTH_MAX;
         let command = reader.command()?;
@@ -195,7 +199,9 @@ pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes>
     if matches!(&command.op, Op::Txn(txn) if !fits_depth(txn, ORIGINAL_DEPTH_MAX)) {
         return None;
     }
-    let mut writer = encode::Writer::appending(vec![WITH_ORIGINAL]);
+    let is_unreadable = command.op == Op::Takeover(TakeoverOp::Unreadable);
+    let mut writer =
+        encode::Writer::appending(vec![if is_unreadable { UNREADABLE } else { WITH_ORIGINAL }]);
     writer.bytes(original);
     writer.command(command);
     Some(writer.finish().into())
@@ -205,8 +211,13 @@ pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes>
 #[doc(hidden)]
 pub fn original_of(data: &Bytes) -> Option<Bytes> {
     let mut reader = decode::Reader::new(data);
-    reader.byte().ok().filter(|version| *version == WITH_ORIGINAL)?;
+    reader.byte().ok().filter(|version| matches!(*version, WITH_ORIGINAL | UNREADABLE))?;
     reader.bytes().ok()
+}
+
+/// The command in an entry of [`encode_with_original`], of either kind.
+pub fn translated_command(data: &Bytes) -> Option<Command> {
+    original_of(data).and_then(|_| decode_any(data).ok()?.pop())
 }
 
 fn can_be_encoded(command: &Command) -> bool {
@@ -256,7 +267,7 @@ impl fmt::Display for CodecError {
         match self.problem {
             Problem::Version(version) => write!(
                 f,
-                "entry codec version {version} is newer than this program's {WITH_ORIGINAL}: upgrade it"
+                "entry codec version {version} is newer than this program's {UNREADABLE}: upgrade it"
             ),
             Problem::Truncated => write!(f, "the entry ends within an item at byte {offset}"),
             Problem::Number => write!(f, "a number of more than 64 bits at byte {offset}"),

@@ -98,6 +98,17 @@ impl Machine {
         })
     }
 
+    /// Whether a command may have an effect in etcd that it cannot have here.
+    pub(crate) fn cannot_apply(&mut self, view: &dyn View, command: &Command) -> bool {
+        match command.op {
+            Op::Takeover(TakeoverOp::Unreadable) => true,
+            Op::Takeover(TakeoverOp::UnreadableName) => {
+                self.guard.permit(view, &command.identity, Act::Admin).is_ok()
+            }
+            _ => false,
+        }
+    }
+
     /// Prepares a command of a mixed state. Returns the command to apply in its place, if one is needed.
     pub(super) fn begin_mixed(
         &mut self,
@@ -242,7 +253,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, op: &Op) -> Option<Result<Body, Reje
 
 fn perform(draft: &mut Draft<'_>, mixed: Mixed, op: &TakeoverOp) -> Result<Body, Rejection> {
     match op {
-        TakeoverOp::Nothing => {}
+        TakeoverOp::Nothing | TakeoverOp::Unreadable | TakeoverOp::UnreadableName => {}
         TakeoverOp::Downgrade { target } => {
             let value = Mixed { downgrade: *target, ..mixed }.value();
             draft.set(Table::Meta, Bytes::from_static(KEY), value);

@@ -159,6 +159,11 @@ pub enum Fact {
     HandsOverForRoom {
         to: MemberId,
     },
+    /// This leader of a mixed cluster is in trouble, and offers the leadership to a peer.
+    #[doc(hidden)]
+    Yields {
+        to: MemberId,
+    },
     /// The scrubber has read all files.
     Scrubbed {
         bytes: u64,
@@ -233,6 +238,7 @@ impl fmt::Display for Fact {
             Fact::HandsOverForRoom { to } => {
                 write!(f, "this leader's disk is full, so it hands over to {to}")
             }
+            Fact::Yields { to } => write!(f, "this leader is unfit, so it hands over to {to}"),
             Fact::Scrubbed { bytes } => write!(f, "the scrubber has read {bytes} bytes"),
             Fact::Found(found) => write!(f, "{}: {}", found.finding.message(), found.seen),
             Fact::Resolved(finding) => write!(f, "no longer: {}", finding.message()),

@@ -78,6 +78,8 @@ pub enum Input {
     /// The etcds have applied what was committed when [`Node::awaits_etcds`](super::Node::awaits_etcds)
     /// became true.
     EtcdsCaughtUp,
+    /// A comparison has found that this member's data differ from an etcd's.
+    DiffersFromEtcd,
     /// The member must stop. A leader begins to hand over if another voter can take over, and the
     /// driver stops it later. Otherwise `Effect::Halt` follows at once.
     DiskFailed(Fault),

@@ -28,6 +28,7 @@ use std::time::Duration;
 use super::NodeContext;
 use super::proposer::Proposer;
 use super::ready::appends::Appended;
+use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{MemberId, Term};
 use crate::node::fact::Fact;
@@ -108,7 +109,7 @@ impl Leadership {
         if node.leader != Some(peer) {
             return;
         }
-        let can_replace = raft.leader_ended();
+        let can_replace = raft.leader_ended() && !raft.conditions().has(Condition::Yields);
         let before = raft.voters().into_iter().filter(|id| *id != peer && *id < node.member);
         // The heartbeat interval is at least the time that a message takes to another member and
         // back.

@@ -58,7 +58,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Space {
     member: MemberId,
-    quota_bytes: Option<u64>,
+    pub quota_bytes: Option<u64>,
     /// The disk has no room for the log to grow, or for a superblock.
     pub has_no_room: bool,
     /// Writers wait for a checkpoint that cannot be written.

@@ -4,7 +4,8 @@
 //!  1. An entry has one command and no time, because etcd's entries have no room for more.
 //!  2. The node publishes no birth, notes no remaining times of leases, clears no alarm, replaces no
 //!     member, and answers no question of a repair.
-//!  3. A learner raises no alarm, and tells no hash to a peer. So it cannot stop its cluster.
+//!  3. A learner raises no alarm, and tells no hash to a peer. So it cannot stop its cluster. Beside an
+//!     etcd no voter raises an alarm either. The etcds keep the quota, because they count bytes differently.
 //!  4. A command that Holdfast's rules refuse stays out of the log. The refusal waits for a read index,
 //!     because this member may lack the entry that has allowed the command.
 //!
@@ -12,6 +13,8 @@
 //! they would be one entry.
 
 pub(super) mod pace;
+pub(super) mod stall;
+pub(super) mod yielding;
 
 use super::{IndexWaiter, Node};
 use crate::api::rejection::Rejection;
@@ -79,6 +82,19 @@ impl Node {
                 || all.any(|id| id != self.config.member && !self.members.is_of_holdfast(id));
         }
         self.leases.pace.is_on = self.is_beside_etcd();
+        self.space.quota_bytes = self.config.limits.quota_bytes.filter(|_| !self.is_beside_etcd());
+        self.raft.log_mut().withholds_snapshots = self.differs_from_etcd();
+    }
+
+    pub(super) fn note_difference(&mut self) {
+        self.yielding.differs = true;
+        self.raft.log_mut().withholds_snapshots = self.differs_from_etcd();
+    }
+
+    /// A leader sends the missing entries again for each answer to a heartbeat, and each of its reads
+    /// causes a heartbeat. A full member would cost an etcd that work for nothing.
+    pub(super) fn invites_entries_in_vain(&self, message: &RaftMessage) -> bool {
+        message.kind == RaftKind::HeartbeatResponse && self.is_full_beside_etcd()
     }
 
     /// Whether further revocations wait until the etcds have applied the committed ones.
@@ -123,16 +139,16 @@ impl Node {
             return self.admit(now, request);
         };
         let command = Command::new(id, identity, op);
-        let has_stranger = matches!(&command.op, Op::Takeover(TakeoverOp::Switch { members })
-            if !members.iter().all(|id| *id == self.config.member || self.members.is_of_holdfast(*id)));
-        if !has_stranger && self.machine.admits(view, &command).is_ok() {
+        let is_unfit_switch = matches!(&command.op, Op::Takeover(TakeoverOp::Switch { members })
+            if self.yielding.differs || !members.iter().all(|id| *id == self.config.member || self.members.is_of_holdfast(*id)));
+        if !is_unfit_switch && self.machine.admits(view, &command).is_ok() {
             let Command { identity, op, .. } = command;
             return self.admit(now, Request { id, identity, ask: Ask::Propose(op), deadline });
         }
         if !self.open_request(id, deadline, true) {
             return;
         }
-        let held = match has_stranger {
+        let held = match is_unfit_switch {
             true => Err(Rejection::Unhealthy),
             false => self.space.held.hold(command, &self.config.limits),
         };
@@ -149,6 +165,8 @@ impl Node {
             _ if !self.is_mixed() => Some(message),
             Message::Repair(Repair::AskEntries { .. } | Repair::AskState { .. }) => None,
             Message::HashAsk(_) if self.raft.role() == Role::Learner => None,
+            // A stalled leader only brings its successor up to date.
+            Message::Raft(it) if it.kind == RaftKind::Propose && self.stall.is_some() => None,
             Message::Raft(mut proposal) if proposal.kind == RaftKind::Propose => {
                 proposal.entries = proposal.entries.into_iter().flat_map(single_commands).collect();
                 Some(Message::Raft(proposal))

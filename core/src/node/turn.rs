@@ -229,6 +229,7 @@ impl Node {
         self.tend_comparisons(now, out);
         self.tend_repairs(now, out);
         self.tick_full_disks(now, out);
+        self.tend_yielding(now, out);
         self.expire_requests(now, out);
         self.revisit_renewals();
         self.leases.pace.tick(now, self.config.limits.election_timeout);
@@ -278,7 +279,9 @@ impl Node {
             self.unsaved.ordered();
         }
         let cache_bytes = if self.raft.is_alone() { 0 } else { limits.log_cache_bytes };
-        self.raft.log_mut().evict(applied.index, cache_bytes);
+        self.raft
+            .log_mut()
+            .evict(self.stall.map_or(applied.index, |stall| stall.passed), cache_bytes);
         for WantedEntries { number, from, below, bytes_max } in self.raft.log_mut().take_wanted() {
             out.effects.push(Effect::Fetch { number, from, below, bytes_max });
         }

@@ -78,6 +78,8 @@ pub struct Log {
     /// The entry of the switch from etcd, or 0. A member that has joined later does not begin with
     /// etcd's first state. So it needs a snapshot with this entry, even if the log still has entry 1.
     pub(crate) switched: Index,
+    /// The state may be wrong, so no peer gets it.
+    pub(crate) withholds_snapshots: bool,
 }
 
 impl Log {
@@ -97,6 +99,7 @@ impl Log {
             fetches: RefCell::default(),
             stale: Cell::new(false),
             switched: Index(0),
+            withholds_snapshots: false,
         };
         log.append(&entries);
         log
@@ -328,7 +331,7 @@ impl Storage for Log {
             self.stale.set(true);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
-        if at == 0 || at < request_index || at + 1 < self.first {
+        if at == 0 || at < request_index || at + 1 < self.first || self.withholds_snapshots {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         Ok(message::meta_to_raft(&self.checkpoint))

@@ -9,14 +9,16 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::{Ask, DeleteRange, KeyRange, Op, Put, RangeEnd};
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::api::status::Role;
-use holdfast_core::id::{Index, LeaseId, MemberId, RequestId, Revision};
+use holdfast_core::entry::{Entry, EntryKind};
+use holdfast_core::id::{Index, LeaseId, MemberId, RequestId, Revision, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
+use holdfast_core::message::{Message, RaftKind, RaftMessage};
 use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 
 use super::show;
-use super::world::World;
+use super::world::{World, odd_entry};
 use crate::runner::Printed;
 
 /// A script's cluster, and its open requests with the commands that have made them.
@@ -40,7 +42,7 @@ impl Script {
                 self.request(name, rest)?;
             }
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
-            "caught-up" | "leases" => self.takeover(name, rest)?,
+            "caught-up" | "differs" | "unreadable" | "leases" => self.takeover(name, rest)?,
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
@@ -82,6 +84,16 @@ impl Script {
         let (id, world) = (member_of(rest)?, self.world()?);
         match name {
             "caught-up" => world.give(id, Input::EtcdsCaughtUp),
+            "differs" => world.give(id, Input::DiffersFromEtcd),
+            "unreadable" => {
+                let (from, data) = (member(rest.get(1))?, odd_entry(false));
+                let entries = vec![Entry { at: Default::default(), kind: EntryKind::Normal, data }];
+                let proposal = RaftMessage {
+                    entries,
+                    ..RaftMessage::new(RaftKind::Propose, from, id, Term(0))
+                };
+                world.give(id, Input::Message { from, message: Message::Raft(proposal) });
+            }
             _ => {
                 let (count, ttl) = (number(rest.get(1))? as i64, number(rest.get(2))? as i64);
                 let grant = |id| Ask::Propose(Op::LeaseGrant { id: LeaseId(id), ttl });

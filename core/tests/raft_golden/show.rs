@@ -33,6 +33,7 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::Resolved(_)
         | Fact::Spared { .. }
         | Fact::HandsOverForRoom { .. }
+        | Fact::Yields { .. }
         | Fact::EntriesLost { .. } => true,
         Fact::LeaderChanged { .. }
         | Fact::Committed { .. }

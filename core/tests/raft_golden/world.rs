@@ -7,9 +7,11 @@ use std::time::Duration;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::membership::{PeerRefusal, Started, Version};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{Ask, Identity, Request};
+use holdfast_core::api::request::{Ask, Identity, Op, Request, TakeoverOp};
 use holdfast_core::api::response::{Member, Response};
 use holdfast_core::api::status::{Role, Status};
+use holdfast_core::entry::codec;
+use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
@@ -207,7 +209,10 @@ impl World {
         let losses = Losses { lacks_state, ..Losses::default() };
         let recovered = Recovered { losses, ..Recovered::intact(boot) };
         let node = Node::start(config, recovered, &slot.store, slot.now);
-        slot.node = Some(node.expect("a log that was written by a node starts one"));
+        match node {
+            Err(fault) if force_new => return self.lines.push(format!("{id} refuses: {fault}")),
+            node => slot.node = Some(node.expect("a log that was written by a node starts one")),
+        }
         for peer in self.slots.keys().copied().collect::<Vec<_>>() {
             self.greet(id, peer);
             self.greet(peer, id);
@@ -296,7 +301,12 @@ impl World {
         }
     }
 
-    pub fn give(&mut self, to: MemberId, input: Input) {
+    pub fn give(&mut self, to: MemberId, mut input: Input) {
+        if let Input::Message { message: Message::Raft(message), .. } = &mut input {
+            let odd =
+                message.entries.iter_mut().filter(|it| codec::original_of(&it.data).is_some());
+            odd.for_each(|entry| entry.data = odd_entry(self.etcds.contains(&to)));
+        }
         let Some(slot) = self.slots.get_mut(&to) else { return };
         if slot.node.is_some() {
             slot.inbox.push_back(input);
@@ -496,6 +506,13 @@ impl World {
             self.give(id, Input::Installed { meta });
         }
     }
+}
+
+/// An entry that only an etcd can apply, as an etcd has it or as a member of Holdfast has it.
+pub fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
+    let op = if is_for_etcd { TakeoverOp::Nothing } else { TakeoverOp::Unreadable };
+    let command = Command::of_etcd(Release::OLDEST, 0, Identity::SYSTEM, Op::Takeover(op));
+    codec::encode_with_original(&command, b"odd").expect("it is no transaction")
 }
 
 impl Slot {

@@ -540,7 +540,9 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     }
     let stream = target.connect().await;
     let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
-    Link::open(stream, &endpoint, options.receive_max).await
+    // With several endpoints, another one is the better choice.
+    let probe_after = (options.endpoints.len() == 1).then_some(PATIENCE);
+    Link::open_probing(stream, &endpoint, options.receive_max, probe_after).await
 }
 
 fn metadata(token: &Token) -> MetadataMap {

@@ -10,11 +10,12 @@
 
 use std::error::Error;
 use std::fmt::{self, Display, Formatter};
-use std::future::{Ready, ready};
+use std::future::{Ready, pending, ready};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready as poll_ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -66,20 +67,44 @@ impl Link {
         endpoint: &Endpoint,
         receive_max: usize,
     ) -> io::Result<Link> {
+        Link::open_probing(stream, endpoint, receive_max, None).await
+    }
+
+    /// Like [`Link::open`]. A server that is silent for `probe_after` gets a health check. A member
+    /// that has withdrawn from a take-over speaks only after a call.
+    pub(crate) async fn open_probing(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        endpoint: &Endpoint,
+        receive_max: usize,
+        probe_after: Option<Duration>,
+    ) -> io::Result<Link> {
         let (said, mut phase) = watch::channel(Phase::Silent);
         let failure = Arc::new(OnceLock::new());
         let once = Once(Some(MonitoredStream { stream, said, failure: failure.clone() }));
         let channel = endpoint.connect_with_connector(once).await.map_err(io::Error::other)?;
-        let heard = phase.wait_for(|phase| *phase != Phase::Silent).await;
-        if !heard.is_ok_and(|phase| *phase == Phase::Open) {
+        // The callers have checked the size of the requests.
+        let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
+        let link = Link { grpc: grpc.max_decoding_message_size(receive_max), phase: phase.clone() };
+        let probe = async {
+            if let Some(pause) = probe_after {
+                tokio::time::sleep(pause).await;
+                drop(link.ask(HEALTH_CHECK, MetadataMap::new(), Bytes::new()).await);
+            }
+            pending().await
+        };
+        let heard = async { drop(phase.wait_for(|phase| *phase != Phase::Silent).await) };
+        tokio::select! {
+            biased;
+            () = heard => {}
+            () = probe => {}
+        }
+        if !link.is_open() {
             return Err(match failure.get() {
                 Some(why) => io::Error::new(io::ErrorKind::InvalidData, why.as_str()),
                 None => io::ErrorKind::UnexpectedEof.into(),
             });
         }
-        // The callers have checked the size of the requests.
-        let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
-        Ok(Link { grpc: grpc.max_decoding_message_size(receive_max), phase })
+        Ok(link)
     }
 
     pub fn is_open(&self) -> bool {
@@ -183,6 +208,7 @@ impl Fault {
     }
 }
 
+const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The start of tonic's message about an answer over the limit.
 const TOO_LARGE: &str = "Error, decoded message length too large: found ";
 /// The text of HTTP/2's error for a request that the server has not processed, because it is about

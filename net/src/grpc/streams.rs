@@ -364,11 +364,13 @@ impl Streams {
     /// Prepares a shutdown. All connections, also future ones, tell their clients to go elsewhere,
     /// finish their open calls, and end.
     pub fn drain(&self) {
-        let connections = {
-            let mut table = self.table.borrow_mut();
-            table.draining = true;
-            table.connections.clone()
-        };
+        self.table.borrow_mut().draining = true;
+        self.drain_present();
+    }
+
+    /// Like [`Streams::drain`], but later connections stay.
+    pub fn drain_present(&self) {
+        let connections = self.table.borrow().connections.clone();
         for shared in connections.into_values() {
             shared.draining.set(true);
             shared.ring();

@@ -7,6 +7,8 @@
 //!     of a change of keys, or the whole entry of any other command.
 //!  3. etcd gets only requests that it knows, because another one ends it at every start. A command
 //!     that changes nothing in etcd travels as a question for the status of authentication.
+//!  4. An entry that cannot be translated is stored all the same, as [`TakeoverOp::Unreadable`]. The etcds
+//!     may need this member's acknowledgement.
 //!
 //! Worked example: `22 06 0a 01 62 12 01 32 a2 06 02 08 07` is etcd's request 7, a put of "b". It becomes
 //! the command `put b=2` with that etcd's release and the sequence number 7.
@@ -73,16 +75,21 @@ struct Header {
 /// Translates an entry that an etcd of this release has sent.
 ///
 /// # Errors
-/// The entry is damaged, of an unknown kind, too large, or nested too deeply.
+/// The entry is too large, or of a kind at which etcd itself ends.
 pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
-    let (kind, data) = match entry.kind {
-        raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Bytes::new()),
-        raftpb::NORMAL => (EntryKind::Normal, translate(&entry.data, release, flags)?),
+    let (kind, translated) = match entry.kind {
+        raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Ok(Bytes::new())),
+        raftpb::NORMAL => (EntryKind::Normal, translate(&entry.data, release, flags)),
         raftpb::CONF_CHANGE => {
-            (EntryKind::ConfChange, change::from_etcd(&entry.data, release, flags.learners_max)?)
+            (EntryKind::ConfChange, change::from_etcd(&entry.data, release, flags.learners_max))
         }
         other => return Err(format!("it has the unknown kind {other}")),
     };
+    let data = translated.ok().filter(|data| data.len() <= ENTRY_BYTES_MAX).unwrap_or_else(|| {
+        let command =
+            Command::of_etcd(release, 0, Identity::SYSTEM, Op::Takeover(TakeoverOp::Unreadable));
+        codec::encode_with_original(&command, &entry.data).expect("it is no transaction")
+    });
     if data.len() > ENTRY_BYTES_MAX {
         return Err(format!("it needs {} bytes, and the limit is {ENTRY_BYTES_MAX}", data.len()));
     }
@@ -112,7 +119,7 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
     let mut envelope = Envelope::decode(data.clone()).map_err(|error| error.to_string())?;
     let header = envelope.header.take().unwrap_or_default();
     let command = if header.own_entry.is_empty() {
-        let (identity, op) = operation(data, envelope, flags)?;
+        let (identity, op) = operation(data, (envelope, &header), flags)?;
         let identity = if identity == root() { Identity::SYSTEM } else { identity };
         codec::with_decoded_sender(match header.own_id[..] {
             [member, run, sequence] => {
@@ -126,7 +133,7 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
         let [command] = commands.try_into().map_err(|_| "it has several commands")?;
         command
     };
-    if codec::encoded_len(&command) != usize::MAX {
+    if codec::encoded_len(&command) != usize::MAX && !command.op.is_unreadable() {
         let plain = codec::encode_entry(std::slice::from_ref(&command));
         if encode(&command, &plain) == *data {
             return Ok(plain);
@@ -136,7 +143,11 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
 }
 
 /// The user and the operation of a request of etcd.
-fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity, Op), String> {
+fn operation(
+    data: &Bytes,
+    (envelope, header): (Envelope, &Header),
+    flags: Flags,
+) -> Result<(Identity, Op), String> {
     let version =
         |text: &str| Release::parse(text).map(Release::version).ok_or("it has an invalid version");
     let op = match envelope {
@@ -156,24 +167,31 @@ fn operation(data: &Bytes, envelope: Envelope, flags: Flags) -> Result<(Identity
             }
             Ok(Some(request)) => return Ok(request),
             Ok(None) => Op::Takeover(TakeoverOp::Nothing),
-            // etcd 3.6 logs names that are not UTF-8, even for a client without permission. Such a client
-            // must not stop this member. If the request has an effect, the comparison of users shows it.
-            Err(why) if why.contains("UTF-8") || is_about_users(data) => {
-                Op::Takeover(TakeoverOp::Nothing)
-            }
-            Err(why) => return Err(why),
+            // etcd 3.6 logs names that are not UTF-8, even for a client without permission.
+            Err(why) => match kind_about_users(data).ok_or(why)? {
+                USER_ADD | ROLE_ADD => {
+                    let who =
+                        Identity { user: header.user.clone(), auth_revision: header.auth_revision };
+                    return Ok((who, Op::Takeover(TakeoverOp::UnreadableName)));
+                }
+                // No user and no role of this state has such a name, so etcd refuses the request.
+                _ => Op::Takeover(TakeoverOp::Nothing),
+            },
         },
     };
     Ok((Identity::default(), op))
 }
 
-/// Whether a request of etcd is one of those for users and roles.
-fn is_about_users(mut data: &[u8]) -> bool {
+const USER_ADD: u32 = 1100;
+const ROLE_ADD: u32 = 1200;
+
+/// The kind of a request of etcd, if it is one of those for users and roles.
+fn kind_about_users(mut data: &[u8]) -> Option<u32> {
     let mut numbers = std::iter::from_fn(|| {
         let (number, wire_type) = decode_key(&mut data).ok()?;
         skip_field(wire_type, number, &mut data, DecodeContext::default()).ok().map(|()| number)
     });
-    numbers.any(|number| matches!(number, 1100..=1107 | 1200..=1204))
+    numbers.find(|number| matches!(number, 1100..=1107 | 1200..=1204))
 }
 
 /// The request of etcd for the only command of `entry`.

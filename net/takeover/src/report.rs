@@ -57,4 +57,7 @@ pub struct Report {
     /// Whether the last few comparisons were all incomplete.
     #[prost(bool, tag = "8")]
     pub is_outdated: bool,
+    /// Why the member serves no clients. Empty if it does.
+    #[prost(string, tag = "9")]
+    pub withdrawal: String,
 }

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::advice::Finding;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
@@ -330,7 +331,12 @@ impl<R: Runtime> Member<R> {
             self.runtime.sleep(PUBLISH_RETRY / 20).await;
         }
         loop {
-            self.ready.set_fenced(self.sessions.borrow().view().status().fence.is_some());
+            let status = self.sessions.borrow().view().status();
+            // A supervisor ends a member that never becomes ready, and the etcds may need its vote.
+            if status.withdrawal == Some(Finding::Stalled) {
+                return;
+            }
+            self.ready.set_fenced(status.fence.is_some());
             let op = Op::Publish {
                 member: self.config.boot.member,
                 name: self.config.name.clone(),

@@ -14,7 +14,8 @@
 //! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
 //! connections nothing; (4) an HTTP/2 connection gets no byte before the member is ready, as in etcd,
 //! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
-//! get an answer.
+//! get an answer; (5) a member that has withdrawn is silent, too, until a call arrives. Go's gRPC sends
+//! none before the server's first bytes, but `holdfast ctl` does.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -155,7 +156,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             }
             (Sniffed::Garbage, _) => {}
             (Sniffed::Http2, _) => {
-                let Some(first) = self.await_ready(&mut io, first, |_| false).await else { return };
+                let Some(first) = self.await_ready(&mut io, first, false).await else { return };
                 self.hand_over(Accepted { io, tls: None, first, place }).await;
             }
             _ => {
@@ -184,12 +185,9 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         let Some((mut stream, first, kind)) = identified else { return };
         match kind {
             Sniffed::Http2 => {
-                let mut request: Option<Box<FirstRequest>> = None;
-                let is_page = |bytes: &[u8]| request.get_or_insert_default().is_page(bytes);
-                let Some(first) = self.await_ready(&mut stream, first, is_page).await else {
+                let Some(first) = self.await_ready(&mut stream, first, true).await else {
                     return;
                 };
-                drop(request);
                 let (io, connection) = stream.into_parts();
                 let tls = Some(Session { connection, speaks, user });
                 self.hand_over(Accepted { io, tls, first, place }).await;
@@ -202,24 +200,29 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         }
     }
 
-    /// Waits until gRPC may be served, or until `is_page`, which gets each byte once, has found a
-    /// request for a page (law 4). Returns `first` and the bytes that have arrived meanwhile. `None`
+    /// Waits until gRPC may be served, or for a request that gets an answer before (laws 4 and 5).
+    /// Returns `first` and the bytes that have arrived meanwhile. `None`
     /// if the client has gone, so that its connection does not keep a place.
     async fn await_ready(
         &self,
         io: &mut (impl AsyncRead + Unpin),
         first: Bytes,
-        mut is_page: impl FnMut(&[u8]) -> bool,
+        has_pages: bool,
     ) -> Option<Bytes> {
-        if self.ready.answers() {
+        if self.ready.greets() {
             return Some(first);
         }
         let (mut bytes, mut seen) = (BytesMut::from(first), 0);
-        while !is_page(&bytes[seen..]) {
+        let mut request = Box::<FirstRequest>::default();
+        while !self.ready.greets() {
+            let is_page = request.is_page(&bytes[seen..]) && has_pages;
+            if is_page || request.has_call() && self.ready.answers() {
+                break;
+            }
             seen = bytes.len();
             tokio::select! {
                 biased;
-                () = self.ready.wait() => break,
+                () = self.ready.changed() => {}
                 read = io.read_buf(&mut bytes), if bytes.len() < EARLY_BYTES_MAX => {
                     read.ok().filter(|read| *read > 0)?;
                 }

@@ -75,6 +75,7 @@ pub struct EdgeServices {
     /// The answers that are being handed out. Kept to reuse its memory.
     answers: Vec<(StreamId, Answered)>,
     is_stopping: bool,
+    is_withdrawn: bool,
 }
 
 /// Counters of services for metrics, beside those of their streams.
@@ -123,6 +124,7 @@ impl EdgeServices {
             own: OwnCalls::default(),
             answers: Vec::new(),
             is_stopping: false,
+            is_withdrawn: false,
         }
     }
 
@@ -220,8 +222,15 @@ impl EdgeServices {
     pub fn deliver(&mut self) {
         let now = self.context.now();
         self.context.calls.streams().set_now(now);
-        if self.view().status().fence.is_some() {
-            self.end_long_lived(Rejection::Fenced);
+        let status = self.view().status();
+        if let Some(why) = status.refusal() {
+            self.end_long_lived(why);
+        }
+        // Clients do not repeat a refused write at another member. They must leave the connection.
+        if !std::mem::replace(&mut self.is_withdrawn, status.withdrawal.is_some())
+            && self.is_withdrawn
+        {
+            self.context.calls.streams().drain_present();
         }
         self.deliver_answers(now);
         self.own.poll_initial_check(&mut self.context.edge);
@@ -269,8 +278,8 @@ impl EdgeServices {
         let status = self.view().status();
         if self.is_stopping && is_long_lived(method) {
             Some(Rejection::Stopped)
-        } else if status.fence.is_some() && method != Method::Status {
-            Some(Rejection::Fenced)
+        } else if status.refusal().is_some() && method != Method::Status {
+            status.refusal()
         } else if matches!(metadata.client_api_version, Some(Err(()))) {
             Some(Rejection::InvalidClientApiVersion)
         } else if status.role == Role::Learner && !learner::may_serve(method) {

@@ -366,6 +366,7 @@ impl Metrics {
                 | Fact::Repaired { .. }
                 | Fact::Unrepaired { .. }
                 | Fact::HandsOverForRoom { .. }
+                | Fact::Yields { .. }
                 | Fact::Spared { .. }
                 | Fact::DamageLeft { .. }
                 | Fact::Found(_)

@@ -1,7 +1,8 @@
 //! Compares this member's data with those of each voter of etcd in turn, while the cluster is mixed.
 //!
 //! Laws:
-//!  1. A comparison only reads. A difference is logged and reported, and raises no alarm.
+//!  1. A comparison only reads. A difference is logged and reported, and raises no alarm. The member
+//!     then yields (`core/src/node/takeover/yielding.rs`).
 //!  2. An etcd applies nothing while it computes a hash. So only a small store is compared by a fresh hash
 //!     (`compare/hashes.rs`). A large one is read in ranges (`compare/ranges.rs`).
 //!  3. The leader is spared while another etcd votes.
@@ -55,6 +56,7 @@ const SMALL_BYTES: u64 = 64 << 20;
 struct Progress {
     round: usize,
     failures: u32,
+    has_hash_failed: bool,
     sources: Sources,
     compactions: hashes::Compactions,
     pass: ranges::Pass,
@@ -71,7 +73,7 @@ pub(super) async fn run(takeover: Rc<Takeover>) {
         );
         let file = takeover.data_dir.path().join(DIFFERENCE);
         error!(difference, file = %file.display(), "{DIFFERS}");
-        takeover.report(|report| report.difference = difference);
+        takeover.set_difference(difference);
     }
     let stored_bytes = machine::stored_bytes(&takeover.state());
     sleep(hash_calls::first_rest(stored_bytes)).await;
@@ -116,6 +118,12 @@ impl Takeover {
         self.report(|report| !report.difference.is_empty())
     }
 
+    fn set_difference(&self, difference: String) {
+        self.report(|report| report.difference = difference);
+        self.has_new_difference.set(true);
+        self.wake.notify_one();
+    }
+
     fn difference_file(&self) -> PathBuf {
         self.data_dir.fixed_path().join(DIFFERENCE)
     }
@@ -143,12 +151,13 @@ impl Pair<'_> {
     async fn compare(&self, progress: &mut Progress) -> Result<(), String> {
         let is_small = machine::stored_bytes(&self.takeover.current_state().await?) <= SMALL_BYTES;
         let of_hashes = if !self.rest_left().is_zero() {
-            self.skip_hash()
+            self.skip_hash(progress.has_hash_failed)
         } else if is_small {
             self.compare_hashes().await
         } else {
             progress.compactions.compare(self).await
         };
+        progress.has_hash_failed = of_hashes.is_err();
         if self.takeover.differs() {
             return Ok(());
         }
@@ -159,12 +168,12 @@ impl Pair<'_> {
         of_hashes.and(of_ranges)
     }
 
-    /// A rest is an obstacle only until the first equal hash.
-    fn skip_hash(&self) -> Result<(), String> {
+    /// A rest is an obstacle only after a failed hash.
+    fn skip_hash(&self, has_failed: bool) -> Result<(), String> {
         let (name, seconds) = (&self.etcd.name, self.rest_left().as_secs() + 1);
-        match self.takeover.report(|report| report.equal_hashes) {
-            0 => Err(format!("the next hash of {name:?} is due in {seconds} s: wait for it")),
-            _ => Ok(()),
+        match has_failed {
+            true => Err(format!("the next hash of {name:?} is due in {seconds} s: wait for it")),
+            false => Ok(()),
         }
     }
 
@@ -197,6 +206,6 @@ impl Pair<'_> {
         }
         error!(revision, etcd, difference = what, "{DIFFERS}");
         self.takeover.verified.take();
-        self.takeover.report(|report| report.difference = difference);
+        self.takeover.set_difference(difference);
     }
 }

@@ -47,6 +47,7 @@ use holdfast_core::id::MemberId;
 use holdfast_core::machine;
 use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::hash::KvHash;
+use holdfast_core::node::input::Input;
 use holdfast_core::takeover::{Mixed, Release};
 use holdfast_http::client::whole;
 use holdfast_http::takeover::{EtcdProtocol, EtcdVisit};
@@ -56,6 +57,7 @@ use holdfast_member::driver::{Driver, DriverInput};
 use holdfast_member::identity::Hex;
 use holdfast_member::member::Member;
 use holdfast_member::peers::Peers;
+use holdfast_member::reception::Readiness;
 use holdfast_member::services::EdgeServices;
 use holdfast_member::takeover::EtcdLinks;
 use holdfast_net::runtime::Runtime;
@@ -93,6 +95,9 @@ pub struct Takeover {
     services: Rc<RefCell<EdgeServices>>,
     /// Starts a turn of the driver.
     wake: Arc<Notify>,
+    ready: Readiness,
+    /// A difference was found, and the core has not heard of it yet.
+    has_new_difference: Cell<bool>,
     pace: Cell<pace::Round>,
     is_mixed: Cell<bool>,
     known: RefCell<Membership>,
@@ -126,6 +131,8 @@ impl Takeover {
             peers: Rc::downgrade(&member.peers),
             services: member.sessions.clone(),
             wake: member.wake.clone(),
+            ready: member.readiness(),
+            has_new_difference: Cell::default(),
             pace: Cell::default(),
             is_mixed: Cell::new(false),
             known: RefCell::default(),
@@ -356,6 +363,10 @@ impl EtcdLinks for Attached {
     fn after_turn(&self, driver: &mut Driver) {
         let takeover = &self.0;
         takeover.set_mixed(driver.node().is_mixed());
+        takeover.ready.set_withdrawn(driver.output.status.withdrawal.is_some());
+        if takeover.has_new_difference.take() {
+            driver.step(takeover.runtime.now(), Input::DiffersFromEtcd);
+        }
         pace::after_turn(takeover, driver);
         for (to, is_complete) in takeover.shipped.take() {
             driver.shipped_to_etcd(takeover.runtime.now(), to, is_complete);

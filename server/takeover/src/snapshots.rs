@@ -8,8 +8,6 @@
 //!     a connection that is silent for 5 s.
 //!  4. After its second failed snapshot in a row, the member answers no leader of etcd for a while. Such
 //!     a leader sends no snapshot to a silent member, and would otherwise read its database without a pause.
-//!  5. A member that differs from etcd sends it no snapshot while an etcd votes. That voter may have the
-//!     last correct data.
 //!
 //! Worked example: a database of 4 GB arrives in the folder `snapshot-from-etcd`. A thread imports it there.
 //! The member copies the new files, and the folder is removed.
@@ -95,13 +93,6 @@ pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
     };
     // The end of the snapshot that is under way also counts for this one.
     let Ok(_only) = link.shipping.try_lock() else { return };
-    if takeover.differs()
-        && takeover.known.borrow().voters().any(|it| takeover.etcd(it.id).is_some())
-    {
-        takeover
-            .warn(to, "it gets no snapshot, because this leader's data differ: use `move-leader`");
-        return takeover.shipped.borrow_mut().push((to, false));
-    }
     let (maker, mut pieces) = mpsc::channel(32);
     spawn_blocking(move || {
         make(shipment, &maker).map_err(|why| maker.blocking_send(Err(io::Error::other(why))))

@@ -20,6 +20,7 @@ fn table() -> String {
         let consequence = match finding.consequence() {
             Consequence::GoesOn => "goes on",
             Consequence::Fenced => "is fenced",
+            Consequence::Withdraws => "serves no clients",
             Consequence::Exits => "exits",
         };
         let (message, cause, numbers) = (finding.message(), finding.cause(), numbers.join(", "));

@@ -6,6 +6,8 @@
 //! Op::Takeover       an audit from the index 2^64 - 1, with these numbers as its digests:
 //!   Downgrade        1 (major minor)?
 //!   Switch           2 (upper half, lower half of a member's id) *
+//!   Unreadable       3, only in an entry of version 3
+//!   UnreadableName   4
 //!   Nothing          none, or any others
 //! ```
 
@@ -19,10 +21,14 @@ use crate::takeover::Release;
 const RESERVED: Index = Index(u64::MAX);
 const DOWNGRADE: u32 = 1;
 const SWITCH: u32 = 2;
+const UNREADABLE: u32 = 3;
+const UNREADABLE_NAME: u32 = 4;
 
 pub(super) fn encode_op(op: &TakeoverOp) -> Audit {
     let digests = match op {
         TakeoverOp::Nothing => vec![],
+        TakeoverOp::Unreadable => vec![UNREADABLE],
+        TakeoverOp::UnreadableName => vec![UNREADABLE_NAME],
         TakeoverOp::Downgrade { target: None } => vec![DOWNGRADE],
         TakeoverOp::Downgrade { target: Some(target) } => {
             vec![DOWNGRADE, target.major.into(), target.minor.into()]
@@ -48,6 +54,8 @@ pub(super) fn decode_op(audit: Audit) -> Op {
             let id = |pair: &[u32]| MemberId(u64::from(pair[0]) << 32 | u64::from(pair[1]));
             TakeoverOp::Switch { members: halves.chunks_exact(2).map(id).collect() }
         }
+        [UNREADABLE] => TakeoverOp::Unreadable,
+        [UNREADABLE_NAME] => TakeoverOp::UnreadableName,
         _ => TakeoverOp::Nothing,
     })
 }

@@ -71,7 +71,7 @@ fn an_unknown_version_says_what_to_do() {
     let error = decode_entry(&Bytes::from_static(&[9, 0])).expect_err("no such version");
     assert_eq!(
         error.to_string(),
-        "entry codec version 9 is newer than this program's 2: upgrade it"
+        "entry codec version 9 is newer than this program's 3: upgrade it"
     );
 }
 

@@ -86,7 +86,8 @@ impl Node {
                 Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Audit(_) | Op::Takeover(_)
             )
         };
-        if begun.rest().iter().all(|command| may_begin(&command.op)) {
+        if begun.rest().iter().all(|command| may_begin(&command.op) && !command.op.is_unreadable())
+        {
             return Ok(Some(begun));
         }
         // The decoded entry is kept until it is committed.

@@ -56,6 +56,10 @@ impl Node {
             return Ok(false);
         }
         let Some(entry) = self.applier.first().cloned() else { return Ok(false) };
+        if self.passes_over(&entry, context.store) {
+            budget.spend(1, 0);
+            return Ok(true);
+        }
         let results;
         if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
             let mut begun = self.applier.begin(&entry)?;

@@ -77,6 +77,11 @@ impl Node {
         (finding.consequence() == Consequence::Fenced).then_some(finding)
     }
 
+    pub(in crate::node) fn withdrawal(&self) -> Option<Finding> {
+        let finding = self.findings.present.as_ref()?.finding;
+        (finding.consequence() == Consequence::Withdraws).then_some(finding)
+    }
+
     /// Keeps the laws. Called before a turn votes or proposes.
     pub(in crate::node) fn review_findings(&mut self, now: Instant, out: &mut Output) {
         if !std::mem::take(&mut self.findings.is_due) {
@@ -97,6 +102,7 @@ impl Node {
             out.facts.push(Fact::Found(found));
         }
         self.raft.set(Condition::Fenced, self.fence().is_some());
+        self.raft.set(Condition::Withdrawn, self.withdrawal().is_some());
         if self.fence().is_some() && !was_fenced {
             self.raft.resign(self.raft.commit());
         }
@@ -115,7 +121,10 @@ impl Node {
             .or_else(|| {
                 self.placement.evidence(now).map(|seen| about_itself(Finding::Elsewhere, seen))
             })
-            .or_else(|| self.finding_about_peers(now))
+            .or_else(|| match self.finding_about_peers(now) {
+                Some(found) if found.finding.consequence() == Consequence::Fenced => Some(found),
+                milder => self.reason_to_withdraw().or(milder),
+            })
             .or_else(|| self.lack_of_leader(now))
     }
 
@@ -198,10 +207,11 @@ impl Node {
         Some(Found { finding, peers: Vec::new(), seen })
     }
 
-    /// Refuses a client's request to a fenced member.
-    pub(in crate::node) fn refuse_fenced(&mut self, request: &Request) {
+    /// Refuses a client's request to a member that is fenced or has withdrawn.
+    pub(in crate::node) fn refuse(&mut self, request: &Request) {
         if self.open_request(request.id, request.deadline, false) {
-            self.requests.answer(request.id, Err(Rejection::Fenced));
+            self.requests
+                .answer(request.id, Err(self.status().refusal().unwrap_or(Rejection::Fenced)));
         }
     }
 }

@@ -189,6 +189,7 @@ impl Node {
     /// A snapshot has become the state.
     pub(in crate::node) fn state_is_usable(&mut self) {
         self.repairs.health = StateHealth::Usable;
+        self.raft.set(Condition::MissesChange, false);
         self.raft.set(Condition::LacksState, false);
         self.raft.set(Condition::ReplacesState, false);
     }

@@ -13,6 +13,8 @@
 //!  3. A spared leader hands over to a voter with room. If nobody takes over, it raises its alarm.
 //!  4. A leader before peer protocol 8 does not answer. A full voter then takes all entries, and raises
 //!     its own alarm. A learner's disk never causes an alarm.
+//!  5. Beside an etcd, a full member is always spared (`node/takeover/yielding.rs`). An etcd with a full
+//!     disk ends, and raises no alarm either.
 //!
 //! Price: a spared member falls behind. If another member fails later, even deletes must wait until
 //! the full member has room for the entries that it has missed.
@@ -124,6 +126,10 @@ impl Node {
             }
             self.set_standing(Standing::HasRoom, out);
         }
+        if self.is_beside_etcd() {
+            return self
+                .set_standing(if is_full { Standing::Spared } else { Standing::HasRoom }, out);
+        }
         let disks = &mut self.space.full_disks;
         if leads && (is_full || !disks.reports.is_empty()) {
             self.lead_with_full_disks(now, out);
@@ -148,7 +154,8 @@ impl Node {
             SpaceNote::HasRoom => drop(disks.reports.remove(&from)),
             SpaceNote::Full { clear_below_bytes } if self.raft.matched(from).is_some() => {
                 disks.reports.insert(from, Report { at: now, clear_below_bytes });
-                let is_spared = self.is_majority(&self.voters_with_room(now));
+                let is_spared =
+                    self.is_beside_etcd() || self.is_majority(&self.voters_with_room(now));
                 send(from, if is_spared { SpaceNote::Spared } else { SpaceNote::Needed }, out);
             }
             SpaceNote::Spared | SpaceNote::Needed if disks.reported_to == Some(from) => {
@@ -176,7 +183,7 @@ impl Node {
     }
 
     fn report_full_disk(&mut self, out: &mut Output) {
-        if !self.space.is_disk_full() {
+        if !self.space.is_disk_full() || self.is_beside_etcd() {
             return;
         }
         let clear_below_bytes = self.space.clear_below_bytes(&self.config.limits);
@@ -189,13 +196,11 @@ impl Node {
         disks.unanswered += 1;
         let is_unanswered =
             disks.unanswered > ANSWER_TIMEOUTS * self.config.limits.election_ticks();
-        if is_unanswered || self.is_etcd(leader) {
+        if is_unanswered {
             let is_learner = self.raft.role() == Role::Learner;
             self.set_standing(if is_learner { Standing::Spared } else { Standing::Raising }, out);
         }
-        if !self.is_etcd(leader) {
-            send(leader, SpaceNote::Full { clear_below_bytes }, out);
-        }
+        send(leader, SpaceNote::Full { clear_below_bytes }, out);
     }
 
     /// Hands over if this disk is full, or raises NOSPACE if no majority has room (laws 2 and 3).

@@ -119,28 +119,35 @@ impl Connection {
 }
 
 /// Reads the beginning of a connection without answering, to learn whether its client wants a page.
-pub struct FirstRequest(Connection);
+pub struct FirstRequest(Connection, HasCall);
+
+/// Notes that a call has begun, and gives it no name.
+struct HasCall(bool);
+
+impl Names for HasCall {
+    fn name(&mut self, _: u32) -> Option<StreamId> {
+        self.0 = true;
+        None
+    }
+}
 
 impl Default for FirstRequest {
     fn default() -> FirstRequest {
         let mut connection = Connection::new(Http2Options::default(), Instant(0));
         connection.serve_pages(PageMode::BesideGrpc);
-        FirstRequest(connection)
+        FirstRequest(connection, HasCall(false))
     }
 }
 
 impl FirstRequest {
     /// Takes the next bytes of the client. True if they complete the head of a request for a page.
     pub fn is_page(&mut self, bytes: &[u8]) -> bool {
-        struct Nameless;
-
-        impl Names for Nameless {
-            fn name(&mut self, _: u32) -> Option<StreamId> {
-                None
-            }
-        }
-
-        self.0.receive(Instant(0), bytes, &mut Nameless);
+        self.0.receive(Instant(0), bytes, &mut self.1);
         self.0.next_page().is_some()
+    }
+
+    /// Whether the bytes so far have a call of gRPC.
+    pub fn has_call(&self) -> bool {
+        self.1.0
     }
 }

@@ -10,13 +10,14 @@ use holdfast_core::api::membership::{MemberChange, Version};
 use holdfast_core::api::request::{Identity, Op, Put, TakeoverOp, TxnOp};
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, codec};
-use holdfast_core::id::{MemberId, Revision};
+use holdfast_core::id::{MemberId, Position, Revision};
+use holdfast_core::machine::Machine;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde_json::{Value, json};
 
 use crate::draw::{Draw, NAMES, add, nested, own_entry, put};
-use crate::replica::command_of;
+use crate::replica::{Replica, command_of};
 use crate::{FLAGS, RELEASE, hex};
 
 fn translate(kind: i32, data: impl Into<Bytes>) -> Result<Entry, String> {
@@ -150,25 +151,51 @@ fn nesting_is_limited() {
     let request =
         |depth| field(6, (1..depth).fold(Vec::new(), |inner, _| field(2, field(4, inner))));
     for depth in [64, 65, 129, 160] {
-        assert!(command_of(&translate(NORMAL, request(depth)).expect("it fits")).is_some());
+        let command = command_of(&translate(NORMAL, request(depth)).expect("it fits"));
+        assert!(matches!(command, Some(Command { op: Op::Txn(_), .. })));
     }
-    assert!(translate(NORMAL, request(161)).is_err() && translate(NORMAL, request(5000)).is_err());
+    [161, 5000].into_iter().for_each(|depth| assert_unreadable(NORMAL, request(depth)));
+}
+
+fn assert_unreadable(kind: i32, data: Vec<u8>) {
+    let entry = translate(kind, data.clone()).expect("it is stored");
+    let op = codec::translated_command(&entry.data).map(|command| command.op);
+    assert_eq!((entry.data[0], op), (3, Some(Op::Takeover(TakeoverOp::Unreadable))));
+    assert!(to_etcd(&entry).is_ok_and(|sent| (sent.kind, &sent.data[..]) == (kind, &data)));
 }
 
 #[test]
-fn unknown_and_large_entries_are_refused() {
+fn an_unreadable_entry_has_fixed_bytes() {
+    let data = hex("03 01 ff 0000000000000000 0107030000000000 00 ffffffffffffffffff01 00 \
+        61 ffffffffffffffffff01 01 03000000");
+    assert_eq!(translate(NORMAL, hex("ff")).map(|it| it.data), Ok(data));
+}
+
+#[test]
+fn a_name_that_is_no_text_is_not_skipped_if_etcd_would_add_it() {
+    for (kind, has_effect) in [(1100, true), (1200, true), (1101, false), (1204, false)] {
+        let entry = translate(NORMAL, field(kind, field(1, vec![0xff]))).expect("it is stored");
+        let (mut store, command) =
+            (Replica::mixed().store, command_of(&entry).expect("it has one"));
+        let mut machine = Machine::load(&Default::default(), &store);
+        let applied =
+            machine.apply(Position::new(1, 1), &command, &mut store, &mut Default::default());
+        assert_eq!(applied.is_err(), has_effect, "{kind}");
+    }
+}
+
+#[test]
+fn unknown_and_large_entries_are_stored_up_to_a_limit() {
     let change =
         |kind, member, context: Bytes| ConfChange { id: 1, kind, member, context }.encode_to_vec();
-    let cases = [
-        (2, Vec::new(), "unknown kind 2"),
-        (NORMAL, field(50, Vec::new()), "unknown kind 50"),
-        (NORMAL, field(100, Vec::new()), "no request"),
-        (NORMAL, field(1300, field(1, b"3.7".into())), "invalid version"),
-        (NORMAL, field(4, field(1, vec![1; 17 << 20])), "the limit is"),
-        (CONF_CHANGE, change(4, 7, "{}".into()), "unknown type 4"),
-        (CONF_CHANGE, change(0, 0, r#"{"id":0}"#.into()), "the member 0"),
-        (CONF_CHANGE, change(1, 7, vec![0; 4 << 20].into()), "bytes"),
-    ];
+    assert_unreadable(NORMAL, field(50, Vec::new()));
+    assert_unreadable(NORMAL, field(100, Vec::new()));
+    assert_unreadable(NORMAL, field(1300, field(1, b"3.7".into())));
+    assert_unreadable(NORMAL, field(4, field(1, vec![1; 17 << 20])));
+    assert_unreadable(CONF_CHANGE, change(4, 7, "{}".into()));
+    assert_unreadable(CONF_CHANGE, change(0, 0, r#"{"id":0}"#.into()));
+    assert_unreadable(CONF_CHANGE, change(1, 7, vec![0; 4 << 20].into()));
+    let cases = [(2, Vec::new(), "unknown kind 2"), (NORMAL, vec![0; 32 << 20], "the limit is")];
     for (kind, data, wanted) in cases {
         let why = translate(kind, data).map(drop).expect_err(wanted);
         assert!(why.contains(wanted), "{why}");

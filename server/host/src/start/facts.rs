@@ -67,6 +67,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::ProposalsFailed { .. }
         | Fact::LeadershipOffered { .. }
         | Fact::HandsOverForRoom { .. }
+        | Fact::Yields { .. }
         | Fact::Spared { .. }
         | Fact::ChangeRefused { .. }
         | Fact::Removed

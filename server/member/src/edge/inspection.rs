@@ -9,7 +9,7 @@
 //!     warnings for the operator are bounded, too.
 //!  3. If a peer repeats its question while the hash is being computed, the hash is not begun
 //!     again.
-//!  4. A member of a mixed cluster asks no peer, and accuses nobody. A hash stops an etcd, and a
+//!  4. A member beside an etcd asks no peer, and accuses nobody. A hash stops an etcd, and a
 //!     difference may be this member's fault. `server/takeover/src/compare.rs` compares the data then.
 //!
 //! The inspector decides when to compare and which member is wrong ([`holdfast_core::inspector`]).
@@ -168,10 +168,12 @@ impl Inspection {
             inspector.begin_initial();
         }
         if now >= inspector.deadline() {
-            let is_plain = Rules::of(state.snapshot()) == Rules::Holdfast;
-            let members = if is_plain { machine::members(state.snapshot()) } else { Vec::new() };
+            // The initial check may begin before the first status.
+            let checks =
+                state.status().may_accuse || Rules::of(state.snapshot()) == Rules::Holdfast;
+            let members = if checks { machine::members(state.snapshot()) } else { Vec::new() };
             let situation = Situation {
-                leads: state.is_leader() && is_plain,
+                leads: state.is_leader() && checks,
                 members: members.iter().map(|member| member.id).collect(),
                 compactions: self.remembered.all(),
             };

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 pub struct Readiness {
     is_ready: Rc<Cell<bool>>,
     is_fenced: Rc<Cell<bool>>,
+    is_withdrawn: Rc<Cell<bool>>,
     changed: Rc<Notify>,
 }
 
@@ -39,12 +40,28 @@ impl Readiness {
         }
     }
 
-    /// Whether calls get an answer now.
-    pub(crate) fn answers(&self) -> bool {
-        self.is_ready() || self.is_fenced.get()
+    /// A member that has withdrawn refuses calls, too. But clients shall not choose it.
+    pub fn set_withdrawn(&self, is_withdrawn: bool) {
+        if self.is_withdrawn.replace(is_withdrawn) != is_withdrawn {
+            self.changed.notify_waiters();
+        }
     }
 
-    /// Returns when the member is ready, or fenced.
+    /// Whether a new connection gets the server's first bytes without asking.
+    pub(crate) fn greets(&self) -> bool {
+        self.answers() && !self.is_withdrawn.get()
+    }
+
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Whether calls get an answer now.
+    pub(crate) fn answers(&self) -> bool {
+        self.is_ready() || self.is_fenced.get() || self.is_withdrawn.get()
+    }
+
+    /// Returns when calls get an answer.
     pub async fn wait(&self) {
         if !self.answers() {
             self.changed.notified().await;

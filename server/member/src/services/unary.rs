@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use holdfast_border::report::{Addition, Question, Report, Withheld};
+use holdfast_core::api::advice::Finding;
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
@@ -128,6 +129,11 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             context.send(stream, message, true);
         }
         Err(rejection) => {
+            // A member that has withdrawn knows no new token.
+            let rejection = match (rejection, context.edge.status().withdrawal) {
+                (Rejection::InvalidAuthToken, Some(_)) => Rejection::Stopped,
+                _ => rejection,
+            };
             context.record_end(stream, &call, Some(Err(rejection)));
             context.calls.log_if_slow(stream, &call, None);
             context.end(stream, wire::status_of(rejection));
@@ -141,6 +147,7 @@ fn with_report(status: &Payload, context: &CallContext) -> Payload {
     let report = Report {
         is_mixed: mixed.is_some(),
         is_downgrading: mixed.is_some_and(|mixed| mixed.downgrade.is_some()),
+        withdrawal: context.edge.status().withdrawal.map_or("", Finding::message).to_owned(),
         ..context.reports.comparisons.lock().expect("nothing panics with the lock").clone()
     };
     extended(status, &Addition { report: Some(report) })

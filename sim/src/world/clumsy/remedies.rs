@@ -134,6 +134,8 @@ impl Operator<'_> {
             | Case::NewOnPurpose
             | Case::OthersWereRestored
             | Case::NewFolderIsWanted
+            | Case::TakeoverGoesOn
+            | Case::TakeoverEnds
             | Case::IsLastCopy => false,
         }
     }
@@ -177,7 +179,13 @@ impl Operator<'_> {
                     self.add(other, false);
                 }
             }
-            Step::StartOthers | Step::StopPeers | Step::RestoreSame | Step::RestoreFromThis => {
+            Step::StartOthers
+            | Step::StopPeers
+            | Step::RestoreSame
+            | Step::RestoreFromThis
+            | Step::FreeSpace
+            | Step::JoinAsShadow
+            | Step::GoBack => {
                 unreachable!("the case of {step:?} never holds")
             }
         }

@@ -76,7 +76,8 @@ impl Intake<'_> {
     /// The entry that assigns the caller's token, if a call must and may wait for it.
     fn awaited_entry(&self, by: &Credential) -> Option<Index> {
         let entry = self.access.waits_for(by).filter(|entry| *entry > self.state.applied())?;
-        self.calls.waits.has_room_for_token().then_some(entry)
+        let may_wait = self.state.status().withdrawal.is_none();
+        (may_wait && self.calls.waits.has_room_for_token()).then_some(entry)
     }
 
     /// Takes a query whose caller can be identified.
@@ -84,8 +85,8 @@ impl Intake<'_> {
         let CallQuery { call, query, by } = asked;
         // The liveness probe reads, too. Its failure would end the process.
         let is_exempt = || matches!(query, Query::Status) || by == Credential::System;
-        if self.state.status().fence.is_some() && !is_exempt() {
-            return self.calls.answers.refuse(call, Rejection::Fenced);
+        if let Some(why) = self.state.status().refusal().filter(|_| !is_exempt()) {
+            return self.calls.answers.refuse(call, why);
         }
         let reading = |read| PendingRead { call, by: by.clone(), read };
         let (purpose, ask) = match query {

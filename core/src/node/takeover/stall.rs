@@ -1,0 +1,84 @@
+//! Keeps a member in consensus after an entry of etcd that it cannot apply.
+//!
+//! The member *stalls*: its state stays before that entry, until a snapshot replaces the state.
+//!
+//! Laws:
+//!  1. A stalled member goes on storing and acknowledging entries, because the etcds may need it for
+//!     their majority. Raft counts the committed entries as applied, so that they leave the memory.
+//!  2. A member that has passed over a change of the voters never leads, because it would count the
+//!     wrong ones.
+//!
+//! Price: no checkpoint shortens the log of a stalled member, and a start reads that whole log.
+//!
+//! Worked example: entry 7 has 200 nested transactions. n1 stays at entry 6, and acknowledges 8 and 9.
+
+use crate::api::duties::Condition;
+use crate::api::membership::MemberChange;
+use crate::api::request::Op;
+use crate::api::status::Role;
+use crate::entry::{Entry, EntryKind, codec};
+use crate::id::{Index, Position};
+use crate::node::Node;
+use crate::raft::Boot;
+use crate::store::{Fault, View};
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct Stall {
+    /// The entry that cannot be applied.
+    pub at: Position,
+    /// The last entry that Raft counts as applied.
+    pub passed: Index,
+}
+
+impl Node {
+    /// Leaves the next committed entry unapplied, if the member stalls there or has stalled before.
+    pub(in crate::node) fn passes_over(&mut self, entry: &Entry, view: &dyn View) -> bool {
+        if self.stall.is_none() && !self.cannot_apply(entry, view) {
+            return false;
+        }
+        let at = self.stall.map_or(entry.at, |stall| stall.at);
+        if self.stall.replace(Stall { at, passed: entry.at.index }).is_none() {
+            self.findings.is_due = true;
+            self.leases.lessor.demote();
+        }
+        if entry.kind != EntryKind::Normal && self.may_change_voters(entry) {
+            self.raft.set(Condition::MissesChange, true);
+            if !matches!(self.raft.role(), Role::Follower | Role::Learner) {
+                self.raft.resign(entry.at.index);
+            }
+        }
+        self.applier.finish(self.applier.published());
+        self.raft.applied(entry.at.index);
+        true
+    }
+
+    fn may_change_voters(&self, entry: &Entry) -> bool {
+        match codec::decode_change(&entry.data).map(|command| command.op) {
+            Ok(Op::Member(
+                MemberChange::Add { is_learner: true, .. } | MemberChange::Update { .. },
+            )) => false,
+            Ok(Op::Member(MemberChange::Remove { id })) => self.raft.voters().contains(&id),
+            _ => true,
+        }
+    }
+
+    fn cannot_apply(&mut self, entry: &Entry, view: &dyn View) -> bool {
+        self.is_mixed()
+            && !self.applier.is_within_entry()
+            && codec::translated_command(&entry.data)
+                .is_some_and(|it| self.machine.cannot_apply(view, &it))
+    }
+}
+
+/// Refuses `--force-new-cluster` on a member that may stall before the entries of that flag.
+pub(in crate::node) fn check_forced_start(boot: &Boot) -> Result<(), Fault> {
+    let is_unreadable = |entry: &&Entry| {
+        codec::translated_command(&entry.data).is_some_and(|it| it.op.is_unreadable())
+    };
+    let Some(entry) = boot.entries.iter().filter(|_| boot.force_new).find(is_unreadable) else {
+        return Ok(());
+    };
+    let cause = "Holdfast cannot read this entry of etcd: use the flag on an etcd. If etcd has refused the \
+        entry, `util snapshot restore` makes a new cluster from this directory";
+    Err(Fault::new("starting with --force-new-cluster", entry.at.to_string(), cause))
+}
