@@ -33,6 +33,15 @@ impl Release {
     /// The oldest release whose rules Holdfast knows.
     pub const OLDEST: Release = Release(3, 6, 0);
 
+    /// The newest release of each version with which `.ci/outside` has passed.
+    const TESTED: [Release; 2] = [Release(3, 6, 18), Release(3, 7, 5)];
+
+    /// The newest tested release, if this one is newer. A patch release can change the rules.
+    pub fn newer_than_tested(self) -> Option<Release> {
+        let tested = Release::TESTED.into_iter().rfind(|it| it.version() <= self.version())?;
+        (self > tested).then_some(tested)
+    }
+
     /// Reads a text such as `3.7.1` or `3.7.0-rc.1`.
     pub fn parse(text: &str) -> Option<Release> {
         let mut numbers = text.split(['-', '+']).next()?.split('.').map(|part| part.parse().ok());

@@ -4,8 +4,9 @@
 //!  1. A step changes at most one voter.
 //!  2. A voter is removed only from an even number of voters, which survives no more failures than the
 //!     odd number below it. So a cluster that begins with an even number ends with one voter more.
-//!  3. Only the removal of a learner is possible with an alarm, a downgrade, an unhealthy member, a
-//!     release before 3.6, or fewer than three voters. A mixed cluster with fewer voters only grows.
+//!     Two voters grow to three, unless the operator chooses the one to remove.
+//!  3. Only the removal of a learner is possible with a downgrade, an unhealthy member, or a release before
+//!     3.6. With an alarm, or with a member that has withdrawn, the steps only lead back.
 //!  4. A step forward needs a recent, complete comparison by each member of Holdfast. After a
 //!     difference the steps only lead back.
 //!  5. Holdfast is given the leadership when it has most of the votes.
@@ -88,6 +89,25 @@ impl Seen {
         self.report().map(|report| report.difference.as_str()).filter(|text| !text.is_empty())
     }
 
+    /// Why a member of Holdfast serves no clients, although it runs.
+    pub fn withdrawal(&self) -> Option<&str> {
+        self.report().map(|report| report.withdrawal.as_str()).filter(|text| !text.is_empty())
+    }
+
+    /// Checks what only the way forward needs.
+    fn check_trouble(&self) -> Result<(), String> {
+        let name = &self.name;
+        match (self.difference(), self.withdrawal()) {
+            (Some(how), _) => Err(format!(
+                "member {name} differs from etcd: {how}. Keep its data directory, and go back"
+            )),
+            (_, Some(why)) => Err(format!(
+                "member {name} serves no clients ({why}): follow the advice in its log"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     fn check_comparison(&self) -> Result<(), String> {
         let is_due = |it: &&Report| it.is_outdated || it.equal_hashes.min(it.equal_tables) == 0;
         let Some(report) = self.report().filter(is_due) else {
@@ -114,7 +134,7 @@ impl Seen {
             Condition::Etcd(release) if *release < Release::OLDEST => Err(format!(
                 "member {name} runs etcd {release}: upgrade all members to 3.6 or 3.7 first"
             )),
-            _ if !self.is_current => {
+            _ if !self.is_current && self.withdrawal().is_none() => {
                 Err(format!("member {name} lags behind the leader: wait until it has caught up"))
             }
             _ => Ok(()),
@@ -160,21 +180,10 @@ impl Survey {
 
     /// Checks that the cluster is fit for a step towards `goal` (laws 3 and 4).
     fn check(&self, goal: Program) -> Result<(), String> {
-        let voters = self.members.iter().filter(|member| !member.is_learner).count();
-        let mut differences =
-            self.members.iter().filter_map(|it| Some((&it.name, it.difference()?)));
-        if let Some((name, difference)) = differences.next().filter(|_| goal == Program::Holdfast) {
-            return Err(format!(
-                "member {name} differs from etcd: {difference}. Keep its data directory, and go back"
-            ));
+        if goal == Program::Holdfast {
+            self.members.iter().try_for_each(Seen::check_trouble)?;
         }
-        // A mixed cluster that has lost a voter must be able to grow again.
-        if voters < 3 && self.voters(Program::Holdfast).is_empty() {
-            return Err(format!(
-                "the steps need three voters, and the cluster has {voters}. {TOO_FEW}"
-            ));
-        }
-        if let Some(alarm) = self.alarms.first() {
+        if let Some(alarm) = self.alarms.first().filter(|_| goal == Program::Holdfast) {
             return Err(format!(
                 "an alarm is active ({alarm}): remove its cause, and run `alarm disarm`"
             ));
@@ -191,21 +200,25 @@ impl Survey {
     fn step_of_voters(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let other = if goal == Program::Etcd { Program::Holdfast } else { Program::Etcd };
         let (new, old) = (self.voters(goal), self.voters(other));
-        if new.len() + old.len() < 3 {
+        if new.len() + old.len() == 2 && old.iter().all(|it| Some(it.id) != chosen) {
             return Ok(Step::Add);
         } else if old.is_empty() {
             return Ok(Step::Switch);
         }
-        let Some(first) = new.first() else { return Ok(Step::Add) };
+        let Some(first) = new.iter().min_by_key(|it| self.is_accused(it.id)) else {
+            return Ok(Step::Add);
+        };
         let leads = |member: &&Seen| Some(member.id) == self.leader;
         let pick = |among: &[&Seen]| among.iter().map(|it| it.id).find(|id| Some(*id) == chosen);
-        let hand_over = Step::MoveLeader(pick(&new).unwrap_or(first.id));
+        let heir = Some(pick(&new).unwrap_or(first.id)).filter(|id| !self.is_accused(*id));
+        let hand_over = heir.map(Step::MoveLeader).ok_or_else(|| ACCUSED.to_owned());
         if (new.len() + old.len()) % 2 == 1 {
             let is_due = old.iter().any(leads) && (goal == Program::Etcd || new.len() > old.len());
-            return Ok(if is_due { hand_over } else { Step::Add });
+            return if is_due { hand_over } else { Ok(Step::Add) };
         }
-        let preferred =
-            old.iter().max_by_key(|it| (it.difference().is_some(), !leads(it), &it.name));
+        let preferred = old.iter().max_by_key(|it| {
+            (it.withdrawal().is_some(), it.difference().is_some(), !leads(it), &it.name)
+        });
         let leaving = match chosen {
             Some(_) => pick(&old)
                 .ok_or("the next step removes a voter of the other program: choose one of those")?,
@@ -215,7 +228,12 @@ impl Survey {
             return Ok(Step::Remove(leaving));
         }
         let heir = old.iter().find(|it| !leads(it)).filter(|_| goal == Program::Holdfast);
-        Ok(heir.map_or(hand_over, |heir| Step::MoveLeader(heir.id)))
+        heir.map_or(hand_over, |heir| Ok(Step::MoveLeader(heir.id)))
+    }
+
+    fn is_accused(&self, id: MemberId) -> bool {
+        let named = format!("memberID:{}", id.0);
+        self.alarms.iter().any(|alarm| alarm.split_whitespace().eq([&named, "alarm:CORRUPT"]))
     }
 
     fn voters(&self, program: Program) -> Vec<&Seen> {
@@ -226,7 +244,7 @@ impl Survey {
 const SWITCHED: &str = "the cluster uses Holdfast's own log, so no etcd can join it. Only a snapshot leads \
     back: run `snapshot save`, and restore the file with etcd's `etcdutl snapshot restore`";
 
-const TOO_FEW: &str = "A shadow works all the same: add it with `member add --learner`. To move, stop etcd, and \
-    let Holdfast import the stopped data directory (docs/BACKUP.md)";
+const ACCUSED: &str = "the next leader has the alarm CORRUPT, and new members would copy its data: replace it \
+    with `member remove` and `member add --learner`, or run `alarm disarm` if its data are right";
 
 const REPLACE: &str = "start it, or replace it with `member remove` and `member add --learner`";

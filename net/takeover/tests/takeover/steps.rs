@@ -41,12 +41,20 @@ impl Model {
             }
             Step::Remove(id) => {
                 assert!(self.survey.leader != Some(id) && self.get(id).program() != Some(goal));
-                assert!(self.get(id).is_learner || (ours + theirs) % 2 == 0 && ours + theirs > 3);
+                assert!(self.get(id).is_learner || (ours + theirs) % 2 == 0);
+                assert!(
+                    self.get(id).is_learner || ours + theirs > 3 || self.last_id <= 3,
+                    "only on request"
+                );
                 self.survey.members.retain(|member| member.id != id);
             }
             Step::MoveLeader(id) => {
                 assert!(self.survey.leader != Some(id) && !self.get(id).is_learner);
-                assert!(self.get(id).program() == Some(Etcd) || ours > theirs);
+                assert!(
+                    self.get(id).program() == Some(Etcd)
+                        || ours > theirs
+                        || (ours, theirs) == (1, 1)
+                );
                 self.survey.leader = Some(id);
             }
             Step::Switch | Step::Done => {
@@ -153,8 +161,7 @@ fn both_goals_are_reached_from_anywhere() {
 #[test]
 fn an_obstacle_allows_only_the_removal_of_a_learner() {
     type Obstacle = (&'static str, fn(&mut Survey));
-    let obstacles: [Obstacle; 7] = [
-        ("alarm", |it| it.alarms.push("NOSPACE".into())),
+    let obstacles: [Obstacle; 6] = [
         ("downgrade", |it| it.is_downgrading = true),
         ("no leader", |it| it.leader = None),
         ("lags", |it| it.members[0].is_current = false),
@@ -195,15 +202,47 @@ fn without_an_equal_comparison_the_steps_only_lead_back() {
 }
 
 #[test]
-fn fewer_than_three_etcds_only_get_a_shadow() {
-    for mut model in [1, 2].map(Model::of_etcds) {
-        assert_refused(&model.survey, Holdfast, "stopped data directory");
-        model
-            .survey
-            .members
-            .push(Seen { is_learner: true, ..member(9, Condition::Holdfast(compared())) });
-        assert_refused(&model.survey, Holdfast, "three voters");
-        assert_eq!(model.finish(Etcd), [Step::Remove(MemberId(9)), Step::Done]);
+fn the_way_back_is_open_during_an_alarm_and_beside_a_member_that_has_withdrawn() {
+    for mut model in walks() {
+        model.survey.alarms.push("NOSPACE".into());
+        assert_refused(&model.survey, Holdfast, "alarm");
+        if let Some(ours) = model.survey.members.iter_mut().find(|it| it.report().is_some()) {
+            ours.condition =
+                Condition::Holdfast(Report { withdrawal: "full".into(), ..compared() });
+            ours.is_current = false;
+            assert_refused(&model.survey, Holdfast, "serves no clients (full)");
+        }
+        model.finish(Etcd);
+    }
+}
+
+#[test]
+fn a_corrupt_etcd_is_not_given_the_leadership() {
+    let mut model = Model::of_etcds(3);
+    model.get(MemberId(1)).condition = Condition::Holdfast(compared());
+    model.survey.alarms.push("memberID:2 alarm:CORRUPT".into());
+    assert_eq!(model.survey.step(Etcd, None), Ok(Step::MoveLeader(MemberId(3))));
+    model.survey.alarms.push("memberID:3  alarm:CORRUPT".into());
+    assert_refused(&model.survey, Etcd, "CORRUPT");
+}
+
+#[test]
+fn a_single_member_is_replaced_by_a_single_one_on_request() {
+    let mut model = Model::of_etcds(1);
+    for (goal, old, last) in [(Holdfast, 1, Step::Switch), (Etcd, 2, Step::Done)] {
+        let (old, new) = (MemberId(old), MemberId(old + 1));
+        let steps = [
+            (None, Step::Add),
+            (Some(new), Step::Start(new)),
+            (None, Step::Promote(new)),
+            (Some(old), Step::MoveLeader(new)),
+            (Some(old), Step::Remove(old)),
+            (None, last),
+        ];
+        for (chosen, step) in steps {
+            assert_eq!(model.survey.step(goal, chosen), Ok(step));
+            model.perform(step, goal);
+        }
     }
 }
 

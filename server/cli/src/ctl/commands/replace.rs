@@ -6,6 +6,7 @@
 //!  2. The list of members shows which steps are done, so a second run continues an interrupted one.
 //!     Only between the removal and the addition the peer URLs are gone, and `--peer-urls` must give
 //!     them.
+//!  3. A learner of Holdfast in a mixed cluster is left to `takeover next`, which waits for its comparison.
 //!
 //! Worked example: `member replace m3` is interrupted while it waits for the start of m3. The list
 //! then has a learner without a name. The next run waits until that learner calls itself m3, and
@@ -224,7 +225,15 @@ impl Replacement {
                 return refuse(format!("the learner {id:x} is called {}, not {name}", member.name));
             } else if !member.is_learner {
                 return Ok(changed(id, "promoted in", header, members));
-            } else {
+            } else if let Some(is_mixed) =
+                super::takeover::is_mixed(&self.client, member, &members).await
+            {
+                if is_mixed {
+                    return refuse(format!(
+                        "{name} runs as a learner, and stays one during a take-over. `takeover next` \
+                     promotes it when it has compared its data with etcd's"
+                    ));
+                }
                 let request = pb::MemberPromoteRequest { id };
                 let promote =
                     async |client: Client| client.ask(&method::MEMBER_PROMOTE, &request).await;

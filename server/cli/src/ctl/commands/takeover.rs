@@ -31,6 +31,7 @@ use crate::ctl::flags::Flags;
 use crate::ctl::print::Format;
 use crate::ctl::{Session, say};
 use survey::Cluster;
+pub(super) use survey::is_mixed;
 
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -206,7 +207,9 @@ impl Order {
         }
         let end = Instant::now() + PATIENCE;
         loop {
-            let is_well = |member: &&Seen| member.is_learner || member.is_current;
+            let is_well = |member: &&Seen| {
+                member.is_learner || member.is_current || member.withdrawal().is_some()
+            };
             let why = if self.is_done(&cluster) {
                 let Some(ill) = cluster.survey.members.iter().find(|it| !is_well(it)) else {
                     return Ok(cluster);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use holdfast_border::report::{Question, Report};
 use holdfast_border::steps::{Condition, Program, Seen, Step, Survey};
+use holdfast_client::client::Failure;
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
@@ -30,7 +31,11 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 /// The longest wait for the hash of a large store.
 const HASH_PATIENCE: Duration = Duration::from_secs(600);
 
+const TOKEN_RETRIES: usize = 5;
+
 const STATUS: Rpc<Question, Status> = Rpc::new(pb::STATUS.path);
+
+type Answers = BTreeMap<u64, Result<Status, String>>;
 
 /// The fields of a `StatusResponse` that a survey needs, and Holdfast's addition.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -39,6 +44,8 @@ struct Status {
     header: pb::ResponseHeader,
     #[prost(string, tag = "2")]
     version: String,
+    #[prost(int64, tag = "3")]
+    size: i64,
     #[prost(uint64, tag = "4")]
     leader: u64,
     #[prost(uint64, tag = "5")]
@@ -51,6 +58,8 @@ struct Status {
     errors: Vec<String>,
     #[prost(bool, tag = "10")]
     is_learner: bool,
+    #[prost(int64, tag = "12")]
+    quota: i64,
     #[prost(message, required, tag = "13")]
     downgrade: pb::DowngradeInfo,
     #[prost(message, optional, tag = "2000")]
@@ -59,12 +68,25 @@ struct Status {
     needs_root: bool,
 }
 
+impl Status {
+    fn has_withdrawn(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| !report.withdrawal.is_empty())
+    }
+
+    /// Whether a member of Holdfast has used nine tenths of its own quota.
+    fn is_near_quota(&self) -> bool {
+        self.report.is_some() && self.quota > 0 && self.size >= self.quota - self.quota / 10
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub members: Vec<pb::Member>,
     pub survey: Survey,
     /// The entries that each member had not applied at the first question.
     pub lags: BTreeMap<MemberId, u64>,
+    /// A member of Holdfast that would raise NOSPACE soon after the last etcd has left.
+    near_quota: Option<MemberId>,
     revision: i64,
 }
 
@@ -72,17 +94,7 @@ impl Cluster {
     pub async fn survey(client: &Client) -> Result<Cluster, Exit> {
         let mut members = list(client).await?;
         members.sort_by(|a, b| (a.is_learner, &a.name).cmp(&(b.is_learner, &b.name)));
-        let mut logged_in = client.with_token().await?;
-        let mut answers = statuses(&logged_in, members.iter()).await;
-        // A member that has just started, or has taken a snapshot, does not know the token.
-        if answers
-            .values()
-            .any(|it| it.as_ref().is_err_and(|why| why == Rejection::InvalidAuthToken.text()))
-        {
-            logged_in = client.with_token().await?;
-            answers = statuses(&logged_in, members.iter()).await;
-        }
-        let client = &logged_in;
+        let (client, mut answers) = first_statuses(client, &members).await?;
         let committed =
             answers.values().flatten().map(|status| status.committed).max().unwrap_or(0);
         let lags = answers.iter().filter_map(|(id, it)| {
@@ -90,12 +102,11 @@ impl Cluster {
         });
         let (lags, end) = (lags.collect(), Instant::now() + CATCH_UP);
         let is_current = |status: &Status| status.applied >= committed && status.leader != 0;
-        while Instant::now() < end && !answers.values().flatten().all(is_current) {
+        let is_awaited = |status: &Status| !is_current(status) && !status.has_withdrawn();
+        while Instant::now() < end && answers.values().flatten().any(is_awaited) {
             sleep(PAUSE).await;
-            let behind = members
-                .iter()
-                .filter(|it| answers[&it.id].as_ref().is_ok_and(|it| !is_current(it)));
-            answers.extend(statuses(client, behind).await);
+            let behind = members.iter().filter(|it| answers[&it.id].as_ref().is_ok_and(is_awaited));
+            answers.extend(statuses(&client, behind).await);
         }
         if answers.values().flatten().any(|status| status.needs_root) {
             return Err(refused(Rejection::PermissionDenied.text()));
@@ -131,10 +142,12 @@ impl Cluster {
             }),
         };
         let revision = all().map(|status| status.header.revision).min().unwrap_or(0);
-        Ok(Cluster { members, survey, lags, revision })
+        let near_quota =
+            all().find(|it| it.is_near_quota()).map(|it| MemberId(it.header.member_id));
+        Ok(Cluster { members, survey, lags, near_quota, revision })
     }
 
-    /// The next step of the plan. Two refusals have causes that the plan cannot name.
+    /// The next step of the plan. Three refusals have causes that the plan cannot name.
     pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let mut members = self.survey.members.iter().zip(&self.members);
         let mislabelled =
@@ -147,14 +160,24 @@ impl Cluster {
         }
         let leader = members.find(|(seen, _)| Some(seen.id) == self.survey.leader);
         let has_laggard = self.survey.members.iter().any(|it| !it.is_current);
-        self.survey.step(goal, chosen).map_err(|why| match leader {
+        let step = self.survey.step(goal, chosen).map_err(|why| match leader {
             Some((leader, _)) if has_laggard && leader.difference().is_some() => format!(
                 "the leader {} differs from etcd, and sends no snapshot to an etcd that lags. Replace no \
-                 member yet, and choose another leader with `move-leader`",
+                 member yet. Choose another leader with `move-leader`, or see \"After a difference\" in \
+                 docs/TAKEOVER.md",
                 leader.name
             ),
             _ => why,
-        })
+        })?;
+        let etcds = self.survey.members.iter().filter(|it| it.program() == Some(Program::Etcd));
+        let is_last_etcd = matches!(step, Step::Remove(id) if etcds.map(|it| it.id).eq([id]));
+        match self.survey.members.iter().find(|it| is_last_etcd && Some(it.id) == self.near_quota) {
+            Some(Seen { name, .. }) => Err(format!(
+                "member {name} has used nine tenths of its quota, which counts when the last etcd has \
+                 left: compact the store, or restart that member with a higher --quota-backend-bytes"
+            )),
+            None => Ok(step),
+        }
     }
 
     pub fn find(&self, word: &str) -> Result<MemberId, String> {
@@ -260,10 +283,24 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
     }
 }
 
-async fn statuses(
+/// A client with a token, and the answers that it has got.
+async fn first_statuses(
     client: &Client,
-    members: impl Iterator<Item = &pb::Member>,
-) -> BTreeMap<u64, Result<Status, String>> {
+    members: &[pb::Member],
+) -> Result<(Client, Answers), Exit> {
+    let mut logged_in = client.with_token().await?;
+    let mut answers = statuses(&logged_in, members.iter()).await;
+    // A member that has just started, or has taken a snapshot, never learns the token.
+    let unknown_token = Err(Rejection::InvalidAuthToken.text().to_owned());
+    if answers.values().any(|it| *it == unknown_token) {
+        logged_in = client.with_token().await?;
+        let refusing = members.iter().filter(|it| answers[&it.id] == unknown_token);
+        answers.extend(statuses(&logged_in, refusing).await);
+    }
+    Ok((logged_in, answers))
+}
+
+async fn statuses(client: &Client, members: impl Iterator<Item = &pb::Member>) -> Answers {
     let mut asked = JoinSet::new();
     for member in members {
         let (id, client) = (member.id, client_at(client, member.client_ur_ls.clone()));
@@ -271,7 +308,7 @@ async fn statuses(
             let Ok(client) = client else {
                 return (id, Err("it has no usable client URL".to_owned()));
             };
-            let answer = match client.ask(&STATUS, &Question { wants_report: true }).await {
+            let answer = match status(&client).await {
                 Ok(status) if status.header.member_id == id => Ok(status),
                 Ok(_) => Err("another member answers at its client URL".to_owned()),
                 Err(failure) => Err(failure.status.message().escape_debug().to_string()),
@@ -280,6 +317,36 @@ async fn statuses(
         });
     }
     asked.join_all().await.into_iter().collect()
+}
+
+/// An etcd refuses a new token until it has applied the login. Another login would start that race again.
+async fn status(client: &Client) -> Result<Status, Failure> {
+    let mut retries = 0..TOKEN_RETRIES;
+    loop {
+        match client.restarted().ask(&STATUS, &Question { wants_report: true }).await {
+            Err(failure)
+                if failure.status.message() == Rejection::InvalidAuthToken.text()
+                    && retries.next().is_some() =>
+            {
+                sleep(PAUSE).await
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// Whether a learner runs Holdfast in a mixed cluster. If it does not answer, any such member counts.
+/// `None` if the login has failed.
+pub(in crate::ctl::commands) async fn is_mixed(
+    client: &Client,
+    learner: &pb::Member,
+    all: &[pb::Member],
+) -> Option<bool> {
+    let (client, mut answers) = first_statuses(client, std::slice::from_ref(learner)).await.ok()?;
+    if answers[&learner.id].is_err() {
+        answers = statuses(&client, all.iter()).await;
+    }
+    Some(answers.into_values().flatten().filter_map(|it| it.report).any(|it| it.is_mixed))
 }
 
 fn condition(
@@ -294,12 +361,18 @@ fn condition(
         Ok(status) => Release::parse(&status.version)
             .map_or(Condition::Silent("it names no version".into()), Condition::Etcd),
         Err(_) if member.client_ur_ls.is_empty() => Condition::Unstarted,
+        // A member that has withdrawn cannot check a token. An etcd never refuses Status in this way.
+        Err(why) if why == Rejection::Stopped.text() && !has_switched => {
+            let withdrawal = "its log has the reason".to_owned();
+            Condition::Holdfast(Report { is_mixed: true, withdrawal, ..Report::default() })
+        }
         Err(why) => Condition::Silent(why.clone()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::words;
     use super::*;
 
     /// etcd lists four voters. The last one runs Holdfast.
@@ -321,7 +394,7 @@ mod tests {
             ..Survey::default()
         };
         let members = (1..=4).map(|id| pb::Member { id, ..Default::default() }).collect();
-        Cluster { members, survey, lags: BTreeMap::new(), revision: 1 }
+        Cluster { members, survey, lags: BTreeMap::new(), near_quota: None, revision: 1 }
     }
 
     #[test]
@@ -337,6 +410,27 @@ mod tests {
             cluster.step(Program::Holdfast, None).is_err_and(|why| why.contains("member update"))
         );
         assert_eq!(cluster.step(Program::Etcd, None), Ok(Step::Remove(MemberId(4))));
+    }
+
+    #[test]
+    fn only_the_last_etcd_must_stay_beside_a_member_near_its_quota() {
+        let report =
+            Report { is_mixed: true, equal_hashes: 1, equal_tables: 1, ..Report::default() };
+        let mut cluster = Cluster { near_quota: Some(MemberId(4)), ..cluster(report.clone()) };
+        assert_eq!(cluster.step(Program::Holdfast, None), Ok(Step::Remove(MemberId(3))));
+        for member in &mut cluster.survey.members[..2] {
+            member.condition = Condition::Holdfast(report.clone());
+        }
+        assert!(cluster.step(Program::Holdfast, None).is_err_and(|why| why.contains("quota")));
+    }
+
+    #[test]
+    fn the_status_warns_of_an_untested_release() {
+        let mut cluster = cluster(Report { is_mixed: true, ..Report::default() });
+        assert!(!words::status(&cluster).contains("Warning"));
+        cluster.survey.members[1].condition = Condition::Etcd(Release(3, 6, 200));
+        assert!(words::status(&cluster).contains("Warning: n2 runs etcd 3.6.200"));
+        assert!(words::json(&cluster).contains(r#""warnings":["n2 runs"#));
     }
 
     #[test]

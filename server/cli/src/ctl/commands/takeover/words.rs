@@ -22,8 +22,9 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
     let name = |id| name_of(cluster, id);
     match step {
         Step::Add => format!(
-            "add a learner for {} (needs --name, --peer-urls and --client-urls)",
-            program(goal)
+            "add a learner for {} (needs --name, --peer-urls and --client-urls){}",
+            program(goal),
+            shortcut(cluster, goal).unwrap_or_default()
         ),
         Step::Start(id) => {
             format!(
@@ -41,6 +42,27 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
         Step::Switch => SWITCH.into(),
         Step::Done => format!("none, all members run {}", program(goal)),
     }
+}
+
+/// The other way on from two voters.
+fn shortcut(cluster: &Cluster, goal: Program) -> Option<String> {
+    let is_way = |it: &&Seen| {
+        matches!(cluster.survey.step(goal, Some(it.id)), Ok(Step::MoveLeader(_) | Step::Remove(_)))
+    };
+    let old = &cluster.survey.members.iter().find(is_way)?.name;
+    Some(format!("; or end with a single member, and remove {old} (needs --member {old})"))
+}
+
+fn warnings(cluster: &Cluster) -> Vec<String> {
+    let warning = |member: &Seen| match (&member.condition, &member.name) {
+        (Condition::Etcd(release), name) => Some(format!(
+            "{name} runs etcd {release}, and Holdfast was tested only up to {}. Upgrade Holdfast, or \
+             let the shadow compare your usual traffic for longer",
+            release.newer_than_tested()?
+        )),
+        (_, name) => Some(format!("{name} serves no clients ({})", member.withdrawal()?)),
+    };
+    cluster.survey.members.iter().filter_map(warning).collect()
 }
 
 fn planned(cluster: &Cluster, goal: Program) -> String {
@@ -99,6 +121,7 @@ pub(super) fn status(cluster: &Cluster) -> String {
                 &format!("The last comparison of {name} was incomplete: {}.\n", report.obstacle);
         }
     }
+    text.extend(warnings(cluster).iter().map(|warning| format!("Warning: {warning}.\n")));
     format!(
         "{text}Next step: {}.\nStep back: {}.\n",
         planned(cluster, Program::Holdfast),
@@ -140,10 +163,8 @@ pub(super) fn json(cluster: &Cluster) -> String {
         json!({ "step": kind, "member": member.map(|id| name_of(cluster, id)), "text": planned(cluster, goal) })
     };
     let members: Vec<_> = members.collect();
-    format!(
-        "{}\n",
-        json!({ "members": members, "next": plan(Program::Holdfast), "back": plan(Program::Etcd) })
-    )
+    let (next, back, warnings) = (plan(Program::Holdfast), plan(Program::Etcd), warnings(cluster));
+    format!("{}\n", json!({ "members": members, "next": next, "back": back, "warnings": warnings }))
 }
 
 /// The command that starts a new member, on one line, with a sentence before it.
